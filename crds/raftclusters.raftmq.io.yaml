@@ -606,7 +606,7 @@ spec:
                     members:
                       description: The brokers of the group, by pod.
                       items:
-                        description: A broker.
+                        description: The state of one broker of a group.
                         properties:
                           caughtUp:
                             description: Whether it has caught up with the leader, as far as it matters to clients.
@@ -668,7 +668,7 @@ spec:
                           description: Incarnation of its data directory before that; it gets a new one.
                           type: string
                         pod:
-                          description: Its pod.
+                          description: Name of the pod of that broker.
                           type: string
                       required:
                       - incarnation
@@ -697,7 +697,7 @@ spec:
                       nullable: true
                       type: string
                     name:
-                      description: Its name.
+                      description: Name of the listener.
                       type: string
                   required:
                   - name

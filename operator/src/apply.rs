@@ -42,7 +42,6 @@ pub enum ApplyError {
     NameTaken {
         /// Kind and name.
         key: ChildKey,
-        /// The object.
         found: Value,
     },
     /// Try again later: the API server rejected the request.

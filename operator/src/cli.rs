@@ -16,7 +16,6 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// A subcommand.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Runs the operator: manages RaftClusters, their topics and consumer groups.

@@ -53,7 +53,6 @@ impl SwitchPhase {
     }
 }
 
-/// The metrics.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,

@@ -122,7 +122,6 @@ pub struct ClaimFacts {
 pub struct GroupWorld {
     /// Its pods, by name.
     pub pods: BTreeMap<String, PodFacts>,
-    /// Its StatefulSet.
     pub set: Option<SetFacts>,
     /// The claims of its pods, by pod.
     pub claims: BTreeMap<String, ClaimFacts>,

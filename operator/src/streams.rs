@@ -75,7 +75,6 @@ impl Scope {
 pub enum Source {
     /// A `RaftCluster`.
     Cluster,
-    /// A pod.
     Pod,
     /// The slice of a leader Service.
     Slice,

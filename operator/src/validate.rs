@@ -35,7 +35,6 @@ pub struct ValidCluster {
     pub owner: OwnerReference,
     /// Generation of the specification.
     pub generation: Option<i64>,
-    /// The specification.
     pub spec: RaftClusterSpec,
     /// Image of the brokers, resolved.
     pub image: String,

@@ -24,7 +24,7 @@ CONSUMERS = "billing"
 QUEUES = 4
 FIRST, SECOND = "broker-a", "broker-b"
 
-# Timeout of a change. Producers get 40 s to learn that a group is being drained, and a leader must have been in office
+# Timeout of a change. Producers get 40 s to learn that a group is being drained, and a leader must have led
 # for a minute before it is moved. Unit: seconds.
 CHANGE_TIMEOUT = 240
 

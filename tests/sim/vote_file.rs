@@ -15,7 +15,6 @@ pub(super) const KINDS: u64 = 3;
 /// Size of the marks of a node that withholds its vote; they have one more number. Unit: bytes.
 const GUARDED_MARKS_BYTES: usize = 52;
 
-/// A vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vote {
     pub term: u64,

@@ -233,7 +233,7 @@ enum HeaderFormat {
 /// How the result is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
-    /// A table.
+    /// A table for people to read.
     Text,
     /// One JSON object.
     Json,

@@ -108,7 +108,6 @@ pub(crate) struct Contexts {
     contexts: BTreeMap<String, Place>,
 }
 
-/// A context.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ContextRow {

@@ -53,7 +53,6 @@ pub struct Report {
     pub not_ready: Option<String>,
     /// The lag of each other member, if it is the leader.
     pub lags: Vec<Lag>,
-    /// Its release.
     pub version: String,
     /// Start of its process. Unit: ms since 1970.
     pub started_ms: u64,

@@ -12,7 +12,6 @@ pub enum RunError {
     /// The data folder cannot be used.
     #[error("open data folder {}: {source}", path.display())]
     Store {
-        /// The folder.
         path: PathBuf,
         /// What is wrong with it.
         source: StoreError,

@@ -72,7 +72,6 @@ pub struct PopAck {
     pub queue_id: u32,
     /// When they were popped, as in their receipt handles. Unit: ms since 1970.
     pub popped_ms: u64,
-    /// The messages.
     pub places: Places,
 }
 
@@ -105,7 +104,6 @@ pub struct PopRetry {
     pub topic: String,
     /// Queue of the topic.
     pub queue_id: u32,
-    /// The messages.
     pub messages: Vec<RetriedMessage>,
 }
 

@@ -22,7 +22,6 @@ pub struct QueueState {
     pub next_offset: u64,
 }
 
-/// A topic.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Topic {
     /// The most recent configuration.

@@ -27,7 +27,6 @@ pub struct EntryView<'a> {
     pub count: u32,
     /// Address of the entry's header; the payload begins [`crate::HEADER_BYTES`] later.
     pub physical_offset: u64,
-    /// The content.
     pub payload: &'a [u8],
 }
 

@@ -87,7 +87,6 @@ pub struct StoredEntry {
     pub kind: EntryKind,
     /// Number of commands in the payload.
     pub count: u32,
-    /// The content.
     pub payload: Bytes,
     /// Address of the entry's header; the payload begins [`HEADER_BYTES`] later.
     pub physical_offset: u64,

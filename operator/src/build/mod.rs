@@ -48,7 +48,6 @@ pub struct GroupInput {
 /// An object as it should be.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Desired {
-    /// Its kind.
     pub resource: ApiResource,
     pub namespace: String,
     pub name: String,

@@ -82,7 +82,7 @@ pub struct Summary {
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct ListenerStatus {
-    /// Its name.
+    /// Name of the listener.
     pub name: String,
     /// What its clients set as `namesrvAddr`. Absent until the address is known, for example that of a load balancer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -151,7 +151,7 @@ impl DrainPhase {
     }
 }
 
-/// A broker.
+/// The state of one broker of a group.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
@@ -213,7 +213,7 @@ impl MemberRole {
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct Recovery {
-    /// Its pod.
+    /// Name of the pod of that broker.
     pub pod: String,
     /// Incarnation of its data directory before that; it gets a new one.
     pub incarnation: String,

@@ -29,7 +29,6 @@ const ACT_AGAIN_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, PartialEq)]
 pub struct Replica<'a> {
     pub pod: &'a str,
-    /// Its address.
     pub ip: IpAddr,
     /// Whether it is being deleted.
     pub terminating: bool,
@@ -53,7 +52,6 @@ pub enum Contact<'a> {
 /// The role of the published replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The leader.
     Leader,
     /// A stand-in, which holds and forwards requests.
     StandIn,

@@ -60,7 +60,6 @@ impl PlaceArgs {
     }
 }
 
-/// A subcommand.
 #[derive(Debug, Subcommand)]
 pub(super) enum KubectlCommand {
     /// Show the state of a cluster, what the operator is doing, and what to do next.
@@ -153,7 +152,7 @@ pub(super) struct TransferArgs {
 /// `kubectl raft restart`.
 #[derive(Debug, Args)]
 pub(super) struct RestartArgs {
-    /// The RaftCluster.
+    /// Name of the RaftCluster.
     pub(super) name: String,
     /// One of its groups or pods; all brokers when absent.
     #[arg(value_name = "GROUP|POD")]

@@ -23,7 +23,6 @@ use super::{Failure, Step, findings, hibernation, listeners, recovery, roll};
 pub(super) struct Finding {
     /// One word, as the reason of a condition.
     pub(super) reason: &'static str,
-    /// A sentence.
     pub(super) message: String,
 }
 

@@ -38,7 +38,6 @@ pub struct Notice {
     pub warning: bool,
     /// One word.
     pub reason: String,
-    /// A sentence.
     pub note: String,
 }
 

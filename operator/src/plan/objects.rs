@@ -19,7 +19,6 @@ use super::listeners;
 pub(super) struct Taken {
     /// Kind and name, for example `Service orders-broker-a-leader`.
     pub(super) object: String,
-    /// The owner.
     pub(super) owner: String,
 }
 

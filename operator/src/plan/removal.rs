@@ -24,7 +24,6 @@ pub(super) const REMOVING: &str = "RemovingGroup";
 pub enum LeftoverKind {
     /// A Service, for clients or peers.
     Service,
-    /// A configuration.
     ConfigMap,
     /// The disruption budget.
     PodDisruptionBudget,

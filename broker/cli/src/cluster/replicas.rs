@@ -37,7 +37,6 @@ pub(crate) struct Replicas {
     followers: Vec<Follower>,
 }
 
-/// A follower.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Follower {

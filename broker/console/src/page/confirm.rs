@@ -11,7 +11,6 @@ use super::{Frame, Problem, render};
 pub(super) struct Confirmation {
     pub frame: Frame,
     pub question: String,
-    /// The consequences.
     pub effects: Vec<String>,
     /// Consequences that are easily overlooked.
     pub warnings: Vec<String>,

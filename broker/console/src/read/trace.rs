@@ -47,7 +47,6 @@ pub(crate) struct Event {
 /// Records that a client sent in one trace message.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Told {
-    /// The records.
     text: String,
     /// Address of the client.
     client: String,

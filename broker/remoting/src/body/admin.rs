@@ -21,7 +21,6 @@ pub struct TopicList {
     /// A broker address that the request may be sent to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub broker_addr: Option<String>,
-    /// The names.
     #[serde(deserialize_with = "null_as_default")]
     pub topic_list: Vec<String>,
 }
@@ -30,7 +29,6 @@ pub struct TopicList {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GroupList {
-    /// The names.
     pub group_list: Vec<String>,
 }
 
@@ -50,7 +48,6 @@ pub struct ConnectionInfo {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumerConnection {
-    /// The members.
     pub connection_set: Vec<ConnectionInfo>,
     /// Where a new group starts.
     #[serde(
@@ -78,7 +75,6 @@ pub struct ConsumerConnection {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ProducerConnection {
-    /// The members.
     pub connection_set: Vec<ConnectionInfo>,
 }
 
@@ -172,7 +168,6 @@ pub struct QueryConsumeQueue {
     pub max_queue_index: u64,
     /// First queue offset.
     pub min_queue_index: u64,
-    /// The entries.
     pub queue_data: Vec<ConsumeQueueData>,
     /// Subscription of the group, if known.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -28,7 +28,6 @@ pub struct SubscriptionData {
     /// `TAG` or `SQL92`.
     #[serde(deserialize_with = "null_as_default")]
     pub expression_type: String,
-    /// The expression.
     #[serde(deserialize_with = "null_as_default")]
     pub sub_string: String,
     /// Version; a later one replaces an earlier one.
@@ -124,7 +123,6 @@ pub struct LockBatchRequest {
     pub client_id: String,
     #[serde(deserialize_with = "null_as_default")]
     pub consumer_group: String,
-    /// The queues.
     #[serde(deserialize_with = "null_as_default")]
     pub mq_set: Vec<MessageQueue>,
     /// Whether to lock on this broker only, without asking the others.

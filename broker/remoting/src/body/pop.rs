@@ -105,7 +105,6 @@ pub struct BatchAck {
 pub struct BatchAckRequest {
     #[serde(deserialize_with = "null_as_default")]
     pub broker_name: String,
-    /// The acknowledgements.
     #[serde(deserialize_with = "null_as_default")]
     pub acks: Vec<BatchAck>,
 }

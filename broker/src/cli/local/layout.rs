@@ -61,7 +61,6 @@ pub(super) struct Description {
     pub(super) control: Option<String>,
     /// Process id of `raftmq local` while it runs.
     pub(super) pid: Option<u32>,
-    /// The brokers.
     pub(super) nodes: Vec<NodeDescription>,
     /// Highest number of any node so far, including removed ones. Numbers are not reused: the group
     /// identifies the disk of each member by them.

@@ -14,7 +14,7 @@
 //!
 //! Invariants:
 //! - X1: the units of a queue are dense.
-//! - X2: physical offsets never fall from unit to unit of a queue, so purged units are at its beginning.
+//! - X2: physical offsets never fall from unit to unit of a queue, so purged units come first.
 //! - X3: a run file is not deleted while a checkpoint from which a restart may begin names it.
 //! - X4: the index has one lock, never held during disk access.
 
