@@ -16,7 +16,10 @@ use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, QueueData, TopicRouteData},
 };
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout},
+};
 
 use crate::link::{Link, LinkError, LinkEvent};
 
@@ -26,6 +29,8 @@ const KEPT_FOR: Duration = Duration::from_secs(10);
 const KEPT_MAX: usize = 1_000;
 /// Timeout of one name server. A client waits 3 s for its own response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Requests at a time. Each has a connection of its own, and clients cause them by asking for unknown topics.
+const REQUESTS_MAX: usize = 64;
 
 /// Most read queues of a topic on all brokers together: a thousand on each of hundreds. Any client can register a
 /// broker that claims to have billions, and dividing them among consumers would list them all.
@@ -42,6 +47,7 @@ pub struct Routes {
     /// Index of the name server that answered last. It is asked first: one whose machine is gone costs a second.
     answering: AtomicUsize,
     kept: Mutex<HashMap<String, (Instant, Queues)>>,
+    requests: Semaphore,
 }
 
 impl Routes {
@@ -53,6 +59,7 @@ impl Routes {
             addresses,
             answering: AtomicUsize::default(),
             kept: Mutex::default(),
+            requests: Semaphore::new(REQUESTS_MAX),
         }
     }
 
@@ -157,6 +164,8 @@ impl Routes {
         address: &str,
         request: RemotingCommand,
     ) -> Result<RemotingCommand, LinkError> {
+        // The semaphore is never closed.
+        let _permit = self.requests.acquire().await;
         let mut link = Link::new(self.net.connect(address).await?);
         link.ask(request, (), ANSWER_TIMEOUT);
         loop {
@@ -231,6 +240,7 @@ fn is_gone(answers: &[Option<RemotingCommand>]) -> Option<bool> {
 mod tests {
     use std::slice::from_ref;
 
+    use raftmq_host::net::memory::MemoryNet;
     use raftmq_remoting::body::BrokerData;
 
     use super::*;
@@ -251,6 +261,23 @@ mod tests {
             ..TopicRouteData::default()
         };
         answer(ResponseCode::SUCCESS).with_body(body::encode(&route))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_questions_opens_few_connections_to_a_name_server_that_is_silent() {
+        let (net, address) = (MemoryNet::default(), "127.0.0.1:9876");
+        let mut listener = net.bind(address.parse().unwrap()).await.unwrap();
+        let routes = Routes::new(Arc::new(net), vec![address.to_owned()]);
+        let mut open = Vec::new();
+        let accept = timeout(ANSWER_TIMEOUT / 2, async {
+            while let Ok(accepted) = listener.accept().await {
+                open.push(accepted);
+            }
+        });
+        let flood = join_all((0..10 * REQUESTS_MAX).map(|_| routes.queues("unknown")));
+        let (answers, _) = tokio::join!(flood, accept);
+        assert_eq!(open.len(), REQUESTS_MAX);
+        assert!(answers.iter().all(Option::is_none));
     }
 
     #[test]
