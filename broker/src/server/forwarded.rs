@@ -13,7 +13,7 @@ use tokio::{runtime::Handle, time::Instant};
 use super::dispatch::serve;
 use crate::{
     broker::Broker,
-    budget::{Holder, NoRoom},
+    budget::{Account, Holder, NoRoom},
     console::{self, CHANGE_MEMBERS, MEMBER_REPORT},
     framing::intake::REQUEST_COST_BYTES,
     ha::{hand_over, join, turn},
@@ -111,5 +111,9 @@ impl ForwardHandler for ForwardedRequests {
                 ForwardOutcome::Handled(None)
             })
         })
+    }
+
+    fn account(&self) -> Option<Arc<Account>> {
+        Some(Arc::clone(&self.broker.get()?.upgrade()?.forwarded))
     }
 }

@@ -4,6 +4,7 @@ use std::{future::ready, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use raftmq_host::budget::{Account, Holder, Permit};
 use raftmq_remoting::RemotingCommand;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
@@ -45,10 +46,13 @@ pub trait ForwardHandler: Send + Sync {
         peer: SocketAddr,
         deadline: Instant,
     ) -> BoxFuture<'static, ForwardOutcome>;
+
+    /// Returns the account that is charged for answers until they are written, once there is one.
+    fn account(&self) -> Option<Arc<Account>>;
 }
 
-/// An answer to be written, and the permit that its request holds until then.
-type Outgoing = (Bytes, OwnedSemaphorePermit);
+/// An answer to be written, and what it holds until then: the place of its request, and its memory.
+type Outgoing = (Bytes, (OwnedSemaphorePermit, Option<Permit>));
 
 /// Handles forwarded requests concurrently until the connection ends. Answers carry the id of their
 /// request. The reader may wait for the writer, which waits only for the peer.
@@ -77,9 +81,9 @@ async fn write_answers(
         // Under load an answer is always ready; the clock must be sent all the same.
         while Instant::now() < clock_due {
             match timeout_at(clock_due, ready.recv()).await {
-                Ok(Some((answer, place))) => {
+                Ok(Some((answer, held))) => {
                     writer.send(&answer).await?;
-                    drop(place);
+                    drop(held);
                 }
                 Ok(None) => return Ok(()),
                 Err(_) => break,
@@ -112,11 +116,13 @@ async fn read_requests(
         } else {
             Box::pin(ready(ForwardOutcome::Late))
         };
-        let answers = answers.clone();
+        let (answers, account) = (answers.clone(), handler.account());
         tasks.spawn(async move {
             let answer = encode_answer(request.id, work.await);
+            // Not as `Answers`: those are limited for each account, and all peers share this one.
+            let memory = account.map(|account| account.take(Holder::Received, answer.len()));
             // The channel has room for as many answers as there are permits. The connection may have ended.
-            let _ = answers.send((answer, place)).await;
+            let _ = answers.send((answer, (place, memory))).await;
         });
     }
     Ok(())

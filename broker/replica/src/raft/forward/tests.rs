@@ -7,6 +7,7 @@ use std::{
 };
 
 use futures::future::{BoxFuture, join_all};
+use raftmq_host::budget::{Account, Budget};
 use raftmq_remoting::{RequestCode, ResponseCode};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
@@ -26,6 +27,7 @@ struct Handler {
     pause: Duration,
     bytes: usize,
     carried_out: AtomicUsize,
+    account: Arc<Account>,
 }
 
 impl Handler {
@@ -34,6 +36,7 @@ impl Handler {
             pause,
             bytes,
             carried_out: AtomicUsize::new(0),
+            account: Budget::unseen(1 << 30).account(),
         })
     }
 
@@ -57,6 +60,10 @@ impl ForwardHandler for Handler {
             sleep(pause).await;
             ForwardOutcome::Handled(Some(Box::new(answer)))
         })
+    }
+
+    fn account(&self) -> Option<Arc<Account>> {
+        Some(Arc::clone(&self.account))
     }
 }
 
@@ -159,6 +166,30 @@ async fn carry(
             return;
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn answers_are_charged_until_a_slow_peer_has_read_them() {
+    let net = MemoryNet::default();
+    let pause = Duration::from_millis(100);
+    let handler = Handler::new(pause, 1 << 20);
+    let _leader = lead(&net, &handler).await;
+    let (stop, stopped) = watch::channel(false);
+    let forwarder = forwarder(Stopping(net, stopped));
+    let command = request(10);
+    let requests = join_all((0..8).map(|_| forward(&forwarder, &command, PATIENCE)));
+    let slow = async {
+        sleep(pause / 2).await;
+        stop.send_replace(true);
+        sleep(pause).await;
+        let held = handler.account.held_bytes();
+        stop.send_replace(false);
+        held
+    };
+    let (answers, held) = tokio::join!(requests, slow);
+    assert!(answers.iter().all(Result::is_ok));
+    assert!(held >= 8 << 20, "{held}");
+    assert_eq!(handler.account.held_bytes(), 0);
 }
 
 #[tokio::test(start_paused = true)]
