@@ -27,6 +27,9 @@ const SOON_MS: u64 = 10_000;
 /// How long a paused node gets no processor time. Unit: ms.
 const PAUSE_MS: u64 = 6_000;
 
+/// Where the answer to a request for a hand-over arrives.
+type Answer = Arc<Mutex<Option<Result<(), String>>>>;
+
 /// Three nodes with a leader and a topic.
 struct Bed {
     cluster: Cluster,
@@ -135,14 +138,22 @@ impl Bed {
 
     /// Asks the node at `at` to hand over and waits for its answer.
     fn hand_over(&mut self, at: usize, to: Option<u64>) -> Result<(), String> {
-        let answer = Arc::new(Mutex::new(None));
+        let answer = self.begin_hand_over(at, to);
+        self.end_hand_over(&answer)
+    }
+
+    fn begin_hand_over(&self, at: usize, to: Option<u64>) -> Answer {
+        let answer = Answer::default();
         let slot = Arc::clone(&answer);
         self.ask(at, SOON_MS, |admin| async move {
             let result = admin.transfer_leader(to).await;
             *slot.lock().unwrap() = Some(result.map_err(|error| error.to_string()));
         });
-        let done = Arc::clone(&answer);
-        let in_time = |_: &mut Cluster| done.lock().unwrap().is_some();
+        answer
+    }
+
+    fn end_hand_over(&mut self, answer: &Answer) -> Result<(), String> {
+        let in_time = |_: &mut Cluster| answer.lock().unwrap().is_some();
         assert!(self.cluster.step_until(SOON_MS, in_time), "an answer");
         answer.lock().unwrap().take().unwrap()
     }
@@ -239,6 +250,43 @@ fn a_target_whose_disk_stalls_holds_the_intake_up_for_a_moment_only() {
     bed.hand_over(leader, to).unwrap_err();
     assert_eq!(bed.leader(), Some(leader));
     assert!(bed.accepts_message(leader, 1_000));
+}
+
+#[test]
+fn a_hand_over_is_no_success_when_another_node_than_the_target_is_elected() {
+    let mut bed = Bed::new(9);
+    let (leader, target, other) = bed.places();
+    let (from, to) = (bed.cluster.nodes[leader].id, bed.cluster.nodes[target].id);
+    let cut = Way {
+        cut: true,
+        ..Way::default()
+    };
+    bed.cluster.network.set_way(from, to, cut);
+    // The target lacks this message, so only the third node can be elected.
+    assert!(bed.accepts_message(leader, 1_000));
+    let answer = bed.begin_hand_over(leader, Some(bed.id(target)));
+    bed.run(10);
+    bed.cluster.pause(leader, PAUSE_MS);
+    let reason = bed.end_hand_over(&answer).unwrap_err();
+    let expected = format!("node {} leads instead", bed.id(other));
+    assert!(reason.ends_with(&expected), "{reason}");
+}
+
+#[test]
+fn a_leader_without_a_quorum_and_with_a_disk_that_hangs_stops_in_time() {
+    let mut bed = Bed::new(9);
+    let (leader, ..) = bed.places();
+    bed.send_for_ever(leader);
+    bed.cut_off(leader);
+    bed.cluster.nodes[leader].slow = Duration::from_secs(600);
+    bed.run(50);
+    bed.cluster.nodes[leader].ask_to_stop();
+    let is_gone = |cluster: &mut Cluster| !cluster.nodes[leader].is_up();
+    assert!(
+        !bed.cluster.step_until(8_000, is_gone),
+        "nothing held it up"
+    );
+    assert!(bed.cluster.step_until(1_100, is_gone));
 }
 
 #[test]

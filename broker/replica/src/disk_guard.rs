@@ -56,6 +56,11 @@ impl RoomLimits {
             election_room: scaled(ELECTION_ROOM),
         }
     }
+
+    /// Returns whether a leader with this log could store offsets and metadata.
+    pub(crate) fn allow_metadata(&self, log: &CommitLog) -> bool {
+        room(log) >= self.metadata_room
+    }
 }
 
 /// Returns how many bytes the log can still grow by: preallocated plus free space.
@@ -64,11 +69,6 @@ pub fn room(log: &CommitLog) -> u64 {
     space
         .preallocated_bytes()
         .saturating_add(space.available_bytes())
-}
-
-/// Returns whether a leader with this log could store offsets and metadata.
-pub(crate) fn has_room_for_metadata(log: &CommitLog) -> bool {
-    room(log) >= RoomLimits::of_segment(log.config().segment_bytes).metadata_room
 }
 
 /// What is known of the disk. Updated periodically, read for every send.
@@ -104,7 +104,7 @@ impl DiskGuard {
 
     /// Returns whether offsets or metadata may be proposed.
     pub fn accepts_metadata(&self, log: &CommitLog) -> bool {
-        room(log) >= self.limits.metadata_room
+        self.limits.allow_metadata(log)
     }
 
     /// Returns whether a node with this log may stand for election.

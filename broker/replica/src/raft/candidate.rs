@@ -24,7 +24,7 @@ use super::{
     types::TypeConfig,
     wire::{self, Kind},
 };
-use crate::disk_guard::has_room_for_metadata;
+use crate::disk_guard::RoomLimits;
 use crate::metrics::{ElectionReason, Metrics};
 
 /// How long an agreement holds. The leader's request follows within a round trip.
@@ -111,7 +111,8 @@ impl Candidate {
         self.guard.check_stand()?;
         let id = self.id;
         // It may have enough space to be elected, but then it would refuse every request.
-        if !has_room_for_metadata(&self.log) {
+        let limits = RoomLimits::of_segment(self.log.config().segment_bytes);
+        if !limits.allow_metadata(&self.log) {
             return Err(format!("the disk of node {id} is nearly full"));
         }
         let votes = self.raft.with_raft_state(move |state| {

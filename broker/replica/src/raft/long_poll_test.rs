@@ -2,22 +2,26 @@
 //! have left the memory and takes checkpoints on the way, and while a snapshot is sent and installed.
 //!
 //! A time limit would fail on a busy machine, so what is checked is the cost: nothing that reaches
-//! the disk runs on that thread. The times are printed. With a million queues:
+//! the disk runs on that thread, and it allocates too little to encode or decode a snapshot. The times
+//! are printed. With a million queues:
 //!
 //!     RAFTMQ_LONG_POLL_QUEUES=1000000 cargo test --release -p raftmq-replica --lib long_poll_test -- --nocapture
 
 use std::{
+    future::poll_fn,
     io,
     path::Path,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
+    task::Poll,
     thread,
 };
 
+use allocation_counter::measure;
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use openraft::storage::{RaftLogReader, RaftStateMachine};
 use prometheus::{HistogramOpts, HistogramVec};
 use raftmq_remoting::body::TopicConfig;
@@ -258,16 +262,22 @@ fn entries(queues: usize) -> Vec<NewEntry> {
     std::iter::once(blank).chain(normal).collect()
 }
 
-/// Runs one step as a task of Raft's thread, and returns the longest time that it held the thread.
+/// Runs one step as a task of Raft's thread, and prints the longest time that it held the thread. Also returns
+/// how much it allocated there. Unit: bytes.
 async fn step<T: Send + 'static>(
     raft: &Handle,
     what: &str,
     work: impl Future<Output = T> + Send + 'static,
-) -> T {
+) -> (T, u64) {
     let work = async move {
         take_longest_poll();
-        let done = timed("step", work).await;
-        (done, take_longest_poll())
+        let (mut work, mut allocated) = (timed("step", work), 0);
+        let done = poll_fn(|context| {
+            let mut polled = Poll::Pending;
+            allocated += measure(|| polled = work.poll_unpin(context)).bytes_total;
+            polled
+        });
+        ((done.await, allocated), take_longest_poll())
     };
     let begin = std::time::Instant::now();
     let (done, longest) = raft.spawn(work).await.unwrap();
@@ -298,7 +308,7 @@ async fn raft_s_thread_waits_for_no_disk_whatever_a_large_state_needs() {
     leader.log.flush().unwrap();
     println!("{queues} queues, {end} entries, {bytes} bytes");
 
-    let mut leader = step(&raft, "catch up, taking checkpoints", async move {
+    let (mut leader, _) = step(&raft, "catch up, taking checkpoints", async move {
         let entries = leader.store.entries_stream(0..end).await;
         let entries = entries.map(|entry| entry.map(|entry| (entry, None)));
         leader.machine.apply(Box::pin(entries)).await.unwrap();
@@ -313,7 +323,7 @@ async fn raft_s_thread_waits_for_no_disk_whatever_a_large_state_needs() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     };
     leader.target.raise(roll.id.index);
-    let snapshot = step(&raft, "send a snapshot", async move {
+    let (snapshot, sending) = step(&raft, "send a snapshot", async move {
         leader
             .machine
             .get_current_snapshot()
@@ -322,13 +332,13 @@ async fn raft_s_thread_waits_for_no_disk_whatever_a_large_state_needs() {
             .unwrap()
     })
     .await;
-    println!("a snapshot of {} bytes", snapshot.snapshot.bytes.len());
+    let size = snapshot.snapshot.bytes.len() as u64;
+    println!("a snapshot of {size} bytes");
 
     let mut follower = Node::open(&disk, &dir.path().join("follower"), SEGMENT_BYTES);
     let bytes = snapshot.snapshot.bytes;
-    let received = step(&raft, "receive it", receive_snapshot(bytes))
-        .await
-        .unwrap();
+    let (received, receiving) = step(&raft, "receive it", receive_snapshot(bytes)).await;
+    let received = received.unwrap();
     assert!(received.snapshot.decoded.is_some(), "read once");
     step(&raft, "install it", async move {
         let (meta, data) = (received.meta, received.snapshot);
@@ -339,5 +349,6 @@ async fn raft_s_thread_waits_for_no_disk_whatever_a_large_state_needs() {
             .unwrap();
     })
     .await;
+    assert!(sending.max(receiving) < size / 4, "{sending}, {receiving}");
     assert_eq!(disk.on_raft_thread.load(Ordering::SeqCst), 0);
 }
