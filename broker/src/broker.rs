@@ -1,4 +1,5 @@
-//! What the handlers of a broker share: configuration, replicated data, proposer, sessions.
+//! What the handlers of a broker share: the node, and everything that it keeps for its clients. Background tasks
+//! get only the parts that they use (`run/tasks.rs`).
 //!
 //! Each lock is owned by one type. The most important one guards the replicated state (`machine`): it is held only
 //! briefly, because it holds up apply, and apply wakes parked pulls only after it has released it. Offset commits, timers
@@ -9,25 +10,21 @@
 //! and must run one at a time, such as draining or the joining of a slave, holds an asynchronous lock.
 
 use std::{
-    net::SocketAddr,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
-use arc_swap::{ArcSwap, Guard};
-use tokio::{
-    sync::{Notify, Semaphore, watch},
-    time::Instant,
-};
+use arc_swap::Guard;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::{
     budget::{self, Account, Budget},
-    clock::Clock,
-    cold_read::ColdReads,
     config::BrokerConfig,
     console::History,
+    disk_queue::DiskQueue,
     drain::DrainKeeper,
     ha::{InSync, RoleKeeper},
     handler::{KeptUnits, LockTime},
@@ -54,6 +51,10 @@ use crate::{
 /// Concurrent searches for messages by key, over all clients. Each keeps a thread and the disk busy for up to
 /// half a second, and retention and checkpoints need the same threads.
 const SEARCHES_MAX: usize = 2;
+/// Timeout for a search, most of which may be spent waiting for earlier ones. `mqadmin` gives up after 5 s.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout for a change of the configuration file, with the wait for earlier ones. No tool waits longer.
+const CONFIG_UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Concurrent scrapes that read consumer lag. Anyone who reaches the HTTP port can scrape, and consumers need
 /// the same threads to read old messages.
 const NAME_READS_MAX: usize = 1;
@@ -61,32 +62,20 @@ const NAME_READS_MAX: usize = 1;
 /// Shared by all handlers of one broker process.
 #[derive(Debug)]
 pub struct Broker {
-    /// Validated configuration. Some keys can change while the broker runs.
-    config: ArcSwap<BrokerConfig>,
-    /// Number of configuration changes since the start, and the time of the last one. Unit: ms since 1970.
-    config_version: watch::Sender<(u64, u64)>,
-    /// Serializes configuration changes. Held during disk I/O, because a change writes the configuration
-    /// file.
-    config_change: Mutex<()>,
-    /// Address at which clients find the leader: `leaderServiceAddress`, else
-    /// `brokerIP1:listenPort`. Part of every offset message id.
-    pub store_host: SocketAddr,
-    /// Wall clock.
-    pub clock: Arc<dyn Clock>,
     /// This node of the Raft group.
-    pub(crate) node: Node,
+    pub(crate) node: Arc<Node>,
     /// State machine, consume queue, commit log.
     pub machine: Arc<Machine>,
     /// Parked pulls.
     pub long_poll: Arc<LongPoll>,
     /// Connected clients.
-    pub sessions: Sessions,
+    pub sessions: Arc<Sessions>,
     /// Consumer offsets waiting to be committed in one batch.
     pub offset_commits: Arc<OffsetCommits>,
     /// Parsed message filters of consumers.
     pub(crate) selectors: Selectors,
     /// Pops in flight, and pops waiting for messages.
-    pub(crate) pop_waits: PopWaits,
+    pub(crate) pop_waits: Arc<PopWaits>,
     /// Routes of topics across all brokers of the cluster.
     pub(crate) routes: Routes,
     /// Topic changes that the name servers have confirmed.
@@ -100,54 +89,49 @@ pub struct Broker {
     /// Prometheus metrics.
     pub metrics: Arc<Metrics>,
     /// Counters in RocketMQ's shape, for `mqadmin` and dashboards.
-    pub stats: Stats,
+    pub stats: Arc<Stats>,
     /// Generates unique keys for messages that have none.
     pub(crate) unique_keys: UniqueKeys,
     /// Memory available to this process. Unit: bytes.
     pub(crate) memory_bytes: u64,
     /// Start of this process. Unit: ms since 1970.
     pub boot_timestamp_ms: u64,
-    /// Start of this process on the monotonic clock.
-    started: Instant,
     /// Clock by which orderly locks expire.
     pub(crate) lock_time: LockTime,
     /// Limits the memory held on behalf of clients.
     pub(crate) budget: Arc<Budget>,
     /// Memory account of the requests that other replicas forward.
     pub(crate) forwarded: Arc<Account>,
-    /// Permits for searches by key.
-    pub(crate) searches: Semaphore,
+    /// Searches by key that read the log instead of the index.
+    pub(crate) searches: DiskQueue,
+    /// Changes of the configuration that clients ask for. Each writes the file.
+    pub(crate) config_updates: DiskQueue,
     /// Permits for scrapes that read consumer lag.
     pub(crate) name_reads: Arc<Semaphore>,
     /// Bytes of requests waiting for a leader; bounded in `server/dispatch.rs`.
     pub(crate) held_bytes: AtomicUsize,
-    /// Reads from disk, which must not run on worker threads.
-    pub(crate) cold_reads: ColdReads,
     /// The index of messages by key.
     pub(crate) keys: Arc<Keys>,
     /// Cache of recently read consume queue units.
     pub(crate) kept_units: Arc<KeptUnits>,
     /// Wakes retention when an administrator asks to delete expired files now.
-    pub(crate) clean_asked: Notify,
+    pub(crate) clean_asked: Arc<Notify>,
     /// Sends waiting for slaves to replicate them.
-    pub(crate) in_sync: InSync,
+    pub(crate) in_sync: Arc<InSync>,
     /// The role of this broker in master-slave mode.
     pub(crate) part: RoleKeeper,
     /// Progress of draining the broker name.
-    pub(crate) drain: DrainKeeper,
+    pub(crate) drain: Arc<DrainKeeper>,
     /// Data for the console's charts.
-    pub(crate) history: History,
+    pub(crate) history: Arc<History>,
     /// Timer messages that are due next.
-    pub(crate) upcoming_timers: Upcoming,
+    pub(crate) upcoming_timers: Arc<Upcoming>,
 }
 
 /// The components a broker is built from.
 #[derive(Debug)]
 pub(crate) struct BrokerParts {
-    pub config: BrokerConfig,
-    pub store_host: SocketAddr,
-    pub clock: Arc<dyn Clock>,
-    pub node: Node,
+    pub node: Arc<Node>,
     pub long_poll: Arc<LongPoll>,
     pub routes: Routes,
     pub namesrv: Option<NameServer>,
@@ -157,45 +141,39 @@ pub(crate) struct BrokerParts {
 impl Broker {
     /// Creates a broker whose Raft has started and whose ports are not open yet.
     pub(crate) fn new(parts: BrokerParts) -> Arc<Self> {
-        let bytes = budget::bytes_of(parts.config.memory_budget_bytes);
+        let bytes = budget::bytes_of(parts.node.config().memory_budget_bytes);
         let metrics = Arc::clone(&parts.node.metrics);
         let memory = &metrics.memory;
         let budget = Budget::new(bytes, &memory.budget_bytes, &memory.held_bytes);
         Arc::new(Self {
             forwarded: budget.account(),
             budget,
-            searches: Semaphore::new(SEARCHES_MAX),
+            searches: DiskQueue::new(SEARCHES_MAX, SEARCH_TIMEOUT),
+            config_updates: DiskQueue::new(1, CONFIG_UPDATE_TIMEOUT),
             name_reads: Arc::new(Semaphore::new(NAME_READS_MAX)),
             memory_bytes: memory_bytes(),
-            boot_timestamp_ms: parts.clock.now_ms(),
-            started: Instant::now(),
+            boot_timestamp_ms: parts.node.clock.now_ms(),
             lock_time: LockTime::default(),
-            stats: Stats::new(0),
-            clean_asked: Notify::new(),
-            in_sync: InSync::default(),
+            stats: Arc::new(Stats::new(0)),
+            clean_asked: Arc::default(),
+            in_sync: Arc::default(),
             part: parts.part,
-            drain: DrainKeeper::default(),
-            history: History::default(),
-            upcoming_timers: Upcoming::default(),
-            config_version: watch::Sender::new((0, parts.clock.now_ms())),
-            config_change: Mutex::new(()),
-            config: ArcSwap::from_pointee(parts.config),
-            unique_keys: UniqueKeys::new(parts.store_host.ip()),
-            store_host: parts.store_host,
-            clock: parts.clock,
+            drain: Arc::default(),
+            history: Arc::default(),
+            upcoming_timers: Arc::default(),
+            unique_keys: UniqueKeys::new(parts.node.store_host.ip()),
             machine: Arc::clone(&parts.node.machine),
             node: parts.node,
             long_poll: parts.long_poll,
-            sessions: Sessions::default(),
+            sessions: Arc::default(),
             offset_commits: Arc::default(),
             resets: Resets::default(),
             selectors: Selectors::default(),
-            pop_waits: PopWaits::default(),
+            pop_waits: Arc::default(),
             routes: parts.routes,
             told: Arc::default(),
             namesrv: parts.namesrv,
             next_connection: AtomicU64::new(1),
-            cold_reads: ColdReads::default(),
             keys: Arc::default(),
             kept_units: Arc::default(),
             metrics,
@@ -206,48 +184,12 @@ impl Broker {
     /// Returns the current configuration.
     #[must_use]
     pub fn config(&self) -> Guard<Arc<BrokerConfig>> {
-        self.config.load()
-    }
-
-    /// Returns the number of configuration changes since the start, and the time of the last one (or of the
-    /// start).
-    pub(crate) fn config_version(&self) -> (u64, u64) {
-        *self.config_version.borrow()
-    }
-
-    /// Returns a receiver that is notified of every configuration change.
-    pub(crate) fn config_changes(&self) -> watch::Receiver<(u64, u64)> {
-        self.config_version.subscribe()
+        self.node.config()
     }
 
     /// Returns a connection id that is unique within this process.
     pub(crate) fn connection_id(&self) -> u64 {
         self.next_connection.fetch_add(1, Ordering::Relaxed)
-    }
-
-    /// Applies a configuration change, if `change` returns one. Changes are serialized, so `change` sees the
-    /// configuration that it replaces. May block on the disk: do not call it on a worker thread.
-    pub(crate) fn change_config<E>(
-        &self,
-        change: impl FnOnce(&BrokerConfig) -> Result<Option<BrokerConfig>, E>,
-    ) -> Result<(), E> {
-        let _one = self
-            .config_change
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        if let Some(changed) = change(&self.config())? {
-            self.config.store(Arc::new(changed));
-            let now_ms = self.clock.now_ms();
-            self.config_version
-                .send_modify(|version| *version = (version.0 + 1, now_ms));
-        }
-        Ok(())
-    }
-
-    /// Returns the time since this process started. Unit: ms.
-    #[must_use]
-    pub fn uptime_ms(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Raft.
@@ -256,7 +198,6 @@ impl Broker {
         &self.node.consensus
     }
 
-    /// The proposer.
     #[must_use]
     pub fn proposer(&self) -> &Arc<Proposer> {
         &self.node.proposer

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
 
-use crate::{broker::Broker, host::blocking};
+use crate::{host::blocking, node::Node};
 
 /// Interval between measurements. A process that writes 300 MB/s takes 30 MB in that time, which is less than
 /// what is always preallocated. A measurement is a system call of about a microsecond.
@@ -14,9 +14,9 @@ const CHECK_INTERVAL_PLENTY: Duration = Duration::from_secs(1);
 /// Free space that no process fills between two measurements.
 const PLENTY: u64 = 16 << 30;
 /// Measures the free space once. Blocks for one or two system calls.
-pub(crate) fn look(broker: &Broker) {
-    let log = broker.machine.log();
-    let checkpoints = broker.consensus().checkpoints();
+pub(crate) fn look(node: &Node) {
+    let log = node.machine.log();
+    let checkpoints = node.consensus.checkpoints();
     let root = checkpoints.space();
     if let Ok(space) = &root {
         log.space().claim(checkpoints.reserve_bytes(space));
@@ -27,27 +27,27 @@ pub(crate) fn look(broker: &Broker) {
             Ok(space) => {
                 used = used.max(Some(space.used_percent()));
                 let (size, free) = (space.total_bytes(), space.available_bytes);
-                broker.metrics.log.disk_seen(folder, size, free);
+                node.metrics.log.disk_seen(folder, size, free);
             }
             Err(error) => tracing::warn!(%error, "failed to read free disk space"),
         }
     }
     if let Some(percent) = used {
-        broker.node.disk.note_used(percent, &broker.config());
+        node.disk.note_used(percent, &node.config());
     }
 }
 
 /// Measures the free space for as long as the process runs.
-pub(crate) async fn run(broker: Arc<Broker>) {
-    let consensus = Arc::clone(broker.consensus());
+pub(crate) async fn run(node: Arc<Node>) {
+    let consensus = Arc::clone(&node.consensus);
     let mut told = None;
     loop {
-        let looked = Arc::clone(&broker);
+        let looked = Arc::clone(&node);
         // On a blocking thread: a remote file system may not answer.
         if let Err(error) = blocking(move || look(&looked)).await {
             tracing::error!(%error, "failed to check the disk");
         }
-        let may_lead = broker.node.disk.may_lead(broker.machine.log());
+        let may_lead = node.disk.may_lead(node.machine.log());
         if told != Some(may_lead) {
             if told.is_some() || !may_lead {
                 tracing::warn!(
@@ -58,7 +58,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             consensus.stand_for_election(may_lead);
             told = Some(may_lead);
         }
-        let plenty = broker.machine.log().space().available_bytes() >= PLENTY;
+        let plenty = node.machine.log().space().available_bytes() >= PLENTY;
         sleep(if plenty {
             CHECK_INTERVAL_PLENTY
         } else {

@@ -14,10 +14,7 @@
 
 mod keeper;
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use raftmq_remoting::{ResponseCode, name};
 use raftmq_state::{Command, Drain};
@@ -29,13 +26,14 @@ use tokio::{
 
 pub(crate) use self::keeper::{DrainKeeper, check_send};
 use crate::{
-    broker::Broker,
     handler::{Refusal, propose},
     http::DrainStatus,
     machine::Machine,
     names::Group,
+    node::Node,
     schedule,
-    session::ConsumerGroup,
+    session::{ConsumerGroup, Sessions},
+    timers::Upcoming,
 };
 
 /// Shortest interval between checks.
@@ -54,11 +52,15 @@ const NAMED_MAX: usize = 5;
 /// Takes the broker name out of service, or back into service if `notice` is `None`. Returns when the change
 /// is committed; the change goes on if the caller is cancelled. Does nothing if the broker name is already in
 /// that state.
-pub(crate) async fn set(broker: &Arc<Broker>, notice: Option<Duration>) -> Result<(), Refusal> {
-    let changing = Arc::clone(broker);
+pub(crate) async fn set(
+    node: &Arc<Node>,
+    keeper: &Arc<DrainKeeper>,
+    notice: Option<Duration>,
+) -> Result<(), Refusal> {
+    let (node, keeper) = (Arc::clone(node), Arc::clone(keeper));
     let change = spawn(async move {
-        let _one = changing.drain.change.lock().await;
-        let present = changing.machine.state().drain();
+        let _one = keeper.change.lock().await;
+        let present = node.machine.state().drain();
         if present.is_some() == notice.is_some() {
             return Ok(());
         }
@@ -66,7 +68,7 @@ pub(crate) async fn set(broker: &Arc<Broker>, notice: Option<Duration>) -> Resul
             notice_ms: u64::try_from(notice.as_millis()).unwrap_or(u64::MAX),
         });
         tracing::info!(?next, "drain");
-        propose(&changing, Command::put_drain(next)).await.map(drop)
+        propose(&node, Command::put_drain(next)).await.map(drop)
     });
     let failed =
         |error: JoinError| Refusal::new(ResponseCode::SYSTEM_ERROR, format!("drain: {error}"));
@@ -74,13 +76,13 @@ pub(crate) async fn set(broker: &Arc<Broker>, notice: Option<Duration>) -> Resul
 }
 
 /// Refuses new messages from now on, unless the drain was cancelled in the meantime.
-async fn close(broker: &Arc<Broker>) {
-    let _one = broker.drain.change.lock().await;
-    let present = broker.machine.state().drain();
+async fn close(node: &Node, keeper: &DrainKeeper) {
+    let _one = keeper.change.lock().await;
+    let present = node.machine.state().drain();
     if !matches!(present, Some(Drain::Announced { .. })) {
         return;
     }
-    match propose(broker, Command::put_drain(Some(Drain::Closed))).await {
+    match propose(node, Command::put_drain(Some(Drain::Closed))).await {
         Ok(_) => tracing::info!("drain: new messages are refused"),
         // The next check tries again.
         Err(refusal) => tracing::warn!(
@@ -88,6 +90,14 @@ async fn close(broker: &Arc<Broker>) {
             "drain: failed to refuse new messages"
         ),
     }
+}
+
+/// Where to find what consumers still have to finish.
+#[derive(Clone, Debug)]
+pub(crate) struct Backlog {
+    pub node: Arc<Node>,
+    pub sessions: Arc<Sessions>,
+    pub timers: Arc<Upcoming>,
 }
 
 /// A value, and since when it has been the same.
@@ -107,11 +117,12 @@ impl<T: PartialEq> Lasting<T> {
 }
 
 /// Advances the drain from step to step for as long as the process runs.
-pub(crate) async fn run(broker: Arc<Broker>) {
+pub(crate) async fn run(keeper: Arc<DrainKeeper>, backlog: Backlog) {
+    let node = &backlog.node;
     let (mut steps, mut terms) = (Lasting(None), Lasting(None));
     loop {
         let begun = Instant::now();
-        let (step, term) = (broker.machine.state().drain(), broker.serving_term());
+        let (step, term) = (node.machine.state().drain(), node.serving_term());
         let (in_step, in_term) = (steps.note((step, term)), terms.note(term));
         let status = match (step, term) {
             (None, _) => None,
@@ -119,9 +130,9 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 closed: step == Drain::Closed,
                 ..DrainStatus::default()
             }),
-            (Some(step), Some(_)) => Some(look(&broker, step, in_step, in_term).await),
+            (Some(step), Some(_)) => Some(look(&keeper, &backlog, step, in_step, in_term).await),
         };
-        broker.drain.status.send_if_modified(|shown| {
+        keeper.status.send_if_modified(|shown| {
             let is_news = *shown != status;
             *shown = status;
             is_news
@@ -132,7 +143,8 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 
 /// Returns the status as the leader sees it. It has been in `step` for `in_step`, and has led for `in_term`.
 async fn look(
-    broker: &Arc<Broker>,
+    keeper: &DrainKeeper,
+    backlog: &Backlog,
     step: Drain,
     in_step: Duration,
     in_term: Duration,
@@ -146,14 +158,14 @@ async fn look(
     match step {
         Drain::Announced { notice_ms } => {
             if in_step >= Duration::from_millis(notice_ms) {
-                close(broker).await;
+                close(&backlog.node, keeper).await;
             }
             waits_for("producers to send elsewhere")
         }
         Drain::Closed if in_step < SETTLE_TIME => waits_for("the last messages to be stored"),
         Drain::Closed => {
-            let reader = Arc::clone(broker);
-            match broker.cold_reads.run(move || left(&reader)).await {
+            let reader = backlog.clone();
+            match backlog.node.cold_reads.run(move || left(&reader)).await {
                 Ok(left) => of_closed(left, in_term),
                 Err(error) => {
                     tracing::warn!(%error, "drain: failed to check what is left");
@@ -178,15 +190,16 @@ fn of_closed(mut left: Vec<String>, in_term: Duration) -> DrainStatus {
 
 /// Lists what consumers still have to finish. Without numbers, so that the status changes only when the list
 /// does.
-fn left(broker: &Broker) -> Vec<String> {
+fn left(backlog: &Backlog) -> Vec<String> {
     let mut left = Vec::new();
+    // Before the state is locked: the timers read it under their own lock.
+    let has_timers = backlog.timers.count() != Some(0);
     let groups: Vec<String> = {
-        let state = broker.machine.state();
-        let timers = broker.drain.timers.load(Ordering::Relaxed);
+        let state = backlog.node.machine.state();
         for (is_left, what) in [
             (state.half_messages.count() > 0, "open transactions"),
             (schedule::waiting_messages(&state) > 0, "delayed messages"),
-            (timers > 0, "timer messages"),
+            (has_timers, "timer messages"),
             (state.pops.count() > 0, "popped messages"),
         ] {
             left.extend(is_left.then(|| what.to_owned()));
@@ -196,7 +209,7 @@ fn left(broker: &Broker) -> Vec<String> {
         of_clients.cloned().collect()
     };
     let behind = groups.into_iter().filter_map(|group| {
-        let topic = topic_behind(broker, &group)?;
+        let topic = topic_behind(backlog, &group)?;
         Some(format!("consumer group {group} in topic {topic}"))
     });
     left.extend(behind.take(NAMED_MAX));
@@ -206,8 +219,8 @@ fn left(broker: &Broker) -> Vec<String> {
 /// Returns a topic that a consumer group has not fully consumed. A queue without a committed offset counts as
 /// unconsumed if the group has consumed other queues of the topic, if its members subscribe to the topic, or
 /// if it is the group's retry topic.
-fn topic_behind(broker: &Broker, group: &str) -> Option<String> {
-    let machine = &broker.machine;
+fn topic_behind(backlog: &Backlog, group: &str) -> Option<String> {
+    let machine = &backlog.node.machine;
     let known = Group::read(machine, group).topics;
     let behind = known.iter().find(|(_, queues)| {
         let mut queues = queues.iter();
@@ -217,7 +230,7 @@ fn topic_behind(broker: &Broker, group: &str) -> Option<String> {
         return Some(topic.clone());
     }
     let known = known.into_iter().map(|(topic, _)| topic);
-    let members = broker.sessions.consumer_group(group);
+    let members = backlog.sessions.consumer_group(group);
     let members = members.filter(ConsumerGroup::commits_offsets);
     let subscribed = members
         .into_iter()
@@ -251,15 +264,6 @@ fn has_messages(machine: &Machine, queue: u32, from: u64, end: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn nothing_is_done_before_the_index_of_timers_is_complete() {
-        let keeper = DrainKeeper::default();
-        assert!(keeper.timers.load(Ordering::Relaxed) > 0);
-        keeper.note_timers(0);
-        assert_eq!(keeper.timers.load(Ordering::Relaxed), 0);
-        assert_eq!(keeper.status(), None);
-    }
 
     #[test]
     fn a_new_leader_says_that_nothing_is_left_only_when_consumers_have_had_time_for_a_heartbeat() {

@@ -9,8 +9,8 @@ use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    broker::Broker,
     config::{Properties, differences},
+    node::Node,
 };
 
 /// Timeout for the leader to send its configuration.
@@ -19,19 +19,19 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Asks each new leader once, for as long as the process runs.
-pub(crate) async fn run(broker: Arc<Broker>) {
-    let consensus = broker.consensus();
+pub(crate) async fn run(node: Arc<Node>) {
+    let consensus = &node.consensus;
     let mut role = consensus.role();
     loop {
         let leader = match role.wait_for(|role| role.leader.is_some()).await {
             Ok(role) => role.leader.clone(),
             Err(_) => return,
         };
-        let Some(theirs) = keys_of_leader(&broker).await else {
+        let Some(theirs) = keys_of_leader(&node).await else {
             sleep(RETRY_PAUSE).await;
             continue;
         };
-        let own = Properties::parse(&broker.config().summary(), "this broker");
+        let own = Properties::parse(&node.config().summary(), "this broker");
         for text in own.iter().flat_map(|own| told(own, &theirs)) {
             tracing::warn!("{text}");
         }
@@ -42,11 +42,11 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 }
 
 /// Returns `None` if the leader does not answer.
-async fn keys_of_leader(broker: &Broker) -> Option<Properties> {
+async fn keys_of_leader(node: &Node) -> Option<Properties> {
     let command = RemotingCommand::request(RequestCode::GET_BROKER_CONFIG);
     let deadline = Instant::now() + LEADER_TIMEOUT;
-    let consensus = broker.consensus();
-    let asked = consensus.forward(broker.store_host, &command, deadline);
+    let consensus = &node.consensus;
+    let asked = consensus.forward(node.store_host, &command, deadline);
     let answer = asked.await.ok()??;
     if answer.code != ResponseCode::SUCCESS.0 {
         return None;

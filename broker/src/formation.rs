@@ -20,7 +20,7 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns once the formation id is saved in the folder `root`. It never changes after that.
-pub(crate) async fn run(node: Node, root: PathBuf, disk: Arc<dyn Disk>) {
+pub(crate) async fn run(node: Arc<Node>, root: PathBuf, disk: Arc<dyn Disk>) {
     // The same id for all attempts: the first may be committed although its outcome is unknown.
     let own = random_id();
     let formation = loop {

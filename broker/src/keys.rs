@@ -112,13 +112,13 @@ impl Keys {
     /// Maintains the index for as long as the process runs.
     pub(crate) async fn run(
         self: Arc<Self>,
-        node: Node,
+        node: Arc<Node>,
         config: Arc<BrokerConfig>,
         disk: Arc<dyn Disk>,
     ) {
         let dir = config.store_root.join(FOLDER);
         let index = loop {
-            let (reader, dir, disk) = (node.clone(), dir.clone(), Arc::clone(&disk));
+            let (reader, dir, disk) = (Arc::clone(&node), dir.clone(), Arc::clone(&disk));
             match blocking(move || open(&reader, &dir, disk)).await {
                 Ok(Ok(index)) => break Arc::new(index),
                 Ok(Err(error)) => {
@@ -140,10 +140,10 @@ impl Keys {
         tokio::join!(self.build(&node, &index), merge(&node, &index));
     }
 
-    async fn build(&self, node: &Node, index: &Arc<KeyIndex>) {
+    async fn build(&self, node: &Arc<Node>, index: &Arc<KeyIndex>) {
         loop {
             let began = Instant::now();
-            let (reader, builder) = (node.clone(), Arc::clone(index));
+            let (reader, builder) = (Arc::clone(node), Arc::clone(index));
             let Ok(step) = blocking(move || step(&reader, &builder)).await else {
                 return;
             };
@@ -180,10 +180,10 @@ fn open(node: &Node, dir: &Path, disk: Arc<dyn Disk>) -> Result<KeyIndex, StoreE
     KeyIndex::open(disk, dir, limits, log.first_index(), has_entry)
 }
 
-async fn merge(node: &Node, index: &Arc<KeyIndex>) {
+async fn merge(node: &Arc<Node>, index: &Arc<KeyIndex>) {
     loop {
         sleep(MERGE_INTERVAL).await;
-        let (reader, merger) = (node.clone(), Arc::clone(index));
+        let (reader, merger) = (Arc::clone(node), Arc::clone(index));
         let merged = blocking(move || {
             let log = reader.machine.log();
             while reader.accepts_message(ROOM_BYTES) && merger.merge_step(log.min_physical())? {}

@@ -12,7 +12,7 @@ use raftmq_state::{
 };
 use tokio::time::sleep;
 
-use crate::{broker::Broker, handler};
+use crate::{handler, node::Node};
 
 /// Interval between checks while members may support a higher level. A new group gets its level within one.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -20,21 +20,21 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const REST_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Raises the level for as long as the process runs. Idle while this node does not lead.
-pub(crate) async fn run(broker: Arc<Broker>) {
+pub(crate) async fn run(node: Arc<Node>) {
     loop {
-        broker.until_serving().await;
-        let level = broker.machine.level();
-        let wanted = broker.config().raft.feature_level_max.min(LEVEL_MAX);
+        node.until_serving().await;
+        let level = node.machine.level();
+        let wanted = node.config().raft.feature_level_max.min(LEVEL_MAX);
         if level >= wanted {
             sleep(REST_INTERVAL).await;
             continue;
         }
         sleep(CHECK_INTERVAL).await;
-        let common = broker.consensus().common_level();
+        let common = node.consensus.common_level();
         let Some(next) = next_level(level, wanted, common) else {
             continue;
         };
-        let raised = handler::propose(&broker, Command::RaiseLevel { level: next }).await;
+        let raised = handler::propose(&node, Command::RaiseLevel { level: next }).await;
         match raised {
             Ok(_) => tracing::info!(level = next, "feature level raised"),
             // The outcome may be unknown. The next check finds out.

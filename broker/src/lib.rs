@@ -4,8 +4,8 @@
 
 mod broker;
 pub mod cli;
-mod cold_read;
 mod console;
+mod disk_queue;
 mod disk_space;
 mod drain;
 mod equal_keys;
@@ -18,6 +18,7 @@ pub mod host;
 pub mod http;
 mod keys;
 mod levels;
+mod live_config;
 mod names;
 mod node;
 mod offset_commits;

@@ -35,11 +35,11 @@ pub(crate) async fn read(broker: &Arc<Broker>) -> NameReading {
     if !broker.is_serving() {
         return reading;
     }
-    let end_ms = broker.uptime_ms() + READ_TIMEOUT.as_millis() as u64;
+    let end_ms = broker.node.uptime_ms() + READ_TIMEOUT.as_millis() as u64;
     let reader = Arc::clone(broker);
     let read = async {
         let permit = Arc::clone(&broker.name_reads).acquire_owned().await;
-        let read = broker.cold_reads.run(move || {
+        let read = broker.node.cold_reads.run(move || {
             let read = replicated(&reader, end_ms);
             // Only now: the read goes on even if its caller has given up.
             drop(permit);
@@ -80,7 +80,7 @@ fn counted(broker: &Broker) -> NameReading {
 /// does not hold up the next one.
 fn replicated(broker: &Broker, end_ms: u64) -> Option<(Rows<2>, Rows<3>)> {
     let machine = &broker.machine;
-    let now_ms = broker.clock.now_ms();
+    let now_ms = broker.node.clock.now_ms();
     let members = broker.sessions.member_counts();
     let names: Vec<String> = {
         let state = machine.state();
@@ -92,7 +92,7 @@ fn replicated(broker: &Broker, end_ms: u64) -> Option<(Rows<2>, Rows<3>)> {
     for name in names {
         let group = Group::read(machine, &name);
         for (topic, queues) in &group.topics {
-            if broker.uptime_ms() > end_ms {
+            if broker.node.uptime_ms() > end_ms {
                 return None;
             }
             let lag = Lag::of(machine, queues);

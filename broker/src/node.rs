@@ -1,16 +1,27 @@
-//! This node of the Raft group: its replicated data, the way to change them, and the disk below. Background
-//! tasks take a [`Node`]; handlers reach it through the broker.
+//! This node of the Raft group: its configuration, its replicated data, the way to change them, and the disk
+//! below. It knows nothing of clients. Background tasks take a [`Node`]; handlers reach it through the broker.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
+
+use arc_swap::Guard;
+use tokio::time::Instant;
 
 use crate::{
-    config::BrokerConfig, disk_guard::DiskGuard, machine::Machine, metrics::Metrics,
-    proposer::Proposer, raft::Consensus,
+    clock::Clock, config::BrokerConfig, disk_guard::DiskGuard, disk_queue::DiskQueue,
+    live_config::LiveConfig, machine::Machine, metrics::Metrics, proposer::Proposer,
+    raft::Consensus,
 };
 
 /// Shared by all code that reads or changes replicated data.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Node {
+    /// The configuration, and its changes.
+    pub live_config: LiveConfig,
+    /// Address at which clients find the leader: `leaderServiceAddress`, else `brokerIP1:listenPort`. Part of
+    /// every offset message id.
+    pub store_host: SocketAddr,
+    /// Wall clock.
+    pub clock: Arc<dyn Clock>,
     /// State machine, consume queue, commit log.
     pub machine: Arc<Machine>,
     /// Raft.
@@ -18,26 +29,46 @@ pub(crate) struct Node {
     /// Proposes commands to the log.
     pub proposer: Arc<Proposer>,
     /// Tracks free disk space.
-    pub disk: Arc<DiskGuard>,
+    pub disk: DiskGuard,
+    /// Reads from disk, which must not run on worker threads.
+    pub cold_reads: DiskQueue,
     /// Prometheus metrics.
     pub metrics: Arc<Metrics>,
+    started: Instant,
 }
 
 impl Node {
-    /// Creates a node whose Raft has started.
-    pub(crate) fn new(
-        config: &BrokerConfig,
+    /// Creates a node whose Raft has started, and starts its proposer.
+    pub(crate) fn start(
+        config: BrokerConfig,
+        store_host: SocketAddr,
+        clock: Arc<dyn Clock>,
         machine: Arc<Machine>,
-        (consensus, proposer): (Arc<Consensus>, Arc<Proposer>),
+        consensus: Arc<Consensus>,
         metrics: Arc<Metrics>,
-    ) -> Self {
-        Self {
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            proposer: Proposer::start(&consensus, Arc::clone(&clock), Arc::clone(&metrics)),
+            disk: DiskGuard::new(&config),
+            live_config: LiveConfig::new(config, Arc::clone(&clock)),
+            store_host,
             machine,
             consensus,
-            proposer,
-            disk: Arc::new(DiskGuard::new(config)),
+            cold_reads: DiskQueue::for_cold_reads(),
+            started: Instant::now(),
+            clock,
             metrics,
-        }
+        })
+    }
+
+    /// Returns the current configuration.
+    pub(crate) fn config(&self) -> Guard<Arc<BrokerConfig>> {
+        self.live_config.current()
+    }
+
+    /// Returns the time since this node started. Unit: ms.
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Whether this node leads and has applied everything that was acknowledged before.

@@ -294,7 +294,7 @@ impl OffsetCommits {
     }
 
     /// Writes gathered commits for as long as the process runs.
-    pub(crate) async fn run(self: Arc<Self>, node: Node) {
+    pub(crate) async fn run(self: Arc<Self>, node: Arc<Node>) {
         loop {
             self.arrived.notified().await;
             tokio::select! {

@@ -27,8 +27,9 @@ use raftmq_store::StoreError;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    broker::Broker,
     handler::{Refusal, pop::ahead::Ahead, propose, send::reject, send_back::dead_letter},
+    node::Node,
+    pop_waits::PopWaits,
 };
 
 /// Messages and bytes read and stored in one batch.
@@ -72,19 +73,19 @@ impl Passed {
 }
 
 /// Redelivers popped messages for as long as the process runs. Idle while this node does not lead.
-pub(crate) async fn run(broker: Arc<Broker>) {
-    let mut changes = broker.machine.pop_changes();
+pub(crate) async fn run(node: Arc<Node>, waits: Arc<PopWaits>) {
+    let mut changes = node.machine.pop_changes();
     let mut passed = Passed::default();
     let mut ahead = Ahead::default();
     loop {
-        broker.until_serving().await;
+        node.until_serving().await;
         changes.borrow_and_update();
-        ahead.end(&broker).await;
-        let now_ms = broker.clock.now_ms();
+        ahead.end(&node).await;
+        let now_ms = node.clock.now_ms();
         // A full disk accepts no messages, so these are late.
-        let has_space = broker.accepts_message(RETRY_BYTES_MAX);
+        let has_space = node.accepts_message(RETRY_BYTES_MAX);
         let (due, next_ms) = {
-            let state = broker.machine.state();
+            let state = node.machine.state();
             let due = match has_space {
                 true => state.pops.due(now_ms, passed.count, RETRY_MESSAGES_MAX),
                 false => Vec::new(),
@@ -100,7 +101,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 CHECK_INTERVAL.min(Duration::from_millis(left))
             })
         } else {
-            let (failed, is_refused) = retry_all(&broker, due).await;
+            let (failed, is_refused) = retry_all(&node, &waits, due).await;
             passed.add(failed, now_ms);
             if !is_refused {
                 continue;
@@ -119,10 +120,10 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 type Found = (DuePop, Option<MessageRecord>);
 
 /// Redelivers these messages. Returns how many failed, and whether the log refused any.
-async fn retry_all(broker: &Arc<Broker>, due: Vec<DuePop>) -> (usize, bool) {
+async fn retry_all(node: &Arc<Node>, waits: &PopWaits, due: Vec<DuePop>) -> (usize, bool) {
     let all = due.len();
-    let reader = Arc::clone(broker);
-    let read = broker.cold_reads.run(move || read_all(&reader, due)).await;
+    let reader = Arc::clone(node);
+    let read = node.cold_reads.run(move || read_all(&reader, due)).await;
     let (found, failed) = match read {
         Ok(read) => read,
         Err(error) => {
@@ -139,7 +140,7 @@ async fn retry_all(broker: &Arc<Broker>, due: Vec<DuePop>) -> (usize, bool) {
     }
     let all = by_queue.into_iter().map(|(queue, found)| async move {
         let count = found.len();
-        let done = retry(broker, &queue, found).await;
+        let done = retry(node, waits, &queue, found).await;
         if let Err(refusal) = &done {
             let PopQueue { group, topic, .. } = &*queue;
             tracing::debug!(
@@ -159,11 +160,11 @@ async fn retry_all(broker: &Arc<Broker>, due: Vec<DuePop>) -> (usize, bool) {
 
 /// Reads one batch of records. Also returns the number of messages that cannot be read now, because that part
 /// of the log is damaged and under repair.
-fn read_all(broker: &Broker, due: Vec<DuePop>) -> (Vec<Found>, usize) {
+fn read_all(node: &Node, due: Vec<DuePop>) -> (Vec<Found>, usize) {
     let mut found = Vec::with_capacity(due.len());
     let (mut bytes, mut failed, mut last_error) = (0, 0, None);
     for due in due {
-        match read(broker, &due) {
+        match read(node, &due) {
             Ok(record) => {
                 bytes += record.as_ref().map_or(0, MessageRecord::encoded_bytes);
                 // The records may all go into one log entry, whose size is limited.
@@ -195,11 +196,12 @@ enum Next {
 
 /// Redelivers messages of one queue. Returns how many remain.
 async fn retry(
-    broker: &Arc<Broker>,
+    node: &Node,
+    waits: &PopWaits,
     queue: &PopQueue,
     found: Vec<Found>,
 ) -> Result<usize, Refusal> {
-    let mut destinations = Destinations::new(broker, queue);
+    let mut destinations = Destinations::new(node, queue);
     // The outcome of each message, with its queue offset and deadline.
     let mut tried = Vec::with_capacity(found.len());
     let mut messages = Vec::with_capacity(found.len());
@@ -217,7 +219,7 @@ async fn retry(
             Some(record) => {
                 let topic = destinations.topic(next).await?;
                 Some(again(
-                    broker,
+                    node,
                     record,
                     &due,
                     topic,
@@ -239,27 +241,27 @@ async fn retry(
         queue_id: queue.queue_id,
         messages,
     }));
-    let taken = match broker.proposer().propose(command.encode()).await? {
+    let taken = match node.proposer.propose(command.encode()).await? {
         Reply::Popped { taken } => taken,
         Reply::Rejected { reason } => return Err(reject(reason, &queue.topic)),
         _ => return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, "unexpected reply")),
     };
     // The retry topic may be new, so that no pop watches it yet.
-    broker.pop_waits.wake(&queue.group, &destinations.popped);
+    waits.wake(&queue.group, &destinations.popped);
     let (done, others): (Vec<_>, Vec<_>) =
         tried.into_iter().zip(taken).partition(|(_, done)| *done);
-    count(broker, queue, done.into_iter().map(|((next, ..), _)| next));
+    count(node, queue, done.into_iter().map(|((next, ..), _)| next));
     // Most of the others were acknowledged or got more time meanwhile.
     let names = (queue.group.as_str(), queue.topic.as_str(), queue.queue_id);
-    let state = broker.machine.state();
+    let state = node.machine.state();
     let left = others
         .iter()
         .filter(|((_, offset, due_ms), _)| state.pops.has_due(names, *offset, *due_ms));
     Ok(left.count())
 }
 
-fn count(broker: &Broker, queue: &PopQueue, done: impl Iterator<Item = Next>) {
-    let metrics = &broker.metrics.pops;
+fn count(node: &Node, queue: &PopQueue, done: impl Iterator<Item = Next>) {
+    let metrics = &node.metrics.pops;
     for next in done {
         match next {
             Next::Retry => metrics.retried_total.inc(),
@@ -278,16 +280,16 @@ fn count(broker: &Broker, queue: &PopQueue, done: impl Iterator<Item = Next>) {
 }
 
 /// Reads the record of a popped message. Returns `None` if the log has certainly deleted it.
-fn read(broker: &Broker, due: &DuePop) -> Result<Option<MessageRecord>, StoreError> {
+fn read(node: &Node, due: &DuePop) -> Result<Option<MessageRecord>, StoreError> {
     let queue = {
-        let state = broker.machine.state();
+        let state = node.machine.state();
         let topic = state.topic(&due.queue.topic);
         topic.and_then(|topic| Some(topic.queue(due.queue.queue_id)?.number))
     };
     let Some(queue) = queue else {
         return Ok(None);
     };
-    let index = broker.machine.index();
+    let index = node.machine.index();
     let Some(unit) = index.read(queue, due.queue_offset, 1)?.first().copied() else {
         return match due.queue_offset < index.bounds(queue).0 {
             true => Ok(None),
@@ -297,7 +299,7 @@ fn read(broker: &Broker, due: &DuePop) -> Result<Option<MessageRecord>, StoreErr
             )),
         };
     };
-    let bytes = match broker.machine.read_record(unit.physical_offset, unit.size) {
+    let bytes = match node.machine.read_record(unit.physical_offset, unit.size) {
         Err(StoreError::OutOfRange { .. }) => return Ok(None),
         read => read?,
     };
@@ -311,7 +313,7 @@ fn read(broker: &Broker, due: &DuePop) -> Result<Option<MessageRecord>, StoreErr
 
 /// Topics that receive the messages of one queue. They are created when first needed.
 struct Destinations<'a> {
-    broker: &'a Broker,
+    node: &'a Node,
     group: String,
     /// The topic that clients name to pop these messages.
     popped: String,
@@ -322,18 +324,18 @@ struct Destinations<'a> {
 }
 
 impl<'a> Destinations<'a> {
-    fn new(broker: &'a Broker, queue: &PopQueue) -> Self {
+    fn new(node: &'a Node, queue: &PopQueue) -> Self {
         let (group, topic) = (&queue.group, &queue.topic);
-        let is_v2 = broker.config().pops.retry_topic_v2;
+        let is_v2 = node.config().pops.retry_topic_v2;
         let of_retry = name::popped_topic(topic, group);
         let retry = match of_retry {
             Some(_) => topic.clone(),
             None if is_v2 => name::pop_retry_topic_v2(topic, group),
             None => name::pop_retry_topic_v1(topic, group),
         };
-        let config = broker.machine.state().group(group).cloned();
+        let config = node.machine.state().group(group).cloned();
         Self {
-            broker,
+            node,
             group: group.clone(),
             popped: of_retry.unwrap_or(topic).to_owned(),
             retry,
@@ -351,22 +353,22 @@ impl<'a> Destinations<'a> {
         let [retry, dead] = &mut self.known;
         let is_known = if is_dead { dead } else { retry };
         if !*is_known {
-            create(self.broker, &self.group, &topic, is_dead).await?;
+            create(self.node, &self.group, &topic, is_dead).await?;
             *is_known = true;
         }
         Ok(topic)
     }
 }
 
-async fn create(broker: &Broker, group: &str, topic: &str, is_dead: bool) -> Result<(), Refusal> {
-    if broker.machine.state().topic(topic).is_some() {
+async fn create(node: &Node, group: &str, topic: &str, is_dead: bool) -> Result<(), Refusal> {
+    if node.machine.state().topic(topic).is_some() {
         return Ok(());
     }
     let create = Command::PutTopic {
         config: TopicConfig::new(topic.to_owned(), 1, 6),
         only_if_absent: true,
     };
-    propose(broker, create).await?;
+    propose(node, create).await?;
     if !is_dead {
         // So that tools show the waiting messages as lag from the start.
         let begin = OffsetCommit {
@@ -377,14 +379,14 @@ async fn create(broker: &Broker, group: &str, topic: &str, is_dead: bool) -> Res
             mode: CommitMode::Max,
         };
         let commits = vec![begin];
-        propose(broker, Command::CommitOffsets { commits }).await?;
+        propose(node, Command::CommitOffsets { commits }).await?;
     }
     Ok(())
 }
 
 /// Builds the record to store, and returns it with its tags code.
 fn again(
-    broker: &Broker,
+    node: &Node,
     record: MessageRecord,
     due: &DuePop,
     topic: String,
@@ -399,9 +401,9 @@ fn again(
             if record.properties.get(PROPERTY_RETRY_TOPIC).is_none() {
                 record.properties.set(PROPERTY_RETRY_TOPIC, popped);
             }
-            dead_letter(broker, record, topic)
+            dead_letter(node, record, topic)
         }
-        Next::Retry | Next::Lost => retried(broker, record, due, topic),
+        Next::Retry | Next::Lost => retried(node, record, due, topic),
     };
     let mut bytes = BytesMut::with_capacity(record.encoded_bytes());
     if record.encode(&mut bytes).is_err() {
@@ -416,12 +418,7 @@ fn again(
     Ok((tags_code, bytes.freeze()))
 }
 
-fn retried(
-    broker: &Broker,
-    mut record: MessageRecord,
-    due: &DuePop,
-    topic: String,
-) -> MessageRecord {
+fn retried(node: &Node, mut record: MessageRecord, due: &DuePop, topic: String) -> MessageRecord {
     let properties = &mut record.properties;
     if properties.get(PROPERTY_FIRST_POP_TIME).is_none() {
         properties.set(PROPERTY_FIRST_POP_TIME, &due.popped_ms.to_string());
@@ -434,7 +431,7 @@ fn retried(
         queue_offset: 0,
         physical_offset: 0,
         store_timestamp_ms: 0,
-        store_host: broker.store_host,
+        store_host: node.store_host,
         reconsume_times: record.reconsume_times.saturating_add(more),
         ..record
     }

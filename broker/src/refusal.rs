@@ -8,7 +8,7 @@ use raftmq_remoting::{
 };
 use raftmq_store::StoreError;
 
-use crate::{budget::NoRoom, cold_read::ColdReadError, proposer::SubmitError};
+use crate::{budget::NoRoom, disk_queue::DiskQueueError, proposer::SubmitError};
 
 /// A refusal: response code and remark.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -133,8 +133,8 @@ impl From<StoreError> for Refusal {
     }
 }
 
-impl From<ColdReadError> for Refusal {
-    fn from(error: ColdReadError) -> Self {
+impl From<DiskQueueError> for Refusal {
+    fn from(error: DiskQueueError) -> Self {
         Self::new(ResponseCode::SYSTEM_ERROR, format!("read the log: {error}"))
     }
 }

@@ -20,11 +20,13 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_remoting::name::TIMER_TOPIC;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
 use crate::{
-    broker::Broker, checkpoint::RollPoint, host::blocking, machine::Machine, raft::Consensus,
-    schedule,
+    checkpoint::RollPoint, host::blocking, machine::Machine, node::Node, schedule, timers::Upcoming,
 };
 
 /// Interval between cleanups. RocketMQ's `cleanResourceInterval`, 10 s.
@@ -152,43 +154,42 @@ impl Situation {
     }
 }
 
-/// Cleans up for as long as the process runs.
-pub(crate) async fn run(broker: Arc<Broker>) {
+/// Cleans up for as long as the process runs, and at once when `asked` is notified.
+pub(crate) async fn run(node: Arc<Node>, timers: Arc<Upcoming>, asked: Arc<Notify>) {
     let mut cleaned = Instant::now();
-    let newest_ms = broker.machine.last_store_timestamp_ms();
-    let mut age = Age::begin(newest_ms, broker.clock.now_ms());
+    let newest_ms = node.machine.last_store_timestamp_ms();
+    let mut age = Age::begin(newest_ms, node.clock.now_ms());
     let mut left = None;
     loop {
         let asked = tokio::select! {
             biased;
-            () = broker.clean_asked.notified() => true,
+            () = asked.notified() => true,
             () = sleep(FORCED_INTERVAL) => false,
         };
-        let consensus = Arc::clone(broker.consensus());
-        let situation = observe(&broker, &mut age, asked);
+        let situation = observe(&node, &mut age, asked);
         let is_forced = situation
             .clean_forcibly
             .is_some_and(|limit| situation.disk_used > limit);
         let is_damaged = situation.gone_until.is_some();
         if asked || is_forced || is_damaged || cleaned.elapsed() >= CLEAN_INTERVAL {
-            clean(&broker, &consensus, situation).await;
-            leave_damaged_index(&broker, &mut left).await;
+            clean(&node, &timers, situation).await;
+            leave_damaged_index(&node, &mut left).await;
             cleaned = Instant::now();
         }
     }
 }
 
-async fn clean(broker: &Arc<Broker>, consensus: &Arc<Consensus>, mut situation: Situation) {
-    let log = broker.machine.log();
+async fn clean(node: &Arc<Node>, timers: &Arc<Upcoming>, mut situation: Situation) {
+    let (log, consensus) = (node.machine.log(), &node.consensus);
     let rolls = consensus.checkpoints().rolls();
     let purged = log.purged_id().map(|id| id.index);
     let mut decided = decide(situation, &rolls, purged);
     if decided.is_some() {
         if situation.is_patient() {
-            situation.popped_from = popped_from(broker).await;
+            situation.popped_from = popped_from(node).await;
         }
         if situation.keeps_waiting() {
-            situation.waiting_from = waiting_from(broker).await;
+            situation.waiting_from = waiting_from(node, timers).await;
         }
         decided = decide(situation, &rolls, purged);
     }
@@ -205,13 +206,13 @@ async fn clean(broker: &Arc<Broker>, consensus: &Arc<Consensus>, mut situation: 
         }
         let begin = log.min_physical();
         let removed = before.iter().filter(|base| **base < begin).count();
-        let counter = &broker.metrics.log.segments_removed_total;
+        let counter = &node.metrics.log.segments_removed_total;
         counter.inc_by(removed as u64);
     }
-    broker.machine.index().set_min_physical(log.min_physical());
+    node.machine.index().set_min_physical(log.min_physical());
     let (checkpoints, index) = (
         Arc::clone(consensus.checkpoints()),
-        Arc::clone(broker.machine.index()),
+        Arc::clone(node.machine.index()),
     );
     let tidied = blocking(move || {
         checkpoints.hold_reserve();
@@ -220,7 +221,7 @@ async fn clean(broker: &Arc<Broker>, consensus: &Arc<Consensus>, mut situation: 
     match tidied.await {
         Ok(Ok(0)) => {}
         Ok(Ok(files)) => {
-            broker.metrics.log.damages_total.inc_by(files as u64);
+            node.metrics.log.damages_total.inc_by(files as u64);
             tracing::error!(
                 files,
                 "the consume queue is damaged, and some messages cannot be pulled from this broker; restart it to \
@@ -238,11 +239,11 @@ async fn clean(broker: &Arc<Broker>, consensus: &Arc<Consensus>, mut situation: 
 
 /// Transfers the leadership if this node's consume queue is damaged, so that consumers cannot get some
 /// messages here. Each node has its own consume queue. `left` is the time of the last attempt.
-async fn leave_damaged_index(broker: &Broker, left: &mut Option<Instant>) {
-    let consensus = broker.consensus();
+async fn leave_damaged_index(node: &Node, left: &mut Option<Instant>) {
+    let consensus = &node.consensus;
     let is_early = left.is_some_and(|left| left.elapsed() < LEAVE_INTERVAL);
     let is_alone = consensus.status().borrow().voters.len() < 2;
-    if is_early || is_alone || !broker.is_serving() || !broker.machine.index().is_damaged() {
+    if is_early || is_alone || !node.is_serving() || !node.machine.index().is_damaged() {
         return;
     }
     *left = Some(Instant::now());
@@ -258,8 +259,8 @@ async fn leave_damaged_index(broker: &Broker, left: &mut Option<Instant>) {
 }
 
 /// Returns the address of the oldest message that a consumer has popped.
-async fn popped_from(broker: &Arc<Broker>) -> Option<u64> {
-    let reader = Arc::clone(broker);
+async fn popped_from(node: &Arc<Node>) -> Option<u64> {
+    let reader = Arc::clone(node);
     let oldest = blocking(move || {
         let queues = reader.machine.state().popped_queues();
         oldest_in(&reader.machine, queues)
@@ -280,8 +281,8 @@ fn oldest_in(machine: &Machine, queues: Vec<(u32, u64)>) -> Option<u64> {
 }
 
 /// Returns a lower bound for the addresses of delayed and timer messages waiting for delivery.
-async fn waiting_from(broker: &Arc<Broker>) -> Option<u64> {
-    let reader = Arc::clone(broker);
+async fn waiting_from(node: &Arc<Node>, upcoming: &Arc<Upcoming>) -> Option<u64> {
+    let (reader, upcoming) = (Arc::clone(node), Arc::clone(upcoming));
     let oldest = blocking(move || {
         let (mut queues, timers) = {
             let state = reader.machine.state();
@@ -290,7 +291,7 @@ async fn waiting_from(broker: &Arc<Broker>) -> Option<u64> {
             (schedule::waiting_from(&state), timers)
         };
         let timer = timers.and_then(|queue| {
-            let (oldest, next) = reader.upcoming_timers.oldest(queue);
+            let (oldest, next) = upcoming.oldest(queue);
             queues.push((queue, next));
             oldest
         });
@@ -301,12 +302,12 @@ async fn waiting_from(broker: &Arc<Broker>) -> Option<u64> {
     oldest.await.ok().flatten()
 }
 
-fn observe(broker: &Broker, age: &mut Age, asked: bool) -> Situation {
-    let config = broker.config();
-    let log = broker.machine.log();
+fn observe(node: &Node, age: &mut Age, asked: bool) -> Situation {
+    let config = node.config();
+    let log = node.machine.log();
     let gone_until = log.damage().gone_until();
-    let now_ms = broker.clock.now_ms();
-    let hour = (now_ms + broker.clock.local_offset_ms()) / MS_PER_HOUR % 24;
+    let now_ms = node.clock.now_ms();
+    let hour = (now_ms + node.clock.local_offset_ms()) / MS_PER_HOUR % 24;
     let retention = &config.retention;
     let is_delete_hour = retention
         .delete_when_hours
@@ -319,7 +320,7 @@ fn observe(broker: &Broker, age: &mut Age, asked: bool) -> Situation {
         popped_from: None,
         waiting_from: None,
         waiting_ms: config.timers.roll_window_sec.saturating_mul(1_000),
-        disk_used: broker.node.disk.used_percent(),
+        disk_used: node.disk.used_percent(),
         reserved_ms: retention.reserved_ms(),
         max_used: retention.max_used_ratio,
         clean_forcibly: retention

@@ -57,7 +57,6 @@ use crate::{
     namesrv::{self, Routes},
     net::{Listener, Net, TcpNet},
     node::Node,
-    proposer::Proposer,
     raft::{Consensus, ConsensusParts},
     server::{self, ForwardedRequests, serve_further_ports},
     status::NodeAddresses,
@@ -160,20 +159,16 @@ pub async fn run_broker_on(
         return Ok(());
     }
     let namesrv = own_namesrv(&config, &consensus).await?;
-    let proposer = Proposer::start(&consensus, Arc::clone(&clock), Arc::clone(&metrics));
     let broker = Broker::new(BrokerParts {
         routes: Routes::new(Arc::clone(&net), name_servers(&config)),
-        node: Node::new(&config, machine, (consensus, proposer), metrics),
-        config,
-        store_host,
-        clock,
+        node: Node::start(config, store_host, clock, machine, consensus, metrics),
         long_poll,
         namesrv,
         part,
     });
     forwards.begin(&broker);
     // Before the first client connects: its message might already be too much for the disk.
-    disk_space::look(&broker);
+    disk_space::look(&broker.node);
     host.admin
         .send_replace(Some(Arc::new(Admin(Arc::clone(&broker)))));
     serve_until(broker, net, disk, client_ports, http, shutdown).await
@@ -212,7 +207,7 @@ async fn serve_until(
         let stopping = unregistering.clone();
         tokio::spawn(register_send_only(Arc::clone(&broker), net, stopping))
     });
-    let mut tasks = background_tasks(&broker, disk);
+    let mut tasks = background_tasks(&broker, &disk);
     let served = Arc::clone(&broker);
     let clients = server::serve(served, client_listener, None, clients_leaving);
     let mut clients = tokio::spawn(clients);

@@ -17,7 +17,7 @@ use raftmq_state::{Command, Reply, State};
 use raftmq_store::StoreError;
 use tokio::time::sleep;
 
-use crate::{broker::Broker, proposer::SubmitError, timers::DamagedPlaces};
+use crate::{node::Node, proposer::SubmitError, timers::DamagedPlaces};
 
 /// Interval between checks. RocketMQ also checks every 100 ms.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -28,33 +28,33 @@ const DELIVER_BYTES_MAX: usize = 1 << 20;
 const CLOCK_TOLERANCE_MS: i64 = 60_000;
 
 /// Delivers due messages for as long as the process runs. Idle while this node does not lead.
-pub(crate) async fn run(broker: Arc<Broker>) {
+pub(crate) async fn run(node: Arc<Node>) {
     let mut damaged = DamagedPlaces::default();
     loop {
-        broker.until_serving().await;
+        node.until_serving().await;
         sleep(CHECK_INTERVAL).await;
-        while deliver_all(&broker, &mut damaged).await {}
+        while deliver_all(&node, &mut damaged).await {}
     }
 }
 
 /// Delivers one batch of each level, so that a level with a million messages does not block the others.
 /// Returns whether there may be more.
-async fn deliver_all(broker: &Arc<Broker>, damaged: &mut DamagedPlaces) -> bool {
+async fn deliver_all(node: &Arc<Node>, damaged: &mut DamagedPlaces) -> bool {
     let mut has_more = false;
-    for level in 1..=levels(broker) {
+    for level in 1..=levels(node) {
         // A full disk accepts no messages, so these are late.
-        if !broker.is_serving() || !broker.accepts_message(DELIVER_BYTES_MAX) {
+        if !node.is_serving() || !node.accepts_message(DELIVER_BYTES_MAX) {
             return false;
         }
-        has_more |= deliver_due(broker, level, damaged).await;
+        has_more |= deliver_due(node, level, damaged).await;
     }
     has_more
 }
 
 /// Returns the number of levels that may have messages, including levels that are no longer in
 /// `messageDelayLevel`. Each message has its own due time.
-fn levels(broker: &Broker) -> u32 {
-    let state = broker.machine.state();
+fn levels(node: &Node) -> u32 {
+    let state = node.machine.state();
     let queues = state.topic(SCHEDULE_TOPIC).map(|topic| topic.queues.len());
     u32::try_from(queues.unwrap_or(0)).unwrap_or(u32::MAX)
 }
@@ -102,13 +102,12 @@ enum Found {
 }
 
 /// Delivers one batch of `level`. Returns whether there may be more.
-async fn deliver_due(broker: &Arc<Broker>, level: u32, damaged: &mut DamagedPlaces) -> bool {
-    let Some(waiting) = Waiting::of(broker, level).filter(|waiting| waiting.may_be_due(broker))
-    else {
+async fn deliver_due(node: &Arc<Node>, level: u32, damaged: &mut DamagedPlaces) -> bool {
+    let Some(waiting) = Waiting::of(node, level).filter(|waiting| waiting.may_be_due(node)) else {
         return false;
     };
-    let reader = Arc::clone(broker);
-    let found = broker.cold_reads.run(move || waiting.find_due(&reader));
+    let reader = Arc::clone(node);
+    let found = node.cold_reads.run(move || waiting.find_due(&reader));
     let due = match found.await {
         Ok(Ok(Found::Due(due))) => due,
         Ok(Ok(Found::Nothing)) => return false,
@@ -142,7 +141,7 @@ async fn deliver_due(broker: &Arc<Broker>, level: u32, damaged: &mut DamagedPlac
         next: due.next,
         records: due.records,
     };
-    match broker.proposer().propose(command.encode()).await {
+    match node.proposer.propose(command.encode()).await {
         Ok(Reply::Rejected { reason }) => {
             tracing::error!(level, %reason, "failed to deliver delayed messages");
             false
@@ -155,7 +154,7 @@ async fn deliver_due(broker: &Arc<Broker>, level: u32, damaged: &mut DamagedPlac
                     lost,
                     "lost delayed messages: they are no longer in the log, or damaged"
                 );
-                broker.metrics.timers.lost_total.inc_by(lost);
+                node.metrics.timers.lost_total.inc_by(lost);
             }
             true
         }
@@ -180,9 +179,9 @@ struct Waiting {
 }
 
 impl Waiting {
-    fn of(broker: &Broker, level: u32) -> Option<Self> {
-        let delays_ms = &broker.config().message_delay_levels;
-        let state = broker.machine.state();
+    fn of(node: &Node, level: u32) -> Option<Self> {
+        let delays_ms = &node.config().message_delay_levels;
+        let state = node.machine.state();
         let topic = state.topic(SCHEDULE_TOPIC)?;
         Some(Self {
             queue: topic.queue(level - 1)?.number,
@@ -193,8 +192,8 @@ impl Waiting {
 
     /// Whether a read that may block on the disk is worthwhile. If the first unit is in memory, it tells at
     /// once.
-    fn may_be_due(&self, broker: &Broker) -> bool {
-        let index = broker.machine.index();
+    fn may_be_due(&self, node: &Node) -> bool {
+        let index = node.machine.index();
         if !index.is_in_memory(self.queue, self.expected) {
             return true;
         }
@@ -202,18 +201,18 @@ impl Waiting {
         first.is_ok_and(|units| {
             units
                 .first()
-                .is_some_and(|unit| is_due(unit.tags_code, now(broker), self.delay_ms))
+                .is_some_and(|unit| is_due(unit.tags_code, now(node), self.delay_ms))
         }) || index.bounds(self.queue).0 > self.expected
     }
 
-    fn find_due(&self, broker: &Broker) -> Result<Found, StoreError> {
-        let index = broker.machine.index();
+    fn find_due(&self, node: &Node) -> Result<Found, StoreError> {
+        let index = node.machine.index();
         let (min, max) = index.bounds(self.queue);
         if self.expected >= max {
             return Ok(Found::Nothing);
         }
         let from = self.expected.max(min);
-        let now = now(broker);
+        let now = now(node);
         let mut due = Due {
             expected: self.expected,
             next: from,
@@ -225,7 +224,7 @@ impl Waiting {
             if !is_due(unit.tags_code, now, self.delay_ms) || bytes > DELIVER_BYTES_MAX {
                 break;
             }
-            let record = match broker.machine.read_record(unit.physical_offset, unit.size) {
+            let record = match node.machine.read_record(unit.physical_offset, unit.size) {
                 Ok(record) => record,
                 Err(StoreError::OutOfRange { .. }) => {
                     due.next += 1;
@@ -238,8 +237,8 @@ impl Waiting {
             };
             bytes += record.len();
             due.next += 1;
-            match real_record(broker, &record) {
-                Some(real) if has_queue(broker, &real.1) => due.records.push((real.0, real.2)),
+            match real_record(node, &record) {
+                Some(real) if has_queue(node, &real.1) => due.records.push((real.0, real.2)),
                 Some(real) => {
                     tracing::warn!(
                         topic = real.1.topic,
@@ -270,12 +269,12 @@ fn is_due(due_ms: i64, now_ms: i64, delay_ms: Option<u64>) -> bool {
     due_ms <= now_ms || delay_ms.is_some_and(is_too_late)
 }
 
-fn now(broker: &Broker) -> i64 {
-    i64::try_from(broker.clock.now_ms()).unwrap_or(i64::MAX)
+fn now(node: &Node) -> i64 {
+    i64::try_from(node.clock.now_ms()).unwrap_or(i64::MAX)
 }
 
-fn has_queue(broker: &Broker, real: &MessageRecord) -> bool {
-    let state = broker.machine.state();
+fn has_queue(node: &Node, real: &MessageRecord) -> bool {
+    let state = node.machine.state();
     state
         .topic(&real.topic)
         .is_some_and(|topic| topic.queue(real.queue_id).is_some())
@@ -283,12 +282,12 @@ fn has_queue(broker: &Broker, real: &MessageRecord) -> bool {
 
 /// Builds the message for its real topic. The properties of the delay stay, because consumers read the delay
 /// level from them.
-fn real_record(broker: &Broker, record: &Bytes) -> Option<(i64, MessageRecord, Bytes)> {
+fn real_record(node: &Node, record: &Bytes) -> Option<(i64, MessageRecord, Bytes)> {
     let mut message = MessageRecord::decode(record).ok()?;
     let queue_id = message.properties.get(PROPERTY_REAL_QUEUE_ID)?;
     let queue_id = queue_id.parse().ok()?;
     message.topic = message.properties.get(PROPERTY_REAL_TOPIC)?.to_owned();
-    message.queue_id = broker
+    message.queue_id = node
         .machine
         .state()
         .topics

@@ -65,7 +65,7 @@ pub(crate) struct Client {
     /// The same time on the monotonic clock.
     pub seen: Instant,
     /// Accounts for the memory of the heartbeat until a later one replaces it.
-    pub _memory: Arc<Permit>,
+    pub memory: Arc<Permit>,
 }
 
 /// Clients by id and connection. A client that reconnects may be here twice for a while, and is gone when its
@@ -81,10 +81,11 @@ pub(crate) struct ConsumerGroup {
     pub message_model: String,
     /// `CONSUME_FROM_LAST_OFFSET` and so on.
     pub consume_from_where: String,
-    /// The members.
     pub clients: Clients,
     /// Subscriptions by topic; the newest version of each wins.
     pub subscriptions: BTreeMap<String, SubscriptionData>,
+    /// By topic, the memory of a heartbeat that had this subscription. A subscription can outlive its heartbeat.
+    charges: BTreeMap<String, Arc<Permit>>,
 }
 
 #[derive(Debug, Default)]
@@ -131,6 +132,7 @@ impl ConsumerGroup {
         self.consume_type.clone_from(&data.consume_type);
         self.message_model.clone_from(&data.message_model);
         self.consume_from_where.clone_from(&data.consume_from_where);
+        let memory = Arc::clone(&client.memory);
         let known = self.clients.insert(client.key(), client);
         let mut changed = known.is_none();
         if !with_topics {
@@ -141,13 +143,16 @@ impl ConsumerGroup {
                 Some(known) if subscription.sub_version > known.sub_version => {
                     *known = subscription.clone();
                 }
-                Some(_) => {}
+                Some(known) if known == subscription => {}
+                Some(_) => continue,
                 None => {
                     self.subscriptions
                         .insert(subscription.topic.clone(), subscription.clone());
                     changed = true;
                 }
             }
+            self.charges
+                .insert(subscription.topic.clone(), Arc::clone(&memory));
         }
         let wanted: BTreeSet<&String> = data
             .subscription_data_set
@@ -156,6 +161,7 @@ impl ConsumerGroup {
             .collect();
         let before = self.subscriptions.len();
         self.subscriptions.retain(|topic, _| wanted.contains(topic));
+        self.charges.retain(|topic, _| wanted.contains(topic));
         changed || self.subscriptions.len() != before
     }
 }

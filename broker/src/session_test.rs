@@ -16,7 +16,7 @@ fn said(client_id: &str, connection: &Arc<Connection>, bytes: usize) -> Client {
     Client {
         client_id: client_id.to_owned(),
         connection: Arc::clone(connection),
-        _memory: Arc::new(connection.account.take(Holder::Sessions, bytes)),
+        memory: Arc::new(connection.account.take(Holder::Sessions, bytes)),
         language: 0,
         version: 0,
         last_update_ms: 0,
@@ -88,6 +88,41 @@ async fn a_connection_is_unregistered_alone() {
     assert_eq!(leave(2), changed(&["g"]));
     assert!(!sessions.has_consumers("g"));
     assert!(sessions.all_producers().is_empty());
+}
+
+#[tokio::test]
+async fn a_subscription_stays_charged_for_as_long_as_it_is_kept() {
+    let sessions = Sessions::default();
+    let connection = Arc::new(Connection::without_client(1));
+    let held_after = |expression: &str, sub_version, bytes| {
+        let subscription = SubscriptionData {
+            topic: "T".to_owned(),
+            sub_string: expression.to_owned(),
+            sub_version,
+            ..Default::default()
+        };
+        let consumer = ConsumerData {
+            group_name: "g".to_owned(),
+            subscription_data_set: vec![subscription],
+            ..Default::default()
+        };
+        let data = HeartbeatData {
+            consumer_data_set: vec![consumer],
+            ..Default::default()
+        };
+        sessions.heartbeat(&data, &said("c", &connection, bytes));
+        connection.account.held_bytes()
+    };
+    assert_eq!(held_after("long", 1, 700), 700);
+    assert_eq!(
+        held_after("long", 1, 700),
+        700,
+        "repeated, and charged once"
+    );
+    assert_eq!(held_after("*", 1, 10), 710, "the long one is kept");
+    assert_eq!(held_after("*", 2, 10), 10);
+    sessions.connection_closed(1);
+    assert_eq!(connection.account.held_bytes(), 0);
 }
 
 #[tokio::test]

@@ -40,7 +40,7 @@ use tokio::time::sleep;
 
 pub(crate) use self::{damaged::DamagedPlaces, upcoming::Upcoming};
 use self::{rounds::Rounds, upcoming::Pending};
-use crate::{broker::Broker, config::BrokerConfig};
+use crate::{config::BrokerConfig, node::Node};
 
 /// Folder of the due index below the store's.
 const FOLDER: &str = "timer";
@@ -85,6 +85,8 @@ struct Due {
     next: u64,
     /// Address of the newest indexed message.
     newest: u64,
+    /// Number of messages when the index was last complete.
+    count: Option<u64>,
     damaged: DamagedPlaces,
     rounds: Rounds,
     disk: Arc<dyn Disk>,
@@ -125,8 +127,8 @@ struct Waiting {
 }
 
 /// Delivers timer messages for as long as the process runs. A node that does not lead only keeps its index.
-pub(crate) async fn run(broker: Arc<Broker>, disk: Arc<dyn Disk>) {
-    let dir = broker.config().store_root.join(FOLDER);
+pub(crate) async fn run(node: Arc<Node>, upcoming: Arc<Upcoming>, disk: Arc<dyn Disk>) {
+    let dir = node.config().store_root.join(FOLDER);
     let due = Arc::new(Mutex::new(Due {
         index: None,
         queue: None,
@@ -134,19 +136,20 @@ pub(crate) async fn run(broker: Arc<Broker>, disk: Arc<dyn Disk>) {
         newest: 0,
         damaged: DamagedPlaces::default(),
         rounds: Rounds::default(),
+        count: None,
         disk,
         dir,
     }));
-    broker.upcoming_timers.publish(due.clone());
+    upcoming.publish(due.clone());
     let mut messages_max = DELIVER_MESSAGES_MAX;
-    let mut changes = broker.machine.timer_changes();
-    let mut role = broker.consensus().role();
+    let mut changes = node.machine.timer_changes();
+    let mut role = node.consensus.role();
     loop {
         changes.borrow_and_update();
         let serving = role.borrow_and_update().serving;
-        let pause = match look(&broker, &due, serving, messages_max).await {
+        let pause = match look(&node, &due, serving, messages_max).await {
             Ok(Found::Behind) => continue,
-            Ok(Found::Due(look)) => match deliver(&broker, look).await {
+            Ok(Found::Due(look)) => match deliver(&node, look).await {
                 Delivered::Done => {
                     messages_max = DELIVER_MESSAGES_MAX;
                     continue;
@@ -159,7 +162,7 @@ pub(crate) async fn run(broker: Arc<Broker>, disk: Arc<dyn Disk>) {
                 }
                 Delivered::Failed => RETRY_PAUSE,
             },
-            Ok(Found::Nothing(next_ms)) => until(&broker, next_ms),
+            Ok(Found::Nothing(next_ms)) => until(&node, next_ms),
             Err(error) => {
                 tracing::error!(%error, "failed to look for due timer messages");
                 CHECK_INTERVAL
@@ -174,8 +177,8 @@ pub(crate) async fn run(broker: Arc<Broker>, disk: Arc<dyn Disk>) {
     }
 }
 
-fn until(broker: &Broker, next_ms: Option<u64>) -> Duration {
-    let left = next_ms.map(|next| next.saturating_sub(broker.clock.now_ms()));
+fn until(node: &Node, next_ms: Option<u64>) -> Duration {
+    let left = next_ms.map(|next| next.saturating_sub(node.clock.now_ms()));
     left.map_or(CHECK_INTERVAL, |left| {
         // At least 1 ms: a message that is due but cannot be delivered now must not cause a busy loop.
         CHECK_INTERVAL.min(Duration::from_millis(left.max(1)))
@@ -184,13 +187,13 @@ fn until(broker: &Broker, next_ms: Option<u64>) -> Duration {
 
 /// Updates the index and queries it, on a thread that may block on the disk.
 async fn look(
-    broker: &Arc<Broker>,
+    node: &Arc<Node>,
     due: &Arc<Mutex<Due>>,
     serving: bool,
     messages_max: usize,
 ) -> Result<Found, Box<dyn std::error::Error + Send + Sync>> {
-    let (reader, due) = (Arc::clone(broker), Arc::clone(due));
-    let found = broker.cold_reads.run(move || {
+    let (reader, due) = (Arc::clone(node), Arc::clone(due));
+    let found = node.cold_reads.run(move || {
         let mut due = due.lock().unwrap_or_else(PoisonError::into_inner);
         let found = due.look(&reader, serving, messages_max);
         if let Err(StoreError::Corrupt { .. }) = &found {
@@ -205,12 +208,12 @@ async fn look(
 impl Due {
     fn look(
         &mut self,
-        broker: &Broker,
+        node: &Node,
         serving: bool,
         messages_max: usize,
     ) -> Result<Found, StoreError> {
         let (queue, delivered) = {
-            let state = broker.machine.state();
+            let state = node.machine.state();
             let topic = state.topic(TIMER_TOPIC);
             let queue = topic.and_then(|topic| topic.queue(0));
             (queue.map(|queue| queue.number), state.timers.delivered())
@@ -228,10 +231,10 @@ impl Due {
             return Ok(Found::Nothing(None));
         };
         index.remove_through((delivered.due_ms, delivered.physical_offset))?;
-        let (min, max) = broker.machine.index().bounds(queue);
+        let (min, max) = node.machine.index().bounds(queue);
         self.next = self.next.max(min);
         if self.next < max {
-            let units = broker.machine.index().read(queue, self.next, TAKE_UNITS)?;
+            let units = node.machine.index().read(queue, self.next, TAKE_UNITS)?;
             let taken: Vec<TimerUnit> = units
                 .iter()
                 .map(|unit| TimerUnit {
@@ -249,22 +252,22 @@ impl Due {
                 return Ok(Found::Behind);
             }
         }
-        let metrics = &broker.metrics.timers;
+        let metrics = &node.metrics.timers;
         let waiting = i64::try_from(index.len()).unwrap_or(i64::MAX);
         metrics.waiting.set(waiting);
-        broker.drain.note_timers(index.len());
+        self.count = Some(index.len());
         let bytes = i64::try_from(index.file_bytes()).unwrap_or(i64::MAX);
         metrics.index_bytes.set(bytes);
         // A full disk accepts no messages, so these are late. Check again after the usual interval.
-        if !serving || !broker.accepts_message(DELIVER_BYTES_MAX) {
+        if !serving || !node.accepts_message(DELIVER_BYTES_MAX) {
             return Ok(Found::Nothing(None));
         }
-        let due = self.first_due(broker.clock.now_ms(), delivered, messages_max)?;
+        let due = self.first_due(node.clock.now_ms(), delivered, messages_max)?;
         if due.is_empty() {
             let next = self.first(1)?;
             return Ok(Found::Nothing(next.first().map(|unit| unit.due_ms)));
         }
-        let waiting = self.read(broker, &due);
+        let waiting = self.read(node, &due);
         if waiting.is_empty() {
             return Ok(Found::Nothing(None));
         }
@@ -300,7 +303,7 @@ impl Due {
     }
 
     /// Reads the records for one command. Returns none while the first one cannot be read.
-    fn read(&mut self, broker: &Broker, due: &[TimerUnit]) -> Vec<Waiting> {
+    fn read(&mut self, node: &Node, due: &[TimerUnit]) -> Vec<Waiting> {
         let mut waiting = Vec::with_capacity(due.len());
         let mut bytes = 0;
         for unit in due {
@@ -308,7 +311,7 @@ impl Due {
                 break;
             }
             bytes += unit.size as usize;
-            let record = match broker.machine.read_record(unit.physical_offset, unit.size) {
+            let record = match node.machine.read_record(unit.physical_offset, unit.size) {
                 Ok(record) => MessageRecord::decode(&record).ok(),
                 Err(StoreError::OutOfRange { .. }) => None,
                 // Those before it are delivered first.
@@ -344,7 +347,7 @@ struct Batch {
 }
 
 /// Delivers one batch.
-async fn deliver(broker: &Arc<Broker>, look: Look) -> Delivered {
+async fn deliver(node: &Arc<Node>, look: Look) -> Delivered {
     let Some(last) = look.waiting.last().map(|last| last.unit) else {
         return Delivered::Done;
     };
@@ -352,7 +355,7 @@ async fn deliver(broker: &Arc<Broker>, look: Look) -> Delivered {
         due_ms: last.due_ms,
         physical_offset: last.physical_offset,
     };
-    let (recalls, batch) = compose(broker, look.waiting, next);
+    let (recalls, batch) = compose(node, look.waiting, next);
     let command = Command::Waiting(WaitingCommand::DeliverTimers {
         // The progress at the time of the lookup. An earlier delivery with an unknown outcome may still be
         // applied in between, and has then delivered some of these messages.
@@ -362,7 +365,7 @@ async fn deliver(broker: &Arc<Broker>, look: Look) -> Delivered {
         recalls,
         records: batch.records,
     });
-    match broker.proposer().propose(command.encode()).await {
+    match node.proposer.propose(command.encode()).await {
         // Another leader was faster, or meanwhile an earlier message was stored or one was recalled. The next
         // check sees that.
         Ok(Reply::Rejected { reason }) => {
@@ -373,7 +376,7 @@ async fn deliver(broker: &Arc<Broker>, look: Look) -> Delivered {
             }
         }
         Ok(_) => {
-            let metrics = &broker.metrics.timers;
+            let metrics = &node.metrics.timers;
             metrics.delivered_total.inc_by(batch.late_ms.len() as u64);
             metrics.recalled_total.inc_by(batch.recalled);
             metrics.lost_total.inc_by(batch.lost);
@@ -391,9 +394,9 @@ async fn deliver(broker: &Arc<Broker>, look: Look) -> Delivered {
 }
 
 /// Builds the batch that ends at `next`. Also returns the number of recalls that it takes into account.
-fn compose(broker: &Broker, waiting: Vec<Waiting>, next: TimerPlace) -> (u32, Batch) {
-    let (now_ms, config) = (broker.clock.now_ms(), broker.config());
-    let state = broker.machine.state();
+fn compose(node: &Node, waiting: Vec<Waiting>, next: TimerPlace) -> (u32, Batch) {
+    let (now_ms, config) = (node.clock.now_ms(), node.config());
+    let state = node.machine.state();
     let timers = &state.timers;
     let mut batch = Batch::default();
     for Waiting { unit, record } in waiting {

@@ -27,13 +27,13 @@ use tokio::{
 };
 
 use crate::{
-    broker::Broker,
     budget::UNSENT_BYTES_MAX,
     handler::{
         propose,
         transaction::{end_command, keeps_given_up, read_half, real},
     },
-    session::Client,
+    node::Node,
+    session::{Client, Sessions},
 };
 
 /// Half messages scanned under one state lock, and half messages read and checked in one batch.
@@ -50,37 +50,37 @@ const AHEAD_MAX_MS: u64 = 60_000;
 type Pending = (u64, HalfMessage);
 
 /// Checks half messages for as long as the process runs. Idle while this node does not lead.
-pub(crate) async fn run(broker: Arc<Broker>) {
+pub(crate) async fn run(node: Arc<Node>, sessions: Arc<Sessions>) {
     let mut turn = 0;
     loop {
-        broker.until_serving().await;
-        let interval = broker.config().transactions.check_interval_ms;
+        node.until_serving().await;
+        let interval = node.config().transactions.check_interval_ms;
         sleep(Duration::from_millis(interval)).await;
-        round(&broker, &mut turn).await;
+        round(&node, &sessions, &mut turn).await;
     }
 }
 
 /// Sends checks to the producers connected here, for half messages of which the leader has no producer.
-pub(crate) async fn run_for_leader(broker: Arc<Broker>) {
-    let mut asked = broker.machine.subscribe_checks();
+pub(crate) async fn run_for_leader(node: Arc<Node>, sessions: Arc<Sessions>) {
+    let mut asked = node.machine.subscribe_checks();
     let mut turn = 0;
     loop {
         match asked.recv().await {
             Ok(half_offsets) => {
                 let pending: Vec<Pending> = {
-                    let state = broker.machine.state();
+                    let state = node.machine.state();
                     let half = |at: &u64| state.half_messages.get(*at).map(|half| (*at, *half));
                     half_offsets.iter().filter_map(half).collect()
                 };
                 let mut known = Vec::new();
-                for (pending, found) in read(&broker, pending).await {
+                for (pending, found) in read(&node, pending).await {
                     if let Ok(Some(record)) = found
-                        && producers(&broker, &record).iter().any(reads)
+                        && producers(&sessions, &record).iter().any(reads)
                     {
                         known.push((pending, record));
                     }
                 }
-                ask_all(&broker, known, &mut turn).await;
+                ask_all(&node, &sessions, known, &mut turn).await;
             }
             // The next round repeats the missed checks.
             Err(RecvError::Lagged(_)) => {}
@@ -90,50 +90,50 @@ pub(crate) async fn run_for_leader(broker: Arc<Broker>) {
 }
 
 /// Scans all pending half messages once.
-async fn round(broker: &Arc<Broker>, turn: &mut usize) {
-    let began_ms = broker.clock.now_ms();
+async fn round(node: &Arc<Node>, sessions: &Sessions, turn: &mut usize) {
+    let began_ms = node.clock.now_ms();
     let mut from = Some(0);
     while let Some(at) = from {
-        if !broker.is_serving() {
+        if !node.is_serving() {
             return;
         }
         let due;
-        (due, from) = due_from(broker, at, began_ms);
+        (due, from) = due_from(node, at, began_ms);
         let mut known = Vec::new();
         let mut unknown = Vec::new();
-        for (pending, found) in read(broker, due).await {
+        for (pending, found) in read(node, due).await {
             match found {
-                Ok(Some(record)) if is_over(broker, &pending.1, began_ms) => {
-                    give_up(broker, &pending, Some(record)).await;
+                Ok(Some(record)) if is_over(node, &pending.1, began_ms) => {
+                    give_up(node, &pending, Some(record)).await;
                 }
-                Ok(Some(record)) if producers(broker, &record).is_empty() => {
+                Ok(Some(record)) if producers(sessions, &record).is_empty() => {
                     unknown.push((pending, record));
                 }
-                Ok(Some(record)) if producers(broker, &record).iter().any(reads) => {
+                Ok(Some(record)) if producers(sessions, &record).iter().any(reads) => {
                     known.push((pending, record));
                 }
                 // All producers still have earlier checks to read. The next round asks them.
                 Ok(Some(_)) => {}
-                Ok(None) => give_up(broker, &pending, None).await,
+                Ok(None) => give_up(node, &pending, None).await,
                 Err(error) => {
                     tracing::error!(offset = pending.1.physical_offset, %error, "failed to read a half message");
                 }
             }
         }
-        if count(broker, &known, false).await {
+        if count(node, &known, false).await {
             for ((_, half), _) in &mut known {
                 half.checks = half.checks.saturating_add(1);
             }
-            ask_all(broker, known, turn).await;
+            ask_all(node, sessions, known, turn).await;
         }
-        count(broker, &unknown, true).await;
+        count(node, &unknown, true).await;
     }
 }
 
 /// Returns the half messages from `at` on that are due, and where to continue. Holds the state lock.
-fn due_from(broker: &Broker, at: u64, began_ms: u64) -> (Vec<Pending>, Option<u64>) {
-    let timeout_ms = broker.config().transactions.timeout_ms;
-    let state = broker.machine.state();
+fn due_from(node: &Node, at: u64, began_ms: u64) -> (Vec<Pending>, Option<u64>) {
+    let timeout_ms = node.config().transactions.timeout_ms;
+    let state = node.machine.state();
     first_due(state.half_messages.iter_from(at), timeout_ms, began_ms)
 }
 
@@ -166,8 +166,8 @@ fn is_due(half: &HalfMessage, timeout_ms: u64, now_ms: u64) -> bool {
 }
 
 /// Whether a half message was checked often enough, or has outlived the retention time.
-fn is_over(broker: &Broker, half: &HalfMessage, now_ms: u64) -> bool {
-    let config = broker.config();
+fn is_over(node: &Node, half: &HalfMessage, now_ms: u64) -> bool {
+    let config = node.config();
     let reserved_ms = config.retention.reserved_ms();
     let is_old = reserved_ms > 0 && now_ms.saturating_sub(half.stored_ms) > reserved_ms;
     half.checks >= config.transactions.check_max || is_old
@@ -175,25 +175,25 @@ fn is_over(broker: &Broker, half: &HalfMessage, now_ms: u64) -> bool {
 
 /// Reads the records of half messages; `None` for a record that the log no longer has.
 async fn read(
-    broker: &Arc<Broker>,
+    node: &Arc<Node>,
     pending: Vec<Pending>,
 ) -> Vec<(Pending, Result<Option<MessageRecord>, StoreError>)> {
     if pending.is_empty() {
         return Vec::new();
     }
-    let reader = Arc::clone(broker);
+    let reader = Arc::clone(node);
     let all = move || {
         let one = |pending: Pending| (pending, read_half(&reader, pending.0, &pending.1));
         pending.into_iter().map(one).collect()
     };
-    broker.cold_reads.run(all).await.unwrap_or_else(|error| {
+    node.cold_reads.run(all).await.unwrap_or_else(|error| {
         tracing::error!(%error, "failed to read half messages");
         Vec::new()
     })
 }
 
 /// Counts one more check of each half message. Returns whether that is committed.
-async fn count(broker: &Broker, halves: &[(Pending, MessageRecord)], by_anyone: bool) -> bool {
+async fn count(node: &Node, halves: &[(Pending, MessageRecord)], by_anyone: bool) -> bool {
     if halves.is_empty() {
         return false;
     }
@@ -202,7 +202,7 @@ async fn count(broker: &Broker, halves: &[(Pending, MessageRecord)], by_anyone: 
         by_anyone,
         checks: checks.collect(),
     });
-    let counted = propose(broker, checks).await;
+    let counted = propose(node, checks).await;
     if let Err(refusal) = &counted {
         tracing::warn!(
             remark = refusal.remark,
@@ -213,9 +213,9 @@ async fn count(broker: &Broker, halves: &[(Pending, MessageRecord)], by_anyone: 
 }
 
 /// Stops checking a half message, and moves it to a topic where administrators find it.
-async fn give_up(broker: &Broker, (half_offset, half): &Pending, record: Option<MessageRecord>) {
+async fn give_up(node: &Node, (half_offset, half): &Pending, record: Option<MessageRecord>) {
     let bytes = record.as_ref().map_or(0, |record| record.body.len());
-    if record.is_some() && !broker.accepts_message(bytes) {
+    if record.is_some() && !node.accepts_message(bytes) {
         // A full disk accepts no messages, so the half message stays.
         return;
     }
@@ -229,7 +229,7 @@ async fn give_up(broker: &Broker, (half_offset, half): &Pending, record: Option<
         "gave up on a half message: its transaction was never ended"
     );
     // Identifies the half message if an administrator has it checked again.
-    let address = match keeps_given_up(broker) {
+    let address = match keeps_given_up(node) {
         true => i64::try_from(half.physical_offset).unwrap_or(0),
         false => 0,
     };
@@ -249,16 +249,16 @@ async fn give_up(broker: &Broker, (half_offset, half): &Pending, record: Option<
         return;
     };
     // On failure the next round finds it again.
-    if let Ok(Reply::Appended { .. } | Reply::Done) = broker.proposer().propose(command).await {
-        let ended = &broker.metrics.transactions.ended_total;
+    if let Ok(Reply::Appended { .. } | Reply::Done) = node.proposer.propose(command).await {
+        let ended = &node.metrics.transactions.ended_total;
         ended.with_label_values(&["given_up"]).inc();
     }
 }
 
 /// Returns the connected producers of the group that sent the half message.
-fn producers(broker: &Broker, record: &MessageRecord) -> Vec<Client> {
+fn producers(sessions: &Sessions, record: &MessageRecord) -> Vec<Client> {
     let group = record.properties.get(PROPERTY_PRODUCER_GROUP);
-    let mut producers = broker.sessions.producers(group.unwrap_or_default());
+    let mut producers = sessions.producers(group.unwrap_or_default());
     producers.retain(|client| !client.connection.is_closed());
     producers
 }
@@ -269,9 +269,14 @@ fn reads(producer: &Client) -> bool {
 }
 
 /// Asks the producers of these half messages, and gives them time to read the checks.
-async fn ask_all(broker: &Broker, halves: Vec<(Pending, MessageRecord)>, turn: &mut usize) {
+async fn ask_all(
+    node: &Node,
+    sessions: &Sessions,
+    halves: Vec<(Pending, MessageRecord)>,
+    turn: &mut usize,
+) {
     let halves = halves.into_iter();
-    let asked = halves.filter_map(|(pending, record)| ask(broker, &pending, record, turn));
+    let asked = halves.filter_map(|(pending, record)| ask(node, sessions, &pending, record, turn));
     let asked: Vec<Client> = asked.collect();
     let read = async {
         for producer in &asked {
@@ -285,12 +290,13 @@ async fn ask_all(broker: &Broker, halves: Vec<(Pending, MessageRecord)>, turn: &
 
 /// Sends a check to one of the producers, in turn, and returns that producer.
 fn ask(
-    broker: &Broker,
+    node: &Node,
+    sessions: &Sessions,
     (half_offset, half): &Pending,
     record: MessageRecord,
     turn: &mut usize,
 ) -> Option<Client> {
-    let mut producers = producers(broker, &record);
+    let mut producers = producers(sessions, &record);
     if producers.iter().any(reads) {
         producers.retain(reads);
     }
@@ -305,16 +311,16 @@ fn ask(
         .with_ext("transactionId", unique_key)
         .with_ext(
             "offsetMsgId",
-            message_id::encode(broker.store_host, half.physical_offset),
+            message_id::encode(node.store_host, half.physical_offset),
         )
-        .with_ext("bname", broker.config().broker_name.as_str());
+        .with_ext("bname", node.config().broker_name.as_str());
     let record = real(record, half.checks)?;
     let mut body = BytesMut::with_capacity(record.encoded_bytes());
     record.encode(&mut body).ok()?;
     command = command.with_body(body.freeze());
     command.mark_oneway();
     producer.connection.send(&command);
-    broker.metrics.transactions.checks_total.inc();
+    node.metrics.transactions.checks_total.inc();
     Some(producer.clone())
 }
 
@@ -371,7 +377,7 @@ mod tests {
             version: 0,
             last_update_ms: 0,
             seen: Instant::now(),
-            _memory: Arc::new(connection.account.take(Holder::Sessions, 0)),
+            memory: Arc::new(connection.account.take(Holder::Sessions, 0)),
         };
         assert!(reads(&producer));
         let question = RemotingCommand::request(RequestCode::CHECK_TRANSACTION_STATE);

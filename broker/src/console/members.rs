@@ -38,7 +38,7 @@ pub(super) async fn change(broker: &Arc<Broker>, change: MemberChange) -> Result
     }
     let request = RemotingCommand::request(CHANGE_MEMBERS).with_body(body::encode(&change));
     let deadline = Instant::now() + ANSWER_TIMEOUT;
-    let peer = (broker.store_host, &request);
+    let peer = (broker.node.store_host, &request);
     match broker.consensus().ask_member(leader, peer, deadline).await {
         Ok(Some(answer)) if ResponseCode(answer.code) == ResponseCode::SUCCESS => Ok(()),
         Ok(Some(answer)) => Err(answer.remark.unwrap_or_default()),

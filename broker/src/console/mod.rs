@@ -63,7 +63,7 @@ impl ConsoleAccess {
         let request = RemotingCommand::request(MEMBER_REPORT).with_body(body::encode(question));
         let asked = broker.consensus().ask_member(
             member,
-            (broker.store_host, &request),
+            (broker.node.store_host, &request),
             Instant::now() + limit,
         );
         match asked.await {
@@ -126,7 +126,7 @@ impl Access for ConsoleAccess {
     }
 
     fn now_ms(&self) -> u64 {
-        self.broker.clock.now_ms()
+        self.broker.node.clock.now_ms()
     }
 
     fn next_timers(&self, most: usize) -> Result<Vec<TimerUnit>, StoreError> {
@@ -182,7 +182,7 @@ impl Access for ConsoleAccess {
             let question = Question::without_samples();
             let request =
                 RemotingCommand::request(MEMBER_REPORT).with_body(body::encode(&question));
-            let peer = (self.broker.store_host, &request);
+            let peer = (self.broker.node.store_host, &request);
             let consensus = self.broker.consensus();
             let asked = consensus.ask_at(&raft_address, peer, VISIT_TIMEOUT).await;
             let answer = asked.map_err(|error| error.to_string())?;

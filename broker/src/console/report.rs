@@ -25,7 +25,7 @@ pub(crate) async fn answer_question(
 pub(super) async fn answer(broker: &Arc<Broker>, question: &Question) -> Option<Report> {
     let reader = Arc::clone(broker);
     let most = question.busiest_topics.min(NAMES_MAX);
-    let read = broker.cold_reads.run(move || {
+    let read = broker.node.cold_reads.run(move || {
         let space = reader.machine.log().look_at_space();
         (space, busiest_topics(&reader, most))
     });
@@ -36,7 +36,7 @@ pub(super) async fn answer(broker: &Arc<Broker>, question: &Question) -> Option<
     let (samples, elections) = broker.history.after(question.samples_after);
     let topics = question.topics.iter().take(NAMES_MAX);
     let groups = question.groups.iter().take(NAMES_MAX);
-    let now_ms = broker.uptime_ms();
+    let now_ms = broker.node.uptime_ms();
     Some(Report {
         node: status.node_id,
         raft_address: status.addresses.raft.clone(),
@@ -86,7 +86,7 @@ fn busiest_topics(broker: &Broker, most: usize) -> Vec<(String, f64)> {
     let mut topics = Vec::new();
     let stats = &broker.stats;
     stats.stored_in_topics(|topic, _| topics.push(topic.to_owned()));
-    let now_ms = broker.uptime_ms();
+    let now_ms = broker.node.uptime_ms();
     let rated = topics.into_iter().map(|topic| {
         let rate = stats.topic_put_tps(&topic, now_ms);
         (topic, rate)

@@ -7,7 +7,7 @@ use raftmq_console::{Election, Repair, Sample};
 use tokio::time::sleep;
 
 use super::History;
-use crate::broker::Broker;
+use crate::{node::Node, stats::Stats};
 
 /// Cumulative histogram of send durations: upper bounds in seconds, with the number of sends up to each.
 type Buckets = Vec<(f64, u64)>;
@@ -22,16 +22,16 @@ struct Counted {
 
 impl History {
     /// Records samples, leaders and repairs as long as the process runs.
-    pub(crate) async fn run(broker: Arc<Broker>) {
-        let mut role = broker.consensus().role();
-        let mut last = Counted::now(&broker);
+    pub(crate) async fn run(self: Arc<Self>, node: Arc<Node>, stats: Arc<Stats>) {
+        let mut role = node.consensus.role();
+        let mut last = Counted::now(&node, &stats);
         // Starts at 0 to include repairs made before the log was opened.
         let mut mended = 0;
         loop {
-            let now_ms = broker.clock.now_ms();
-            let ranges = broker.metrics.log.repaired_ranges_total.get();
+            let now_ms = node.clock.now_ms();
+            let ranges = node.metrics.log.repaired_ranges_total.get();
             if ranges > mended {
-                broker.history.mended(Repair {
+                self.mended(Repair {
                     at_ms: now_ms,
                     ranges: ranges - mended,
                 });
@@ -47,21 +47,21 @@ impl History {
                     }
                 }
                 () = sleep(Duration::from_millis(pause)) => {
-                    let now = Counted::now(&broker);
+                    let now = Counted::now(&node, &stats);
                     let at = now_ms / Sample::SPAN_MS;
-                    broker.history.put(now.since(&last, at));
+                    self.put(now.since(&last, at));
                     last = now;
                 }
             }
             let (term, leader) = {
                 let role = role.borrow_and_update();
-                let own = broker.consensus().status().borrow().node_id;
+                let own = node.consensus.status().borrow().node_id;
                 let other = role.leader.as_ref().map(|(leader, _)| *leader);
                 (role.term, if role.serving { Some(own) } else { other })
             };
             if let Some(leader) = leader {
-                let at_ms = broker.clock.now_ms();
-                broker.history.elected(Election {
+                let at_ms = node.clock.now_ms();
+                self.elected(Election {
                     at_ms,
                     term,
                     leader,
@@ -72,12 +72,12 @@ impl History {
 }
 
 impl Counted {
-    fn now(broker: &Broker) -> Self {
-        let totals = broker.stats.summary(broker.uptime_ms());
+    fn now(node: &Node, stats: &Stats) -> Self {
+        let totals = stats.summary(node.uptime_ms());
         Self {
             stored: totals.put_messages,
             pulled: totals.get_messages,
-            sends: buckets(&broker.metrics.requests.send_seconds),
+            sends: buckets(&node.metrics.requests.send_seconds),
         }
     }
 

@@ -113,7 +113,7 @@ impl Served {
         FrameClient::connect(&TcpNet, &self.address).await.unwrap()
     }
 
-    async fn get(&self, path: &str) -> (u16, String) {
+    pub(crate) async fn get(&self, path: &str) -> (u16, String) {
         get(self.http, path).await.unwrap()
     }
 

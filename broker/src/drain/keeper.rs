@@ -1,7 +1,5 @@
 //! State of draining the broker name, and the check for new messages.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use raftmq_remoting::{ResponseCode, name};
 use raftmq_state::Drain;
 use tokio::sync::{Mutex, watch};
@@ -9,23 +7,11 @@ use tokio::sync::{Mutex, watch};
 use crate::{http::DrainStatus, refusal::Refusal};
 
 /// This node's view of the drain.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct DrainKeeper {
     pub(super) status: watch::Sender<Option<DrainStatus>>,
-    /// Number of waiting timer messages; `u64::MAX` until their index is first complete.
-    pub(super) timers: AtomicU64,
     /// Held while the current step is read and the next one is applied.
     pub(super) change: Mutex<()>,
-}
-
-impl Default for DrainKeeper {
-    fn default() -> Self {
-        Self {
-            status: watch::Sender::new(None),
-            timers: AtomicU64::new(u64::MAX),
-            change: Mutex::new(()),
-        }
-    }
 }
 
 impl DrainKeeper {
@@ -37,11 +23,6 @@ impl DrainKeeper {
     /// Returns a receiver that is notified of every change of the status.
     pub(crate) fn changes(&self) -> watch::Receiver<Option<DrainStatus>> {
         self.status.subscribe()
-    }
-
-    /// Records the number of waiting timer messages.
-    pub(crate) fn note_timers(&self, waiting: u64) {
-        self.timers.store(waiting, Ordering::Relaxed);
     }
 }
 

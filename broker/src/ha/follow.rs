@@ -15,7 +15,7 @@ pub(crate) async fn take(broker: &Arc<Broker>, part: HaRole) {
     broker.in_sync.look(broker);
     let changed = Arc::clone(broker);
     let change = blocking(move || {
-        let Ok(()) = changed.change_config(|config| {
+        let Ok(()) = changed.node.live_config.change(|config| {
             let mut config = config.clone();
             config.set_role(part.role, part.broker_id);
             Ok::<_, Infallible>(Some(config))

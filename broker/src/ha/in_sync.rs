@@ -21,6 +21,7 @@ use super::{silence::Silences, waiting::InSync};
 use crate::{
     broker::Broker,
     config::{BrokerConfig, BrokerRole, InSyncRule},
+    node::Node,
     proposer::Outcome,
     raft::Replica,
     refusal::Refusal,
@@ -39,22 +40,22 @@ impl InSync {
             heard: peer.answers.then(Instant::now),
         });
         let replicas: Vec<_> = replicas.collect();
-        let count = count_in_sync(broker, &replicas);
+        let count = count_in_sync(&broker.node, &replicas);
         self.count.store(count, Ordering::Relaxed);
     }
 }
 
 /// Follows the slaves of a `SYNC_MASTER` for as long as the process runs. In any other role it waits until
 /// the broker becomes one.
-pub(crate) async fn run(broker: Arc<Broker>) {
-    if broker.config().enable_dledger_commit_log {
+pub(crate) async fn run(node: Arc<Node>, in_sync: Arc<InSync>) {
+    if node.config().enable_dledger_commit_log {
         return;
     }
-    while broker.config().ha.role != BrokerRole::SyncMaster {
-        broker.in_sync.begins.notified().await;
+    while node.config().ha.role != BrokerRole::SyncMaster {
+        in_sync.begins.notified().await;
     }
-    let (in_sync, mut silences) = (&broker.in_sync, Silences::begin());
-    let mut replicas = broker.consensus().replicas();
+    let mut silences = Silences::begin();
+    let mut replicas = node.consensus.replicas();
     let mut looks = interval(CHECK_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -62,13 +63,13 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             biased;
             _ = looks.tick() => {
                 let mut now = replicas.borrow().clone();
-                if broker.is_serving() {
+                if node.is_serving() {
                     now = in_sync.counted(&mut silences, &now);
                 } else {
                     // Progress from the time when this broker led remains valid.
                     silences = Silences::begin();
                 }
-                in_sync.count.store(count_in_sync(&broker, &now), Ordering::Relaxed);
+                in_sync.count.store(count_in_sync(&node, &now), Ordering::Relaxed);
                 in_sync.advance(&now);
                 in_sync.give_up(Instant::now());
             }
@@ -86,9 +87,9 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 }
 
 /// Counts the brokers that answer and do not lag too far behind, plus this one.
-fn count_in_sync(broker: &Broker, replicas: &[Replica]) -> u32 {
-    let log = broker.machine.log();
-    let (end, gap_max) = (log.max_physical(), broker.config().ha.max_gap_not_in_sync);
+fn count_in_sync(node: &Node, replicas: &[Replica]) -> u32 {
+    let log = node.machine.log();
+    let (end, gap_max) = (log.max_physical(), node.config().ha.max_gap_not_in_sync);
     let is_near = |replica: &&Replica| {
         let matched = replica.matched.and_then(|index| log.end_near(index));
         matched.is_some_and(|matched| end.saturating_sub(matched) <= gap_max)

@@ -172,7 +172,7 @@ async fn ask(broker: &Broker, is_question: bool, limit: Duration) -> Result<Hand
     let mut silence = NO_MASTER.to_owned();
     let mut refusal = None;
     for address in candidates(broker) {
-        let asked = consensus.ask_at(&address, (broker.store_host, &request), limit);
+        let asked = consensus.ask_at(&address, (broker.node.store_host, &request), limit);
         let answer = match asked.await {
             Ok(answer) => answer.and_then(|answer| body::decode::<HandedOver>(&answer.body).ok()),
             Err(error) => {
@@ -259,7 +259,7 @@ async fn begin_alone(broker: &Arc<Broker>) -> Result<(), AdminError> {
         return Err(AdminError::Precondition(reason.to_owned()));
     }
     let end = broker.machine.log().max_physical();
-    let until_ms = broker.clock.now_ms() + part::TURN_TIME.as_secs() * 1_000;
+    let until_ms = broker.node.clock.now_ms() + part::TURN_TIME.as_secs() * 1_000;
     let turn = turn::begin(broker, end).await;
     turn.map_err(AdminError::Precondition)?;
     let claim = Claim {

@@ -161,7 +161,7 @@ async fn ask_at(broker: &Arc<Broker>, address: &str) -> Result<Joined, Trouble> 
     }
     let newcomer = newcomer(broker);
     let request = RemotingCommand::request(JOIN).with_body(body::encode(&newcomer));
-    let asked = consensus.ask_at(address, (broker.store_host, &request), JOIN_TIMEOUT);
+    let asked = consensus.ask_at(address, (broker.node.store_host, &request), JOIN_TIMEOUT);
     let answer = asked.await.map_err(unreachable)?;
     let joined = answer.and_then(|answer| body::decode(&answer.body).ok());
     joined.ok_or_else(|| refused(address, "its release does not support slaves"))

@@ -166,7 +166,11 @@ async fn ask_others(broker: &Arc<Broker>, candidate: &Candidate) -> Option<(Stri
     let request = &request;
     let asked = others.map(|slave| async move {
         let consensus = broker.consensus();
-        let asked = consensus.ask_at(&slave.address, (broker.store_host, request), ANSWER_TIMEOUT);
+        let asked = consensus.ask_at(
+            &slave.address,
+            (broker.node.store_host, request),
+            ANSWER_TIMEOUT,
+        );
         // A slave that is gone, or of an older release without this request, does not count.
         let answer = asked.await.ok().flatten()?;
         let judged: TurnResponse = body::decode(&answer.body).ok()?;

@@ -18,7 +18,7 @@ use crate::{
     broker::Broker,
     config::{ChangeError, Entry, Properties},
     disk_space,
-    host::blocking,
+    live_config::ConfigVersion,
     stats::{Rates, Summary},
 };
 
@@ -63,7 +63,10 @@ pub(super) fn delay_offsets(broker: &Arc<Broker>, request: &Request) -> Handled 
 
 /// 26: the configuration with its defaults, in properties format.
 pub(super) fn config(broker: &Arc<Broker>, request: &Request) -> Handled {
-    let (changes, changed_ms) = broker.config_version();
+    let ConfigVersion {
+        changes,
+        changed_ms,
+    } = broker.node.live_config.version();
     let version = DataVersion {
         counter: i64::try_from(changes).unwrap_or(i64::MAX),
         timestamp: i64::try_from(changed_ms).unwrap_or(i64::MAX),
@@ -81,20 +84,17 @@ pub(super) async fn update_config(broker: &Arc<Broker>, request: &Request) -> Ha
     let wanted = Properties::parse_request(&request.command.body)
         .map_err(|remark| Refusal::new(ResponseCode::INVALID_PARAMETER, remark))?;
     let changed = Arc::clone(broker);
-    // Writing the file may block on the disk.
-    blocking(move || {
+    let update = broker.config_updates.run(move || {
         change_config(&changed, &wanted)?;
         // The thresholds for refusing sends may have changed.
-        disk_space::look(&changed);
+        disk_space::look(&changed.node);
         Ok(())
-    })
-    .await
-    .map_err(|error| Refusal::new(ResponseCode::SYSTEM_ERROR, error.to_string()))?
-    .map(|()| success(request))
+    });
+    update.await?.map(|()| success(request))
 }
 
 fn change_config(broker: &Broker, wanted: &Properties) -> Result<(), Refusal> {
-    broker.change_config(|present| {
+    broker.node.live_config.change(|present| {
         let black_list = &present.config_black_list;
         if wanted
             .entries
@@ -148,13 +148,13 @@ fn identity_rows(broker: &Broker, rows: &mut Rows) {
     put(rows, "brokerVersion", version::CURRENT);
     put(rows, "bootTimestamp", broker.boot_timestamp_ms);
     // Not in RocketMQ: `raftmq doctor` compares clocks with it.
-    put(rows, "currentTimestamp", broker.clock.now_ms());
+    put(rows, "currentTimestamp", broker.node.clock.now_ms());
     // Consoles of other brokers link to it.
     put(rows, "httpAddress", console_address(broker));
     put(
         rows,
         "runtime",
-        run_time(Duration::from_millis(broker.uptime_ms())),
+        run_time(Duration::from_millis(broker.node.uptime_ms())),
     );
     put(rows, "startAcceptSendRequestTimeStamp", 0);
     put(rows, "brokerActive", broker.is_serving());
@@ -197,7 +197,7 @@ fn counter_rows(broker: &Broker, rows: &mut Rows) {
         missed_rates,
         pull_rates,
         transferred_rates,
-    } = broker.stats.summary(broker.uptime_ms());
+    } = broker.stats.summary(broker.node.uptime_ms());
     put(rows, "msgPutTotalTodayNow", put_messages);
     put(rows, "msgPutTotalTodayMorning", put_today_morning);
     put(rows, "msgPutTotalYesterdayMorning", put_yesterday_morning);

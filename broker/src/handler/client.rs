@@ -16,7 +16,7 @@ use raftmq_remoting::{
     command::FLAG_RESPONSE,
     message_id, name,
 };
-use raftmq_state::Command;
+use raftmq_state::{Command, limits::NAME_BYTES_MAX};
 use tokio::time::Instant;
 
 use super::topic::{await_routes, unit_flag};
@@ -31,6 +31,8 @@ use super::{
 use crate::{
     broker::Broker,
     budget::{Holder, NoRoom},
+    node::Node,
+    session::Sessions,
     session::{self, Changed, Client},
 };
 
@@ -57,6 +59,17 @@ pub(super) async fn find_or_create_group(
     if let Some(config) = known {
         return Ok(config);
     }
+    // Not even a system group has a longer name. Statistics keep the names of those that pull.
+    if group.len() > NAME_BYTES_MAX {
+        let remark = format!(
+            "the name of the group has {} bytes, more than the limit of {NAME_BYTES_MAX}",
+            group.len()
+        );
+        return Err(Refusal::new(
+            ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST,
+            remark,
+        ));
+    }
     let config = SubscriptionGroupConfig::new(group);
     if name::is_system_group(group) {
         return Ok(Arc::new(config));
@@ -70,7 +83,7 @@ pub(super) async fn find_or_create_group(
         return Err(Refusal::group_not_exist(group));
     }
     propose(
-        broker,
+        &broker.node,
         Command::PutGroup {
             config,
             only_if_absent: true,
@@ -104,14 +117,22 @@ pub(super) async fn heartbeat(broker: &Arc<Broker>, request: &Request) -> Handle
         connection: Arc::clone(connection),
         language: request.command.language.0,
         version: request.command.version,
-        last_update_ms: broker.clock.now_ms(),
+        last_update_ms: broker.node.clock.now_ms(),
         seen: Instant::now(),
-        _memory: Arc::new(memory),
+        memory: Arc::new(memory),
     };
-    notify_changed(broker, broker.sessions.heartbeat(&data, &client));
+    notify_changed(
+        &broker.node,
+        &broker.sessions,
+        broker.sessions.heartbeat(&data, &client),
+    );
     if connection.is_closed() {
         // The connection closed meanwhile, and its sessions may have been dropped before this one was added.
-        notify_changed(broker, broker.sessions.connection_closed(connection.id));
+        notify_changed(
+            &broker.node,
+            &broker.sessions,
+            broker.sessions.connection_closed(connection.id),
+        );
     }
     Ok(heard(request))
 }
@@ -169,7 +190,7 @@ async fn create_group(broker: &Broker, group: &str, unit_mode: bool) -> Result<(
             ..TopicConfig::new(topic, queues, 6)
         };
         propose(
-            broker,
+            &broker.node,
             Command::PutTopic {
                 config,
                 only_if_absent: true,
@@ -189,23 +210,23 @@ pub(super) fn unregister(broker: &Broker, request: &Request) -> Handled {
     if let Some(connection) = &request.connection {
         let sessions = &broker.sessions;
         let changed = sessions.unregister(client_id, connection.id, producers, consumers);
-        notify_changed(broker, changed);
+        notify_changed(&broker.node, &broker.sessions, changed);
     }
     Ok(success(request))
 }
 
 /// Tells the members of changed groups to rebalance.
-pub(crate) fn notify_changed(broker: &Broker, changed: Changed) {
-    if !broker.config().notify_consumer_ids_changed_enable {
+pub(crate) fn notify_changed(node: &Node, sessions: &Sessions, changed: Changed) {
+    if !node.config().notify_consumer_ids_changed_enable {
         return;
     }
     for group in changed.groups {
-        let is_wanted = broker
+        let is_wanted = node
             .machine
             .state()
             .group(&group)
             .is_none_or(|config| config.notify_consumer_ids_changed_enable);
-        let members = broker.sessions.consumer_group(&group).filter(|_| is_wanted);
+        let members = sessions.consumer_group(&group).filter(|_| is_wanted);
         for client in members.iter().flat_map(|members| members.clients.values()) {
             let mut command = RemotingCommand::request(RequestCode::NOTIFY_CONSUMER_IDS_CHANGED)
                 .with_ext("consumerGroup", &group);
@@ -230,7 +251,7 @@ pub(super) async fn consumer_list(broker: &Broker, request: &Request) -> Handled
 /// missing from the list loses its queues to others, or consumes them at the same time as they do.
 pub(super) async fn consumers_of(broker: &Broker, group: &str) -> Vec<String> {
     let mut ids = broker.sessions.consumer_ids(group);
-    let is_young = broker.uptime_ms() < FIRST_HEARTBEATS_MS;
+    let is_young = broker.node.uptime_ms() < FIRST_HEARTBEATS_MS;
     if is_young || broker.config().addresses.leader_moves() {
         ids.extend(consumers_elsewhere(broker, group).await);
         ids.sort_unstable();
@@ -258,7 +279,7 @@ pub(super) async fn ask_members(
 ) -> Vec<RemotingCommand> {
     let deadline = Instant::now() + MEMBERS_TIMEOUT;
     let ask = |member| {
-        let request = (broker.store_host, command);
+        let request = (broker.node.store_host, command);
         broker.consensus().ask_member(member, request, deadline)
     };
     let answers = join_all(other_members(broker).into_iter().map(ask)).await;

@@ -100,11 +100,11 @@ async fn delete_one(broker: &Broker, group: &str, clean_offset: bool) -> Result<
         // Without an offset there, the next group of this name would get the messages that this one has acknowledged.
         let retries = retry_topics_of_group(&broker.machine.state(), group);
         for topic in retries {
-            propose(broker, Command::DeleteTopic { topic }).await?;
+            propose(&broker.node, Command::DeleteTopic { topic }).await?;
         }
     }
     propose(
-        broker,
+        &broker.node,
         Command::DeleteGroup {
             group: group.to_owned(),
             clean_offset,
@@ -117,7 +117,7 @@ async fn delete_one(broker: &Broker, group: &str, clean_offset: bool) -> Result<
         state.topic(&retry).is_some() && !is_of_others(&state, &retry, group)
     };
     if is_own {
-        propose(broker, Command::DeleteTopic { topic: retry }).await?;
+        propose(&broker.node, Command::DeleteTopic { topic: retry }).await?;
     }
     assignment::forget(broker, group).await
 }
@@ -195,6 +195,6 @@ fn checked(mut config: SubscriptionGroupConfig) -> Result<SubscriptionGroupConfi
 }
 
 async fn change(broker: &Broker, config: SubscriptionGroupConfig) -> Result<(), Refusal> {
-    let changed = propose(broker, Command::ChangeGroup { config }).await;
+    let changed = propose(&broker.node, Command::ChangeGroup { config }).await;
     changed.map(|_| ())
 }

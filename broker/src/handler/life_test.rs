@@ -398,3 +398,54 @@ async fn a_damaged_message_does_not_hide_the_others_of_its_topic_from_a_search()
     assert!(damaged.remark.unwrap().contains("damaged"));
     served.stop().await;
 }
+
+/// Both have read a message that their expression does not select, before they began to wait.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pull_or_pop_that_waits_does_not_hold_up_the_other_requests_of_its_connection() {
+    let mut served = Served::start_with("enablePropertyFilter=true\n").await;
+    put_topic(&mut served, "T", 1).await;
+    // Until the feature level allows pops.
+    served.call(sending("T", 0, "other", &[("a", "2")])).await;
+    call_until_done(&mut served, popping("first", "T")).await;
+    let pull = pulling("g", "T", 0, 0)
+        .with_ext("sysFlag", 6)
+        .with_ext("suspendTimeoutMillis", 60_000)
+        .with_ext("expressionType", "SQL92")
+        .with_ext("subscription", "a = 1");
+    let pop = popping("p", "T")
+        .with_ext("pollTime", 60_000)
+        .with_ext("expType", "SQL92")
+        .with_ext("exp", "a = 1");
+    let stream = TcpNet.connect(&served.address).await.unwrap();
+    let (mut reader, mut writer) = frame_io::open(stream, PATIENCE);
+    for (parked, waiting) in [(1, pull), (2, pop)] {
+        writer.send(&waiting).await.unwrap();
+        let line = format!("parked_pulls {parked}\n");
+        let is_parked = async {
+            while !served.get("/metrics").await.1.contains(&line) {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(PATIENCE, is_parked).await.unwrap();
+        // It needs all the memory that the responses of a connection may take.
+        let mut topics = RemotingCommand::request(RequestCode::GET_ALL_TOPIC_CONFIG);
+        topics.opaque = 77;
+        writer.send(&topics).await.unwrap();
+        let answer = timeout(PATIENCE, reader.next()).await.unwrap();
+        let answer = answer.unwrap().unwrap();
+        assert_eq!((answer.opaque, answer.code), (77, 0));
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_name_of_a_system_group_has_a_limit_too() {
+    let mut served = started().await;
+    put_topic(&mut served, "T", 1).await;
+    served.call(sending("T", 0, "one", &[])).await;
+    served.call(pulling("CID_ONSAPI_short", "T", 0, 0)).await;
+    let long = pulling(&format!("CID_ONSAPI_{}", "x".repeat(10_000)), "T", 0, 0);
+    let refused = served.clients.call(long, PATIENCE).await.unwrap();
+    assert_eq!(refused.code, ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST.0);
+    served.stop().await;
+}

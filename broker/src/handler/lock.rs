@@ -23,7 +23,7 @@ pub(super) async fn lock(broker: &Arc<Broker>, request: &Request) -> Handled {
             queues,
             now_ms: lock_time_ms(broker),
         };
-        if let Reply::Locked(queues) = propose(broker, command).await? {
+        if let Reply::Locked(queues) = propose(&broker.node, command).await? {
             held.extend(queues);
         }
     }
@@ -41,7 +41,7 @@ pub(super) async fn unlock(broker: &Arc<Broker>, request: &Request) -> Handled {
             client_id: asked.client_id.clone(),
             queues,
         };
-        propose(broker, command).await?;
+        propose(&broker.node, command).await?;
     }
     Ok(success(request))
 }
@@ -55,7 +55,7 @@ pub(super) fn lock_time_ms(broker: &Broker) -> u64 {
     }
     broker.lock_time.now_ms(role.term).unwrap_or_else(|| {
         let newest = broker.machine.state().locks.newest_ms();
-        let begin_ms = newest.unwrap_or_else(|| broker.clock.now_ms());
+        let begin_ms = newest.unwrap_or_else(|| broker.node.clock.now_ms());
         broker.lock_time.begin(role.term, begin_ms);
         begin_ms
     })

@@ -121,6 +121,7 @@ pub(super) async fn find_old(
     };
     let reader = Arc::clone(broker);
     let found = broker
+        .node
         .cold_reads
         .run(move || find(&reader, physical_offset));
     Ok(found.await??)

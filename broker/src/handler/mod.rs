@@ -48,6 +48,7 @@ pub(crate) use crate::refusal::Refusal;
 use crate::{
     broker::Broker,
     budget::{NoRoom, Permit},
+    node::Node,
     server::Connection,
 };
 
@@ -81,6 +82,12 @@ pub(crate) struct Request {
 pub(crate) struct Room(Mutex<Option<Permit>>);
 
 impl Room {
+    /// Releases the reservation. A request that holds one while it waits for messages would hold up the responses
+    /// to all other requests of its connection.
+    fn release(&self) {
+        self.put(None);
+    }
+
     /// Replaces any earlier reservation: a request may be handled more than once.
     fn put(&self, permit: Option<Permit>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = permit;
@@ -91,7 +98,7 @@ impl Request {
     /// Waits until the client has read enough of its earlier responses and `bytes` bytes of memory
     /// are free for this one. Call it before reading the response's data from the log.
     async fn room(&self, broker: &Broker, bytes: usize) -> Result<(), NoRoom> {
-        self.room.put(None);
+        self.room.release();
         let account = match &self.connection {
             Some(connection) => &connection.account,
             None => &broker.forwarded,
@@ -163,15 +170,15 @@ fn answer_bytes_max(code: RequestCode) -> Option<usize> {
 pub(crate) type Handled = Result<RemotingCommand, Refusal>;
 
 /// Proposes a `command` other than a message and waits until it is applied. A rejection becomes a refusal.
-pub(crate) async fn propose(broker: &Broker, command: Command) -> Result<Reply, Refusal> {
-    if !broker.accepts_metadata() {
+pub(crate) async fn propose(node: &Node, command: Command) -> Result<Reply, Refusal> {
+    if !node.accepts_metadata() {
         return Err(Refusal::no_room());
     }
-    match broker.proposer().propose(command.encode()).await? {
+    match node.proposer.propose(command.encode()).await? {
         Reply::Rejected {
             reason: Reject::LimitReached,
         } => {
-            broker.metrics.limit_reached("metadata");
+            node.metrics.limit_reached("metadata");
             let remark = "a limit of the broker is reached; if it is the number of topics or groups, delete unused \
                           ones";
             Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark))
@@ -196,7 +203,10 @@ async fn away(
         deadline: request.deadline,
         room: Room::default(),
     };
-    let handled = broker.cold_reads.run(move || handler(&reader, &request));
+    let handled = broker
+        .node
+        .cold_reads
+        .run(move || handler(&reader, &request));
     handled.await?
 }
 

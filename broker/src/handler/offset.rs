@@ -53,7 +53,7 @@ pub(super) async fn query(broker: &Arc<Broker>, request: &Request) -> Handled {
     }
     if let Some(queue) = queue_number(broker, topic, queue_id) {
         let reader = Arc::clone(broker);
-        let is_young = broker.cold_reads.run(move || is_young(&reader, queue));
+        let is_young = broker.node.cold_reads.run(move || is_young(&reader, queue));
         if is_young.await?? {
             return Ok(success(request).with_ext("offset", 0));
         }
@@ -101,7 +101,7 @@ pub(super) async fn update(broker: &Arc<Broker>, request: &Request) -> Handled {
         offset: commit.offset,
         mode: commit.mode,
     }];
-    propose(broker, Command::CommitOffsets { commits }).await?;
+    propose(&broker.node, Command::CommitOffsets { commits }).await?;
     Ok(success(request))
 }
 
@@ -142,7 +142,7 @@ pub(super) async fn clone(broker: &Arc<Broker>, request: &Request) -> Handled {
     // In batches, since an entry is applied as a whole.
     for some in commits.chunks(COMMITS_MAX) {
         let commits = some.to_vec();
-        propose(broker, Command::CommitOffsets { commits }).await?;
+        propose(&broker.node, Command::CommitOffsets { commits }).await?;
     }
     Ok(success(request))
 }
@@ -254,7 +254,7 @@ pub(super) async fn bounds_of(broker: &Broker, queue: u32) -> Result<(u64, u64),
         return Ok(index.bounds(queue));
     }
     let index = Arc::clone(index);
-    let bounds = broker.cold_reads.run(move || index.bounds(queue));
+    let bounds = broker.node.cold_reads.run(move || index.bounds(queue));
     Ok(bounds.await?)
 }
 

@@ -124,7 +124,7 @@ fn look_again(broker: &Broker, pop: &Pop<'_>) -> Duration {
     let Some(attempt_id) = pop.order else {
         return RECHECK_INTERVAL;
     };
-    let now_ms = broker.clock.now_ms();
+    let now_ms = broker.node.clock.now_ms();
     let sources = sources(broker, pop);
     let state = broker.machine.state();
     let until = sources.iter().filter_map(|source| {

@@ -125,6 +125,7 @@ pub(super) async fn pull(broker: &Arc<Broker>, request: &Request) -> Handled {
         if is_enough || is_at_end || request.is_abandoned() {
             break found;
         }
+        request.room.release();
         // Continues after them with the remaining time, once other tasks have run.
         yield_now().await;
         pull.offset = i64::try_from(found.next).unwrap_or(i64::MAX);

@@ -3,7 +3,7 @@
 //! Candidates come from the key index ([`crate::keys`]), newest first, and are compared with the query. Messages that
 //! are not indexed yet, or all if there is no index, are scanned from the newest on, up to a limit.
 
-use std::{cmp::Reverse, ops::Range, sync::Arc, time::Duration};
+use std::{cmp::Reverse, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use raftmq_remoting::{
@@ -13,7 +13,6 @@ use raftmq_remoting::{
 };
 use raftmq_state::store_timestamp_of;
 use raftmq_store::{CommitLog, EntryKind, StoreError, keys::KeyIndex};
-use tokio::time::timeout;
 
 use super::{
     Handled, Refusal, Request,
@@ -23,7 +22,7 @@ use super::{
 };
 use crate::{
     broker::Broker,
-    host::blocking,
+    disk_queue::DiskQueueError,
     keys::{hash_of_key, hash_of_tag},
 };
 
@@ -34,9 +33,6 @@ const SCAN_MESSAGES_MAX: usize = 300_000;
 const CANDIDATES_MAX: usize = 20_000;
 /// Size limit of one response; a single longer message still fits. Unit: bytes.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
-/// How long a search without an index waits for its turn. `mqadmin` gives up after 5 s, most of
-/// which may be spent waiting for earlier searches.
-const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Units read at a time.
 const STEP: u64 = 256;
 
@@ -206,6 +202,7 @@ async fn indexed(broker: &Arc<Broker>, search: &Search) -> Result<(Found, Range<
     let known = index.addresses();
     let (reader, search) = (Arc::clone(broker), search.clone());
     let found = broker
+        .node
         .cold_reads
         .run(move || look_up(&reader, &index, &search));
     match found.await? {
@@ -319,24 +316,18 @@ async fn scanned(
     search: &Search,
     addresses: Range<u64>,
 ) -> Result<Found, Refusal> {
-    let turn = timeout(TURN_TIMEOUT, broker.searches.acquire()).await;
-    let Ok(Ok(_turn)) = turn else {
-        broker.metrics.limit_reached("searches_max");
-        let remark = "[OVERLOAD]too many searches for messages by key";
-        return Err(Refusal::new(ResponseCode::SYSTEM_BUSY, remark));
-    };
     let (reader, client) = (Arc::clone(broker), request.connection.clone());
     let is_abandoned = move || client.as_ref().is_some_and(|client| client.is_closed());
     let search = search.clone();
-    // Reads files for a while, so keep it off the threads that serve connections.
-    let found = blocking(move || scan(&reader, &search, &addresses, is_abandoned)).await;
-    let failed = |error| {
-        Refusal::new(
-            ResponseCode::SYSTEM_ERROR,
-            format!("query messages: {error}"),
-        )
-    };
-    Ok(found.map_err(failed)??)
+    let work = move || scan(&reader, &search, &addresses, is_abandoned);
+    match broker.searches.run(work).await {
+        Err(DiskQueueError::Late(_)) => {
+            broker.metrics.limit_reached("searches_max");
+            let remark = "[OVERLOAD]too many searches for messages by key";
+            Err(Refusal::new(ResponseCode::SYSTEM_BUSY, remark))
+        }
+        found => Ok(found??),
+    }
 }
 
 fn scan(

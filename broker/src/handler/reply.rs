@@ -94,7 +94,7 @@ async fn push(broker: &Broker, request: &Request, is_v1: bool) -> Result<(), Ref
         let remark = format!("reply message properties[{PROPERTY_REPLY_TO_CLIENT}] is null");
         return Err(failed(remark));
     };
-    let now_ms = broker.clock.now_ms();
+    let now_ms = broker.node.clock.now_ms();
     properties.set(PROPERTY_PUSH_REPLY_TIME, &now_ms.to_string());
     let mut command = RemotingCommand::request(RequestCode::PUSH_REPLY_MESSAGE_TO_CLIENT)
         .with_body(request.command.body.clone());
@@ -106,7 +106,9 @@ async fn push(broker: &Broker, request: &Request, is_v1: bool) -> Result<(), Ref
     command.ext_fields.insert("properties", properties.as_str());
     // An address, not a host name: Java clients would resolve that first, delaying the reply.
     command.ext_fields.insert("bornHost", request.peer);
-    command.ext_fields.insert("storeHost", broker.store_host);
+    command
+        .ext_fields
+        .insert("storeHost", broker.node.store_host);
     command.ext_fields.insert("storeTimestamp", now_ms);
     let answer = match broker.sessions.producer(&client_id) {
         Some(requester) => requester.connection.call(command, PUSH_TIMEOUT).await,
@@ -138,7 +140,7 @@ async fn push_elsewhere(broker: &Broker, mut command: RemotingCommand) -> Option
     command.code = PUSH_REPLY.0;
     let deadline = Instant::now() + PUSH_TIMEOUT;
     let ask = |member| {
-        let request = (broker.store_host, &command);
+        let request = (broker.node.store_host, &command);
         broker.consensus().ask_member(member, request, deadline)
     };
     let asked = other_members(broker).into_iter().map(ask);

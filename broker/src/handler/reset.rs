@@ -49,7 +49,7 @@ struct Queue {
 pub(super) async fn reset(broker: &Arc<Broker>, request: &Request) -> Handled {
     let reset = Reset::parse(&request.command.ext_fields)?;
     let (reader, asked) = (Arc::clone(broker), request.command.ext_fields.clone());
-    let targets = broker.cold_reads.run(move || targets(&reader, &asked));
+    let targets = broker.node.cold_reads.run(move || targets(&reader, &asked));
     let commits = targets.await??;
     let offset_table = commits.iter().map(|commit| {
         let queue = MessageQueue {
@@ -78,7 +78,7 @@ pub(super) async fn reset(broker: &Arc<Broker>, request: &Request) -> Handled {
     }
     // Pending commits would undo the reset.
     broker.offset_commits.flush(&broker.node).await;
-    if let Err(refusal) = propose(broker, Command::CommitOffsets { commits }).await {
+    if let Err(refusal) = propose(&broker.node, Command::CommitOffsets { commits }).await {
         // The tool gets an error. A member that was already told keeps its new offset.
         for (queue_id, _) in offsets {
             broker.resets.forget(reset.group, reset.topic, queue_id);

@@ -314,7 +314,7 @@ fn prepare_single(
         born_timestamp_ms: request.born_timestamp,
         born_host: peer,
         store_timestamp_ms: 0,
-        store_host: broker.store_host,
+        store_host: broker.node.store_host,
         reconsume_times: request.reconsume_times,
         prepared_transaction_offset: 0,
         body: body.clone(),
@@ -332,7 +332,7 @@ fn unique_key(broker: &Broker, properties: &Properties) -> String {
     let given = properties.get(properties::PROPERTY_UNIQ_KEY);
     match given.filter(|key| !key.is_empty()) {
         Some(key) => key.to_owned(),
-        None => broker.unique_keys.make(&*broker.clock),
+        None => broker.unique_keys.make(&*broker.node.clock),
     }
 }
 
@@ -413,7 +413,7 @@ pub(crate) fn detour(
     let Some(delay_ms) = level.checked_sub(1).and_then(|at| levels.get(at)) else {
         return Ok((record, tags_code));
     };
-    let due_ms = broker.clock.now_ms().saturating_add(*delay_ms);
+    let due_ms = broker.node.clock.now_ms().saturating_add(*delay_ms);
     record
         .properties
         .set(properties::PROPERTY_DELAY_TIME_LEVEL, &level.to_string());

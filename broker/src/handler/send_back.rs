@@ -22,7 +22,7 @@ use super::{
     Handled, Refusal, Request, client::find_or_create_group, message::find_record, propose, send,
     success, timer, topic::broker_perm,
 };
-use crate::broker::Broker;
+use crate::{broker::Broker, node::Node};
 
 /// Delay level of the first retry: 10 s.
 const FIRST_DELAY_LEVEL: i32 = 3;
@@ -70,7 +70,7 @@ pub(super) async fn send_back(broker: &Arc<Broker>, request: &Request) -> Handle
     };
     let queues = writable_queues(broker, &topic, queues).await?;
     let queue_id = u32::try_from(message.physical_offset % u64::from(queues)).unwrap_or(0);
-    let record = next_record(broker, message, &next, topic, queue_id);
+    let record = next_record(&broker.node, message, &next, topic, queue_id);
     let tags_code = tags_code(record.properties.get(PROPERTY_TAGS));
     let origin = record.properties.get(PROPERTY_RETRY_TOPIC);
     let origin = origin.unwrap_or_default().to_owned();
@@ -122,7 +122,7 @@ async fn writable_queues(broker: &Broker, topic: &str, queues: u32) -> Result<u3
     if config.is_none() {
         let config_new = TopicConfig::new(topic, queues, 6);
         propose(
-            broker,
+            &broker.node,
             Command::PutTopic {
                 config: config_new,
                 only_if_absent: true,
@@ -146,13 +146,13 @@ async fn writable_queues(broker: &Broker, topic: &str, queues: u32) -> Result<u3
 
 /// Converts a message to the form stored in a group's dead-letter topic. Its origin is its current
 /// topic, unless it has been sent back before.
-pub(crate) fn dead_letter(broker: &Broker, message: MessageRecord, topic: String) -> MessageRecord {
-    next_record(broker, message, &Next::DeadLetter, topic, 0)
+pub(crate) fn dead_letter(node: &Node, message: MessageRecord, topic: String) -> MessageRecord {
+    next_record(node, message, &Next::DeadLetter, topic, 0)
 }
 
 /// Builds the record to store next. It keeps its original topic and message id over all retries.
 fn next_record(
-    broker: &Broker,
+    node: &Node,
     mut message: MessageRecord,
     next: &Next,
     topic: String,
@@ -188,7 +188,7 @@ fn next_record(
         queue_offset: 0,
         physical_offset: 0,
         store_timestamp_ms: 0,
-        store_host: broker.store_host,
+        store_host: node.store_host,
         reconsume_times: message.reconsume_times.saturating_add(1),
         prepared_transaction_offset: 0,
         ..message

@@ -50,7 +50,7 @@ pub(super) fn topic_stats(broker: &Arc<Broker>, request: &Request) -> Handled {
         };
         offset_table.push((queue_of(broker, topic, queue_id), range));
     }
-    let topic_put_tps = broker.stats.topic_put_tps(topic, broker.uptime_ms());
+    let topic_put_tps = broker.stats.topic_put_tps(topic, broker.node.uptime_ms());
     let table = TopicStatsTable {
         offset_table,
         topic_put_tps,
@@ -159,7 +159,7 @@ pub(super) fn view(broker: &Arc<Broker>, request: &Request) -> Handled {
     let foreign = name.starts_with("BROKER_") && key != broker.config().cluster_name;
     let data = broker
         .stats
-        .view(name, key, broker.uptime_ms())
+        .view(name, key, broker.node.uptime_ms())
         .filter(|_| !foreign);
     let data = data.ok_or_else(|| {
         let remark = format!("The stats <{name}> <{key}> not exist");

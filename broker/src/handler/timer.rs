@@ -64,7 +64,7 @@ pub(super) fn due_ms(broker: &Broker, record: &mut MessageRecord) -> Result<Opti
         return Ok(None);
     }
     check_is_taken(broker)?;
-    let now_ms = broker.clock.now_ms();
+    let now_ms = broker.node.clock.now_ms();
     let due_ms = wanted_ms(properties, now_ms)
         .ok_or_else(|| illegal("the time of delivery is not a number".to_owned()))?;
     if properties.get(PROPERTY_TIMER_DEL_UNIQKEY).is_some() {
@@ -151,7 +151,7 @@ pub(super) fn waiting(
     properties.set(PROPERTY_REAL_QUEUE_ID, &record.queue_id.to_string());
     record.topic = TIMER_TOPIC.to_owned();
     record.queue_id = 0;
-    let until_ms = timers::waits_until(&broker.config(), broker.clock.now_ms(), due_ms);
+    let until_ms = timers::waits_until(&broker.config(), broker.node.clock.now_ms(), due_ms);
     (record, until_ms)
 }
 
@@ -223,7 +223,7 @@ pub(super) async fn recall(broker: &Arc<Broker>, request: &Request) -> Handled {
     if handle.broker_name != broker.config().broker_name {
         return Err(refuse("recall failed, broker service not available"));
     }
-    let now_ms = broker.clock.now_ms();
+    let now_ms = broker.node.clock.now_ms();
     let max_ms = broker.config().timers.max_delay_sec.saturating_mul(1_000);
     if handle.due_ms <= now_ms || handle.due_ms - now_ms > max_ms {
         return Err(refuse("recall failed, timestamp invalid"));
@@ -234,7 +234,7 @@ pub(super) async fn recall(broker: &Arc<Broker>, request: &Request) -> Handled {
         topic: handle.topic,
         key: handle.key,
     });
-    propose(broker, recall).await?;
+    propose(&broker.node, recall).await?;
     Ok(success(request).with_ext("msgId", key))
 }
 

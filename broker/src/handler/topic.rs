@@ -100,7 +100,7 @@ pub(crate) async fn ensure_topic(broker: &Broker, config: TopicConfig) -> Result
         return Ok(());
     }
     propose(
-        broker,
+        &broker.node,
         Command::PutTopic {
             config,
             only_if_absent: true,
@@ -299,7 +299,7 @@ pub(super) fn get(broker: &Arc<Broker>, request: &Request) -> Handled {
 
 /// 305: names of the system topics.
 pub(super) fn system_topics(broker: &Arc<Broker>, request: &Request) -> Handled {
-    let mut topics: Vec<String> = system_topic_configs(broker)
+    let mut topics: Vec<String> = system_topic_configs(&broker.node)
         .into_iter()
         .map(|config| config.topic_name)
         .collect();
@@ -401,7 +401,7 @@ fn on_demand(
 fn check_name(broker: &Broker, topic: &str) -> Result<(), Refusal> {
     name::check_topic(topic)
         .map_err(|error| Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string()))?;
-    refuse_system_topic(broker, topic)
+    refuse_system_topic(&broker.node, topic)
 }
 
 fn check_config(config: &TopicConfig) -> Result<(), Refusal> {
@@ -440,6 +440,6 @@ async fn change(broker: &Broker, config: TopicConfig) -> Result<(), Refusal> {
     if changes_nothing() && broker.is_confirmed_leader().await && changes_nothing() {
         return Ok(());
     }
-    let changed = propose(broker, Command::ChangeTopic { config }).await;
+    let changed = propose(&broker.node, Command::ChangeTopic { config }).await;
     changed.map(|_| ())
 }

@@ -35,6 +35,7 @@ use super::{
 use crate::{
     broker::Broker,
     ha::in_sync::{self, Wanted},
+    node::Node,
 };
 
 /// Feature level that half messages need.
@@ -45,11 +46,11 @@ const GIVEN_UP_LEVEL: u8 = 3;
 
 /// Reads the record of one half message; `None` if the log no longer has it. May wait for the disk.
 pub(crate) fn read_half(
-    broker: &Broker,
+    node: &Node,
     half_offset: u64,
     half: &HalfMessage,
 ) -> Result<Option<MessageRecord>, StoreError> {
-    let bytes = match broker.machine.read_record(half.physical_offset, half.size) {
+    let bytes = match node.machine.read_record(half.physical_offset, half.size) {
         Ok(bytes) => bytes,
         Err(StoreError::OutOfRange { .. }) => return Ok(None),
         Err(error) => return Err(error),
@@ -121,8 +122,8 @@ fn check_is_taken(broker: &Broker) -> Result<(), Refusal> {
 }
 
 /// Whether half messages given up now can still be ended.
-pub(crate) fn keeps_given_up(broker: &Broker) -> bool {
-    broker.machine.level() >= GIVEN_UP_LEVEL
+pub(crate) fn keeps_given_up(node: &Node) -> bool {
+    node.machine.level() >= GIVEN_UP_LEVEL
 }
 
 /// Returns how long the producer wants no check. At least 1, since 0 stands for the broker's default. Unit: ms.
@@ -237,7 +238,7 @@ fn find_pending(broker: &Broker, end: &End) -> Option<MessageRecord> {
     if !is_named || !log.is_in_memory(half.physical_offset, half.size as usize) {
         return None;
     }
-    read_half(broker, half_offset, &half).ok().flatten()
+    read_half(&broker.node, half_offset, &half).ok().flatten()
 }
 
 /// Checks that this is the right half message and that its producer may still end it unasked.
@@ -247,7 +248,7 @@ fn check(broker: &Broker, end: &End, half: &MessageRecord) -> Result<(), Refusal
     {
         let limit = immunity_ms.max(broker.config().transactions.timeout_ms);
         let born_ms = u64::try_from(half.born_timestamp_ms).unwrap_or(0);
-        if broker.clock.now_ms().saturating_sub(born_ms) > limit {
+        if broker.node.clock.now_ms().saturating_sub(born_ms) > limit {
             let remark = "the transaction is past its immunity time; the check will end it";
             return Err(Refusal::new(ResponseCode::ILLEGAL_OPERATION, remark));
         }

@@ -219,7 +219,7 @@ impl AdminOps for Admin {
     fn set_drain(&self, notice: Option<Duration>) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
             self.check_leads().await?;
-            let set = drain::set(&self.0, notice).await;
+            let set = drain::set(&self.0.node, &self.0.drain, notice).await;
             set.map_err(|refusal| AdminError::Unavailable(refusal.remark))
         })
     }

@@ -6,7 +6,7 @@
 //! in time. After each hand-over or failed attempt, the next stall must last twice as long, both for this
 //! node and for the one that took over.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
@@ -22,7 +22,7 @@ const STALL_MAX: Duration = Duration::from_millis(500);
 const DOUBLINGS_MAX: u8 = 5;
 
 /// Watches the disk while this node leads.
-pub(super) async fn run(node: Node) {
+pub(super) async fn run(node: Arc<Node>) {
     let consensus = &node.consensus;
     let mut stall = Stall::default();
     loop {

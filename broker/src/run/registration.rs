@@ -162,7 +162,7 @@ fn input(
         let mut role = consensus.role();
         let mut metadata = broker.machine.metadata_changes();
         // External listeners may change, and a broker may get another role or be closed to some requests.
-        let mut configuration = broker.config_changes();
+        let mut configuration = broker.node.live_config.changes();
         let mut drain = broker.drain.changes();
         let reader = Arc::clone(&broker);
         let read: ReadTopics = Arc::new(move || appearance.topics(&reader));

@@ -8,19 +8,19 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::time::sleep;
 
-use crate::{broker::Broker, config, host::blocking};
+use crate::{config, host::blocking, node::Node};
 
 /// Interval between checks of the files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Applies changes of the files for as long as the process runs.
-pub(super) async fn run(broker: Arc<Broker>) {
-    if broker.config().source.files.is_empty() {
+pub(super) async fn run(node: Arc<Node>) {
+    if node.config().source.files.is_empty() {
         return;
     }
     let mut told = None;
     loop {
-        let reader = Arc::clone(&broker);
+        let reader = Arc::clone(&node);
         let problem = match blocking(move || look(&reader)).await {
             Ok(problem) => problem,
             Err(error) => Some(error.to_string()),
@@ -34,12 +34,12 @@ pub(super) async fn run(broker: Arc<Broker>) {
 }
 
 /// Checks the files once. Returns why they cannot be used, if so.
-fn look(broker: &Broker) -> Option<String> {
-    if broker.config().source.followed.is_none() {
-        let changed = broker.change_config(config::with_listeners_of_files);
+fn look(node: &Node) -> Option<String> {
+    if node.config().source.followed.is_none() {
+        let changed = node.live_config.change(config::with_listeners_of_files);
         return changed.err().map(|error| error.to_string());
     }
-    let Ok(()) = broker.change_config(|present| {
+    let Ok(()) = node.live_config.change(|present| {
         let Some((next, warnings)) = config::with_files(present) else {
             return Ok::<_, Infallible>(None);
         };
@@ -55,7 +55,7 @@ fn look(broker: &Broker) -> Option<String> {
         }
         Ok(Some(next))
     });
-    let config = Arc::clone(&broker.config());
+    let config = Arc::clone(&node.config());
     let followed = config.source.followed.as_ref()?;
     followed.problem.clone().or_else(|| {
         let error = followed.keep(&config.store_root).err()?;

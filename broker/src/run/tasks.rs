@@ -16,11 +16,14 @@ use tokio::{
 use super::{disk_watch, reload};
 use crate::{
     broker::Broker,
-    console::History,
     disk_space, drain, equal_keys, formation,
     ha::in_sync,
-    handler, levels, pops, retention, schedule, scrub,
-    stats::{MS_PER_DAY, SAMPLE_INTERVAL},
+    handler, levels,
+    node::Node,
+    offset_commits::OffsetCommits,
+    pops, retention, schedule, scrub,
+    session::Sessions,
+    stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
     timers, transactions,
 };
 
@@ -38,45 +41,57 @@ impl Tasks {
     }
 }
 
-pub(super) fn background_tasks(broker: &Arc<Broker>, disk: Arc<dyn Disk>) -> JoinSet<()> {
+/// Starts the tasks, each with the parts of the broker that it uses.
+pub(super) fn background_tasks(broker: &Broker, disk: &Arc<dyn Disk>) -> JoinSet<()> {
     let mut tasks = Tasks(JoinSet::new());
-    tasks.spawn(Arc::clone(&broker.offset_commits).run(broker.node.clone()));
-    tasks.spawn(schedule::run(Arc::clone(broker)));
-    tasks.spawn(timers::run(Arc::clone(broker), Arc::clone(&disk)));
-    let (keys, config) = (Arc::clone(&broker.keys), Arc::clone(&broker.config()));
-    tasks.spawn(keys.run(broker.node.clone(), config, Arc::clone(&disk)));
-    tasks.spawn(transactions::run(Arc::clone(broker)));
-    tasks.spawn(transactions::run_for_leader(Arc::clone(broker)));
-    let root = broker.config().store_root.clone();
-    tasks.spawn(formation::run(broker.node.clone(), root, disk));
-    tasks.spawn(pops::run(Arc::clone(broker)));
-    tasks.spawn(in_sync::run(Arc::clone(broker)));
-    tasks.spawn(levels::run(Arc::clone(broker)));
-    tasks.spawn(drain::run(Arc::clone(broker)));
-    tasks.spawn(equal_keys::run(Arc::clone(broker)));
-    tasks.spawn(retention::run(Arc::clone(broker)));
-    tasks.spawn(disk_space::run(Arc::clone(broker)));
-    tasks.spawn(scrub::run(broker.node.clone()));
-    tasks.spawn(expire_sessions(Arc::clone(broker)));
-    tasks.spawn(sample_stats(Arc::clone(broker)));
-    tasks.spawn(disk_watch::run(broker.node.clone()));
-    tasks.spawn(reload::run(Arc::clone(broker)));
-    tasks.spawn(History::run(Arc::clone(broker)));
-    tasks.spawn(create_system_topics(Arc::clone(broker)));
+    let node = || Arc::clone(&broker.node);
+    let disk = || Arc::clone(disk);
+    let sessions = || Arc::clone(&broker.sessions);
+    let upcoming = || Arc::clone(&broker.upcoming_timers);
+    let commits = || Arc::clone(&broker.offset_commits);
+    let stats = || Arc::clone(&broker.stats);
+    let config = Arc::clone(&broker.config());
+    tasks.spawn(commits().run(node()));
+    tasks.spawn(schedule::run(node()));
+    tasks.spawn(timers::run(node(), upcoming(), disk()));
+    tasks.spawn(Arc::clone(&broker.keys).run(node(), Arc::clone(&config), disk()));
+    tasks.spawn(transactions::run(node(), sessions()));
+    tasks.spawn(transactions::run_for_leader(node(), sessions()));
+    tasks.spawn(formation::run(node(), config.store_root.clone(), disk()));
+    tasks.spawn(pops::run(node(), Arc::clone(&broker.pop_waits)));
+    tasks.spawn(in_sync::run(node(), Arc::clone(&broker.in_sync)));
+    tasks.spawn(levels::run(node()));
+    let backlog = drain::Backlog {
+        node: node(),
+        sessions: sessions(),
+        timers: upcoming(),
+    };
+    tasks.spawn(drain::run(Arc::clone(&broker.drain), backlog));
+    tasks.spawn(equal_keys::run(node()));
+    let clean_asked = Arc::clone(&broker.clean_asked);
+    tasks.spawn(retention::run(node(), upcoming(), clean_asked));
+    tasks.spawn(disk_space::run(node()));
+    tasks.spawn(scrub::run(node()));
+    tasks.spawn(expire_sessions(node(), sessions()));
+    tasks.spawn(sample_stats(node(), stats()));
+    tasks.spawn(disk_watch::run(node()));
+    tasks.spawn(reload::run(node()));
+    tasks.spawn(Arc::clone(&broker.history).run(node(), stats()));
+    tasks.spawn(create_system_topics(node(), commits()));
     tasks.0
 }
 
 /// Creates the system topics on each new leader, and updates them to its configuration.
-async fn create_system_topics(broker: Arc<Broker>) {
-    let consensus = broker.consensus();
+async fn create_system_topics(node: Arc<Node>, commits: Arc<OffsetCommits>) {
+    let consensus = &node.consensus;
     let mut role = consensus.role();
-    let mut changes = broker.config_changes();
+    let mut changes = node.live_config.changes();
     loop {
         if role.wait_for(|role| role.serving).await.is_err() {
             return;
         }
         changes.borrow_and_update();
-        handler::topic::create_system_topics(&broker).await;
+        handler::topic::create_system_topics(&node).await;
         tokio::select! {
             biased;
             ended = role.wait_for(|role| !role.serving) => {
@@ -84,29 +99,27 @@ async fn create_system_topics(broker: Arc<Broker>) {
                     return;
                 }
             }
-            // Never fails: `broker`, which is held here, owns the sender.
+            // Never fails: `node`, which is held here, owns the sender.
             _ = changes.changed() => continue,
         }
-        broker.offset_commits.keep_only(broker.serving_term());
+        commits.keep_only(node.serving_term());
     }
 }
 
-async fn sample_stats(broker: Arc<Broker>) {
+async fn sample_stats(node: Arc<Node>, stats: Arc<Stats>) {
     let mut ticks = interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let local_ms = broker.clock.now_ms() + broker.clock.local_offset_ms();
-        broker
-            .stats
-            .sample(broker.uptime_ms(), local_ms / MS_PER_DAY);
+        let local_ms = node.clock.now_ms() + node.clock.local_offset_ms();
+        stats.sample(node.uptime_ms(), local_ms / MS_PER_DAY);
     }
 }
 
-async fn expire_sessions(broker: Arc<Broker>) {
+async fn expire_sessions(node: Arc<Node>, sessions: Arc<Sessions>) {
     loop {
         sleep(SESSION_SCAN_INTERVAL).await;
-        let changed = broker.sessions.expire(Instant::now());
-        handler::notify_changed(&broker, changed);
+        let changed = sessions.expire(Instant::now());
+        handler::notify_changed(&node, &sessions, changed);
     }
 }

@@ -234,7 +234,7 @@ pub(crate) async fn call_leader(
 
 fn own_request(broker: &Broker, command: RemotingCommand) -> Request {
     Request {
-        peer: broker.store_host,
+        peer: broker.node.store_host,
         connection: None,
         command,
         room: Room::default(),

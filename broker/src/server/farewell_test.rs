@@ -216,7 +216,7 @@ async fn the_next_look_for_silent_clients_does_not_take_out_one_that_was_sent_aw
         version: 0,
         last_update_ms: 0,
         seen: Instant::now(),
-        _memory: Arc::new(connection.account.take(Holder::Sessions, 0)),
+        memory: Arc::new(connection.account.take(Holder::Sessions, 0)),
     };
     let consumer = ConsumerData {
         group_name: "g".to_owned(),

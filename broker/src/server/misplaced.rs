@@ -73,7 +73,11 @@ pub(super) fn forget_later(broker: &Arc<Broker>, connection: u64) {
     tokio::spawn(async move {
         sleep(REMEMBERED).await;
         if let Some(broker) = broker.upgrade() {
-            notify_changed(&broker, broker.sessions.connection_closed(connection));
+            notify_changed(
+                &broker.node,
+                &broker.sessions,
+                broker.sessions.connection_closed(connection),
+            );
         }
     });
 }

@@ -50,7 +50,7 @@ pub(crate) async fn serve(
     net: Arc<dyn Net>,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let mut changes = broker.config_changes();
+    let mut changes = broker.node.live_config.changes();
     let mut role = broker.consensus().role();
     let mut keeper = Keeper::new(broker.config().addresses.leader_port.keeper.clone());
     let elsewhere = watch::Sender::new(None);

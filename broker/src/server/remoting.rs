@@ -74,7 +74,11 @@ pub(crate) async fn serve(
                 tracing::debug!(%peer, "the client reconnects to the leader");
                 misplaced::forget_later(&broker, id);
             } else {
-                notify_changed(&broker, broker.sessions.connection_closed(id));
+                notify_changed(
+                    &broker.node,
+                    &broker.sessions,
+                    broker.sessions.connection_closed(id),
+                );
             }
             drop(open);
         }

@@ -14,4 +14,8 @@ impl Pending for Due {
         let index = self.index.as_ref().filter(|_| self.queue == Some(queue));
         index.map_or((None, 0), |index| (index.oldest(), self.next))
     }
+
+    fn count(&self) -> Option<u64> {
+        self.count
+    }
 }

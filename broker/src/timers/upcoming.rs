@@ -14,6 +14,9 @@ pub(super) trait Pending: Debug + Send {
 
     /// See [`Upcoming::oldest`].
     fn oldest(&self, queue: u32) -> (Option<u64>, u64);
+
+    /// See [`Upcoming::count`].
+    fn count(&self) -> Option<u64>;
 }
 
 /// The due index of this node, once its task has begun.
@@ -50,5 +53,12 @@ impl Upcoming {
         due.lock()
             .unwrap_or_else(PoisonError::into_inner)
             .oldest(queue)
+    }
+
+    /// Returns the number of waiting messages, or `None` until the index has first been complete. May block on the
+    /// disk.
+    pub(crate) fn count(&self) -> Option<u64> {
+        let due = self.0.get()?;
+        due.lock().unwrap_or_else(PoisonError::into_inner).count()
     }
 }

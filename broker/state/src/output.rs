@@ -38,10 +38,7 @@ pub enum Reply {
     /// The command took effect, or its effect was already present.
     Done,
     /// The command changed nothing.
-    Rejected {
-        /// The reason.
-        reason: Reject,
-    },
+    Rejected { reason: Reject },
 }
 
 /// Why a command changed nothing. The request handler maps each reason to a RocketMQ response code.

@@ -64,10 +64,7 @@ pub(super) enum Operator {
     /// No operator has looked at the cluster yet.
     Missing,
     /// The lease cannot be read.
-    Unknown {
-        /// The error.
-        reason: String,
-    },
+    Unknown { reason: String },
 }
 
 /// The part of a broker's `/status` that is shown. Other releases may have fewer fields.

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use raftmq_state::{Command, DuePop, Pop, PopChange};
 use tokio::time::Instant;
 
-use crate::{broker::Broker, handler::propose};
+use crate::{handler::propose, node::Node};
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,16 +27,12 @@ pub(crate) struct Ahead {
 impl Ahead {
     /// Makes such messages visible once their invisible time has passed since they were first seen.
     /// Until then consumers can acknowledge them as usual.
-    pub(crate) async fn end(&mut self, broker: &Broker) {
+    pub(crate) async fn end(&mut self, node: &Node) {
         if !self.looks() {
             return;
         }
-        let now_ms = broker.clock.now_ms();
-        let found = broker
-            .machine
-            .state()
-            .pops
-            .popped_ahead(now_ms, MESSAGES_MAX);
+        let now_ms = node.clock.now_ms();
+        let found = node.machine.state().pops.popped_ahead(now_ms, MESSAGES_MAX);
         let changes = self.over(found).into_iter().map(|message| PopChange {
             group: message.queue.group.clone(),
             topic: message.queue.topic.clone(),
@@ -47,7 +43,7 @@ impl Ahead {
             invisible_ms: 0,
             keeps_count: message.keeps_count,
         });
-        propose_all(broker, changes.collect()).await;
+        propose_all(node, changes.collect()).await;
     }
 
     /// Whether a check is due.
@@ -79,19 +75,19 @@ impl Ahead {
 
 /// Restarts the invisible time of the orderly messages a group holds of a queue, if they were
 /// popped ahead of the clock.
-pub(super) async fn begin_again(broker: &Broker, queue: (&str, &str, u32)) {
-    let now_ms = broker.clock.now_ms();
+pub(super) async fn begin_again(node: &Node, queue: (&str, &str, u32)) {
+    let now_ms = node.clock.now_ms();
     let changes = {
-        let state = broker.machine.state();
+        let state = node.machine.state();
         state.offsets.ordered.popped_ahead(queue, now_ms)
     };
-    propose_all(broker, changes).await;
+    propose_all(node, changes).await;
 }
 
-async fn propose_all(broker: &Broker, changes: Vec<PopChange>) {
+async fn propose_all(node: &Node, changes: Vec<PopChange>) {
     let all = changes
         .into_iter()
-        .map(|change| propose(broker, Command::Pop(Pop::Change(change))));
+        .map(|change| propose(node, Command::Pop(Pop::Change(change))));
     for refusal in join_all(all).await.into_iter().filter_map(Result::err) {
         // Usually the message was acknowledged meanwhile.
         tracing::debug!(

@@ -63,7 +63,7 @@ pub(in crate::handler) async fn set_mode(broker: &Arc<Broker>, request: &Request
         key: key_of(topic, group),
         value,
     };
-    propose(broker, command).await?;
+    propose(&broker.node, command).await?;
     Ok(success(request))
 }
 
@@ -88,7 +88,7 @@ pub(in crate::handler) async fn forget(broker: &Broker, name: &str) -> Result<()
     let keys = keys_with(&broker.machine.state(), name);
     for key in keys {
         let namespace = MODES.to_owned();
-        propose(broker, Command::DeleteKv { namespace, key }).await?;
+        propose(&broker.node, Command::DeleteKv { namespace, key }).await?;
     }
     Ok(())
 }

@@ -104,7 +104,7 @@ async fn propose_acks(broker: &Broker, group: &str, acks: Vec<PopAck>) -> Result
     let acked = &broker.metrics.pops.acked_total;
     let count = places.sum();
     let group = group.to_owned();
-    propose(broker, Command::Pop(PopCommand::Ack { group, acks })).await?;
+    propose(&broker.node, Command::Pop(PopCommand::Ack { group, acks })).await?;
     acked.inc_by(count);
     Ok(())
 }
@@ -220,7 +220,7 @@ pub(in crate::handler) async fn change_invisible_time(
         return Err(Refusal::no_room());
     }
     let invisible_ms = invisible_ms_of(broker, invisible_ms);
-    let popped_again_ms = broker.clock.now_ms();
+    let popped_again_ms = broker.node.clock.now_ms();
     let change = Command::Pop(PopCommand::Change(PopChange {
         group: receipt.group.to_owned(),
         topic: receipt.topic.to_owned(),

@@ -92,7 +92,7 @@ pub(super) async fn take(
             };
             if is_held_up(broker, pop, &source) {
                 let queue = (pop.group, source.topic.as_str(), source.queue_id);
-                begin_again(broker, queue).await;
+                begin_again(&broker.node, queue).await;
                 continue;
             }
             choose(broker, request, pop, source, guard, is_last, &mut batch).await?;
@@ -103,7 +103,7 @@ pub(super) async fn take(
         if batch.chosen.is_empty() || is_late || request.is_abandoned() {
             break;
         }
-        let popped_ms = broker.clock.now_ms();
+        let popped_ms = broker.node.clock.now_ms();
         let is_moving = batch.is_moving;
         let wanted = batch.messages;
         propose_take(broker, pop, popped_ms, &mut batch).await?;
@@ -117,6 +117,7 @@ pub(super) async fn take(
         }
         yield_now().await;
     }
+    request.room.release();
     Ok(Taken::Nothing)
 }
 
@@ -144,6 +145,7 @@ pub(super) async fn begin_of(
     }
     let (reader, queue) = (Arc::clone(broker), source.queue);
     let is_young = broker
+        .node
         .cold_reads
         .run(move || offset::is_young(&reader, queue));
     // As in RocketMQ: start at the newest message.
@@ -157,7 +159,7 @@ pub(super) async fn begin_of(
 
 /// Whether the group holds orderly messages of the queue, which block further ones.
 pub(super) fn is_held_up(broker: &Broker, pop: &Pop<'_>, source: &Source) -> bool {
-    let now_ms = broker.clock.now_ms();
+    let now_ms = broker.node.clock.now_ms();
     let queue = (pop.group, source.topic.as_str(), source.queue_id);
     pop.order.is_some_and(|attempt_id| {
         let state = broker.machine.state();
@@ -292,7 +294,7 @@ async fn back_to_end(
         offset: end,
         mode: CommitMode::Set,
     }];
-    propose(broker, Command::CommitOffsets { commits }).await?;
+    propose(&broker.node, Command::CommitOffsets { commits }).await?;
     Ok(())
 }
 

@@ -105,7 +105,10 @@ pub(in crate::handler) async fn look_at(broker: &Broker, range: Range) -> Result
     if let Some(found) = wanted.look(Reach::Memory)? {
         return Ok(found);
     }
-    let look = broker.cold_reads.run(move || wanted.look(Reach::Anywhere));
+    let look = broker
+        .node
+        .cold_reads
+        .run(move || wanted.look(Reach::Anywhere));
     // Only a look restricted to memory returns `None`.
     look.await??.ok_or_else(|| {
         let remark = "a read of the disk did not look there";
@@ -370,6 +373,7 @@ impl Found {
         } else {
             let machine = Arc::clone(&broker.machine);
             let read = broker
+                .node
                 .cold_reads
                 .run(move || copy_records(&machine, &chosen));
             read.await?
@@ -379,7 +383,10 @@ impl Found {
             // Retention deleted them between the look and the read.
             Err(StoreError::OutOfRange { .. }) => {
                 let (machine, queue) = (Arc::clone(&broker.machine), self.queue);
-                let bounds = broker.cold_reads.run(move || machine.bounds_in_log(queue));
+                let bounds = broker
+                    .node
+                    .cold_reads
+                    .run(move || machine.bounds_in_log(queue));
                 self.status = Status::MessageWasRemoving;
                 self.next = bounds.await?.0.max(from);
                 self.messages = 0;

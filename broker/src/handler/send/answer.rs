@@ -28,7 +28,7 @@ pub(crate) fn answer(
             physical_offset,
         } => (
             queue_offset,
-            message_id::encode(broker.store_host, physical_offset),
+            message_id::encode(broker.node.store_host, physical_offset),
         ),
         Reply::AppendedBatch {
             first_queue_offset,
@@ -36,7 +36,7 @@ pub(crate) fn answer(
         } => {
             let ids: Vec<String> = physical_offsets
                 .into_iter()
-                .map(|offset| message_id::encode(broker.store_host, offset))
+                .map(|offset| message_id::encode(broker.node.store_host, offset))
                 .collect();
             (first_queue_offset, ids.join(","))
         }

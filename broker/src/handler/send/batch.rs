@@ -58,7 +58,7 @@ pub(super) fn prepare(
             born_timestamp_ms: request.born_timestamp,
             born_host: peer,
             store_timestamp_ms: 0,
-            store_host: broker.store_host,
+            store_host: broker.node.store_host,
             reconsume_times: request.reconsume_times,
             prepared_transaction_offset: 0,
             body: item.body,

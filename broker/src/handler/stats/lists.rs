@@ -41,7 +41,7 @@ pub(in crate::handler) fn time_span(broker: &Arc<Broker>, request: &Request) -> 
         let remark = format!("topic[{topic}] not exist");
         return Err(Refusal::new(ResponseCode::TOPIC_NOT_EXIST, remark));
     }
-    let now_ms = signed(broker.clock.now_ms());
+    let now_ms = signed(broker.node.clock.now_ms());
     let mut spans = Vec::new();
     for (queue_id, (number, committed)) in progress(broker, group, topic).enumerate() {
         let (min, max) = broker.machine.index().bounds(number);
@@ -134,6 +134,8 @@ pub(super) fn stats_of(broker: &Broker, group: &str, topic: &str) -> Result<Cons
         let queue = queue_of(broker, topic, queue_id);
         stats.offset_table.push((queue, wrapper));
     }
-    stats.consume_tps = broker.stats.group_get_tps(group, topic, broker.uptime_ms());
+    stats.consume_tps = broker
+        .stats
+        .group_get_tps(group, topic, broker.node.uptime_ms());
     Ok(stats)
 }

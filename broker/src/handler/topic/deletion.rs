@@ -52,7 +52,7 @@ fn check(broker: &Broker, topic: &str) -> Result<(), Refusal> {
             "The specified topic is blank.",
         ));
     }
-    refuse_system_topic(broker, topic)
+    refuse_system_topic(&broker.node, topic)
 }
 
 async fn delete_one(broker: &Broker, topic: &str) -> Result<(), Refusal> {
@@ -63,7 +63,7 @@ async fn delete_one(broker: &Broker, topic: &str) -> Result<(), Refusal> {
         retries.into_iter().chain([topic.to_owned()]).collect()
     };
     for topic in doomed {
-        propose(broker, Command::DeleteTopic { topic }).await?;
+        propose(&broker.node, Command::DeleteTopic { topic }).await?;
     }
     assignment::forget(broker, topic).await
 }

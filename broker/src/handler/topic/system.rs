@@ -8,8 +8,8 @@ use tokio::time::sleep;
 
 use super::{PERM_ALL, PERM_READ_WRITE};
 use crate::{
-    broker::Broker,
     handler::{Refusal, propose},
+    node::Node,
 };
 
 /// Number of RocketMQ's delay levels; the schedule topic has a queue for each.
@@ -19,13 +19,13 @@ const CREATE_RETRY: Duration = Duration::from_secs(1);
 
 /// Creates the missing system topics. Called by a new leader and after configuration changes;
 /// retries until they exist or this node is no longer the leader.
-pub(crate) async fn create_system_topics(broker: &Broker) {
-    while broker.is_serving() {
-        let wanted = system_topic_configs(broker);
-        let missing = missing(&broker.machine.state(), wanted);
+pub(crate) async fn create_system_topics(node: &Node) {
+    while node.is_serving() {
+        let wanted = system_topic_configs(node);
+        let missing = missing(&node.machine.state(), wanted);
         // Proposed together to share a log entry.
         let proposals = missing.into_iter();
-        let proposals = proposals.map(|command| propose(broker, command));
+        let proposals = proposals.map(|command| propose(node, command));
         match futures::future::try_join_all(proposals).await {
             Ok(_) => return,
             Err(refusal) => {
@@ -64,8 +64,8 @@ pub(super) fn missing(state: &State, wanted: Vec<TopicConfig>) -> Vec<Command> {
 }
 
 /// Returns the system topics of this broker, with RocketMQ's queue counts and permissions.
-pub(super) fn system_topic_configs(broker: &Broker) -> Vec<TopicConfig> {
-    let config = broker.config();
+pub(super) fn system_topic_configs(node: &Node) -> Vec<TopicConfig> {
+    let config = node.config();
     let cluster = &config.cluster_name;
     let levels = config.message_delay_levels.len().max(SCHEDULE_QUEUES);
     let row = |topic: &str, queues| TopicConfig::new(topic, queues, PERM_READ_WRITE);
@@ -110,8 +110,8 @@ pub(super) fn system_topic_configs(broker: &Broker) -> Vec<TopicConfig> {
 }
 
 /// Refuses to change or delete a system topic.
-pub(super) fn refuse_system_topic(broker: &Broker, topic: &str) -> Result<(), Refusal> {
-    let config = broker.config();
+pub(super) fn refuse_system_topic(node: &Node, topic: &str) -> Result<(), Refusal> {
+    let config = node.config();
     let own = [
         &config.cluster_name,
         &config.broker_name,

@@ -1,5 +1,5 @@
-//! Reads messages that are not in memory. Such reads block on the disk, and a few of them would stall all
-//! connections if they ran on the worker threads.
+//! Runs work that blocks on the disk, such as reads of messages that are not in memory. On the worker threads a
+//! few of them would stall all connections, and without a bound they would take every blocking thread.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,30 +13,36 @@ const COLD_READS_MAX: usize = 64;
 /// Timeout for a read. Clients give up a pull after 10 s.
 const COLD_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why a read failed.
+/// Why work has no result.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ColdReadError {
+pub(crate) enum DiskQueueError {
     #[error("the disk did not respond within {0:?}")]
     Late(Duration),
-    #[error("the read ended early: {0}")]
+    #[error("the disk operation ended early: {0}")]
     Ended(#[from] JoinError),
 }
 
-/// Runs reads on blocking threads, with bounded concurrency.
+/// Runs work on blocking threads, with bounded concurrency.
 #[derive(Debug)]
-pub(crate) struct ColdReads {
+pub(crate) struct DiskQueue {
     permits: Arc<Semaphore>,
+    timeout: Duration,
 }
 
-impl Default for ColdReads {
-    fn default() -> Self {
+impl DiskQueue {
+    /// Creates the queue for reads of messages that are not in memory.
+    pub(crate) fn for_cold_reads() -> Self {
+        Self::new(COLD_READS_MAX, COLD_READ_TIMEOUT)
+    }
+
+    /// Allows `most` operations at a time. The `timeout` of each includes the wait for its turn.
+    pub(crate) fn new(most: usize, timeout: Duration) -> Self {
         Self {
-            permits: Arc::new(Semaphore::new(COLD_READS_MAX)),
+            permits: Arc::new(Semaphore::new(most)),
+            timeout,
         }
     }
-}
 
-impl ColdReads {
     /// Runs `work` on a thread that may block on the disk.
     ///
     /// # Errors
@@ -44,9 +50,9 @@ impl ColdReads {
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, ColdReadError> {
+    ) -> Result<T, DiskQueueError> {
         let permits = Arc::clone(&self.permits);
-        let read = async {
+        let done = async {
             let permit = permits.acquire_owned().await;
             blocking(move || {
                 let done = work();
@@ -55,8 +61,8 @@ impl ColdReads {
             })
             .await
         };
-        let late = |_| ColdReadError::Late(COLD_READ_TIMEOUT);
-        Ok(timeout(COLD_READ_TIMEOUT, read).await.map_err(late)??)
+        let late = |_| DiskQueueError::Late(self.timeout);
+        Ok(timeout(self.timeout, done).await.map_err(late)??)
     }
 }
 
@@ -70,7 +76,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_that_waits_leaves_the_thread_to_others() {
-        let reads = ColdReads::default();
+        let reads = DiskQueue::for_cold_reads();
         let (go_on, may_go_on) = mpsc::channel();
         let mut waits = Box::pin(reads.run(move || may_go_on.recv()));
         // This test has one thread, like a worker.
@@ -81,7 +87,7 @@ mod tests {
 
     #[tokio::test]
     async fn reads_at_a_time_are_bounded_also_when_nobody_waits_for_them_any_more() {
-        let reads = ColdReads::default();
+        let reads = DiskQueue::for_cold_reads();
         let mut go_on = Vec::new();
         for _ in 0..COLD_READS_MAX {
             let (sender, may_go_on) = mpsc::channel::<()>();
