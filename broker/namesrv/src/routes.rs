@@ -29,8 +29,8 @@ const KEPT_FOR: Duration = Duration::from_secs(10);
 const KEPT_MAX: usize = 1_000;
 /// Timeout of one name server. A client waits 3 s for its own response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Requests at a time. Each has a connection of its own, and clients cause them by asking for unknown topics.
-const REQUESTS_MAX: usize = 64;
+/// Lookups of queues at a time. Each has a connection of its own, and clients cause them by asking for unknown topics.
+const LOOKUPS_MAX: usize = 64;
 
 /// Most read queues of a topic on all brokers together: a thousand on each of hundreds. Any client can register a
 /// broker that claims to have billions, and dividing them among consumers would list them all.
@@ -47,7 +47,7 @@ pub struct Routes {
     /// Index of the name server that answered last. It is asked first: one whose machine is gone costs a second.
     answering: AtomicUsize,
     kept: Mutex<HashMap<String, (Instant, Queues)>>,
-    requests: Semaphore,
+    lookups: Semaphore,
 }
 
 impl Routes {
@@ -59,7 +59,7 @@ impl Routes {
             addresses,
             answering: AtomicUsize::default(),
             kept: Mutex::default(),
-            requests: Semaphore::new(REQUESTS_MAX),
+            lookups: Semaphore::new(LOOKUPS_MAX),
         }
     }
 
@@ -83,7 +83,12 @@ impl Routes {
         let servers = self.addresses.iter().enumerate().cycle();
         let servers = servers.skip(self.answering.load(Ordering::Relaxed));
         for (place, address) in servers.take(self.addresses.len()) {
-            let Some(answer) = self.ask_at(address, request.clone()).await else {
+            let asked = async {
+                // The semaphore is never closed.
+                let _permit = self.lookups.acquire().await;
+                self.ask(address, request.clone()).await
+            };
+            let Ok(Ok(answer)) = timeout(ANSWER_TIMEOUT, asked).await else {
                 continue;
             };
             self.answering.store(place, Ordering::Relaxed);
@@ -164,8 +169,6 @@ impl Routes {
         address: &str,
         request: RemotingCommand,
     ) -> Result<RemotingCommand, LinkError> {
-        // The semaphore is never closed.
-        let _permit = self.requests.acquire().await;
         let mut link = Link::new(self.net.connect(address).await?);
         link.ask(request, (), ANSWER_TIMEOUT);
         loop {
@@ -274,9 +277,9 @@ mod tests {
                 open.push(accepted);
             }
         });
-        let flood = join_all((0..10 * REQUESTS_MAX).map(|_| routes.queues("unknown")));
+        let flood = join_all((0..10 * LOOKUPS_MAX).map(|_| routes.queues("unknown")));
         let (answers, _) = tokio::join!(flood, accept);
-        assert_eq!(open.len(), REQUESTS_MAX);
+        assert_eq!(open.len(), LOOKUPS_MAX);
         assert!(answers.iter().all(Option::is_none));
     }
 
