@@ -3,7 +3,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::{sync::Semaphore, task::JoinError, time::timeout};
+use tokio::{
+    sync::Semaphore,
+    task::JoinError,
+    time::{Instant, timeout_at},
+};
 
 use crate::host::blocking;
 
@@ -16,6 +20,10 @@ const COLD_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Why work has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DiskQueueError {
+    /// The work has not begun, and never will.
+    #[error("the disk is busy with other requests")]
+    Busy,
+    /// The work goes on.
     #[error("the disk did not respond within {0:?}")]
     Late(Duration),
     #[error("the disk operation ended early: {0}")]
@@ -46,23 +54,21 @@ impl DiskQueue {
     /// Runs `work` on a thread that may block on the disk.
     ///
     /// # Errors
-    /// If it takes too long. The work then still runs to its end, and keeps its permit until then.
+    /// If it takes too long. Work that has begun still runs to its end, and keeps its permit until then.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, DiskQueueError> {
-        let permits = Arc::clone(&self.permits);
-        let done = async {
-            let permit = permits.acquire_owned().await;
-            blocking(move || {
-                let done = work();
-                drop(permit);
-                done
-            })
-            .await
-        };
+        let deadline = Instant::now() + self.timeout;
+        let permit = timeout_at(deadline, Arc::clone(&self.permits).acquire_owned()).await;
+        let permit = permit.map_err(|_| DiskQueueError::Busy)?;
+        let done = blocking(move || {
+            let done = work();
+            drop(permit);
+            done
+        });
         let late = |_| DiskQueueError::Late(self.timeout);
-        Ok(timeout(self.timeout, done).await.map_err(late)??)
+        Ok(timeout_at(deadline, done).await.map_err(late)??)
     }
 }
 
@@ -71,6 +77,7 @@ mod tests {
     use std::sync::mpsc;
 
     use futures::FutureExt;
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -100,5 +107,14 @@ mod tests {
         assert!(early.is_err(), "it waits for one of the others");
         go_on.pop();
         assert_eq!(next.await.unwrap(), 7);
+    }
+
+    #[tokio::test]
+    async fn work_that_got_no_turn_is_told_from_work_that_goes_on() {
+        let queue = DiskQueue::new(1, Duration::from_millis(10));
+        let (_go_on, may_go_on) = mpsc::channel::<()>();
+        let late = queue.run(move || may_go_on.recv()).await;
+        assert!(matches!(late, Err(DiskQueueError::Late(_))));
+        assert!(matches!(queue.run(|| 7).await, Err(DiskQueueError::Busy)));
     }
 }

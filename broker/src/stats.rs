@@ -20,6 +20,7 @@ use raftmq_remoting::{
     body::{BrokerStatsData, BrokerStatsItem},
     name::SCHEDULE_TOPIC,
 };
+use raftmq_state::limits::NAME_BYTES_MAX;
 
 /// Interval between samples of the broker's totals.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,6 +29,8 @@ const TOTAL_SAMPLES: usize = 601;
 /// Maximum number of keys (topics, or topics of groups) with their own counters. Messages of further keys
 /// count in the totals only. A key with its samples takes about 1.5 KiB.
 const KEYS_MAX: usize = 20_000;
+/// Longest key, of a topic and a group. A property of a message can name a longer topic, which does not exist.
+const KEY_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 1;
 pub(crate) const MS_PER_DAY: u64 = 86_400_000;
 
 /// Sampling of one key for one period. Source: RocketMQ `StatsItem`.
@@ -171,7 +174,7 @@ impl Table {
                 item.counter.add(messages, bytes);
                 return;
             }
-            if items.len() >= KEYS_MAX {
+            if items.len() >= KEYS_MAX || key.len() > KEY_BYTES_MAX {
                 return;
             }
         }

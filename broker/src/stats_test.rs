@@ -114,3 +114,14 @@ fn a_key_without_traffic_is_forgotten_after_a_day() {
     let now = run_for(&stats, now, 2 * 3600, 0);
     assert!(stats.view("TOPIC_PUT_NUMS", "T", now).is_none());
 }
+
+#[test]
+fn a_name_that_no_topic_can_have_is_not_kept() {
+    let stats = Stats::new(0);
+    for (bytes, is_kept) in [(NAME_BYTES_MAX, true), (30_000, false)] {
+        let topic = "T".repeat(bytes);
+        stats.message_returned("g", &topic);
+        let kept = stats.view("SNDBCK_PUT_NUMS", &group_key("g", &topic), 0);
+        assert_eq!(kept.is_some(), is_kept);
+    }
+}

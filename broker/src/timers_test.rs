@@ -67,3 +67,9 @@ fn a_message_is_stored_again_before_the_log_forgets_it() {
     );
     assert_eq!(until("fileReservedTime=0\n", day), HOUR as i64);
 }
+
+/// Otherwise a drain would end while messages are still waiting.
+#[test]
+fn the_number_of_waiting_messages_is_unknown_before_they_are_indexed() {
+    assert_eq!(Upcoming::default().count(), None);
+}

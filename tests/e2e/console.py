@@ -45,7 +45,7 @@ NEWCOMER = "n4"
 TOPIC = "orders"
 LAGGING = "billing"
 DIVIDED = "shipping"
-HEART_BEAT, SEND_BACK, RUNNING_INFO = 34, 36, 307
+SEND_BACK, RUNNING_INFO = 36, 307
 CREATE_TOPICS, CLONE_OFFSETS = 18, 314
 PUT_KEY, GET_KEY = 100, 101
 TRACE_TOPIC = "RMQ_SYS_TRACE_TOPIC"
@@ -203,7 +203,7 @@ class Consumer(threading.Thread):
         }
         body = {"clientID": client, "consumerDataSet": [data], "producerDataSet": [{"groupName": "checkout"}]}
         # The broker does not ask clients older than this version.
-        frame = remoting.encode(HEART_BEAT, {}, json.dumps(body).encode(), version=V5_5_0)
+        frame = remoting.encode(remoting.HEART_BEAT, {}, json.dumps(body).encode(), version=V5_5_0)
         self.connection.socket.sendall(frame)
         self.start()
 

@@ -2,10 +2,10 @@
 """greedy.py [--full] [--beside BINARY] [CASE...]: clients that use as many resources as they can get.
 
 One broker with a memory budget serves a well-behaved producer beside the greedy clients. These are slow readers, half
-frames, long polls of a client that does not read, connections that come and go, refused connections, and offsets that
-are committed again and again. Memory must stay within the budget plus a margin and be released afterwards, and the log
-must grow by nothing but messages. No send of the producer may fail, and its p99 must be at most five times what it is
-without the others, or 100 ms.
+frames, long polls and reports for clients that do not read, connections that come and go, refused connections, and
+offsets that are committed again and again. Memory must stay within the budget plus a margin and be released afterwards,
+and the log must grow by nothing but messages. No send of the producer may fail, and its p99 must be at most five times
+what it is without the others, or 100 ms.
 
 --beside runs another program first and prints its figures beside ours, without checking them. --full uses the original
 load of each case, which needs 8 GiB of memory and some minutes.
@@ -61,6 +61,7 @@ class Numbers:
         self.reader_pulls = 200 if is_full else 100
         self.half_frames = 200 if is_full else 60
         self.parked = 2000 if is_full else 400
+        self.reports = 200 if is_full else 80
         self.bursts = 8 if is_full else 3
         self.burst = 9900 if is_full else 3000
         self.senders = 1000 if is_full else 300
@@ -248,6 +249,33 @@ def parked_pulls(address, numbers, stack):
         send(address, topic, os.urandom(2 * MIB))
         time.sleep(max(0, until - time.monotonic()))
         close_all([stream])
+
+    return attack
+
+
+def unread_reports(address, numbers, stack):
+    """Asks for a consumer group with a huge subscription, and never reads the responses."""
+    subscription = {"topic": "t", "subString": "x" * (3 * MIB), "subVersion": 1}
+    group = {"groupName": "greedy", "messageModel": "BROADCASTING", "subscriptionDataSet": [subscription]}
+    heartbeat = {"clientID": "greedy", "producerDataSet": [], "consumerDataSet": [group]}
+    requests = remoting.encode(remoting.GET_CONSUMER_CONNECTIONS, {"consumerGroup": "greedy"}) * 4
+
+    def attack(until):
+        member = remoting.Connection(address)
+        stack.callback(member.close)
+        header, _ = member.call(remoting.HEART_BEAT, {}, json.dumps(heartbeat).encode())
+        if header["code"] != remoting.SUCCESS:
+            raise e2e.Broken(f"heartbeat: {header}")
+        streams = []
+        stack.callback(close_all, streams)
+        for _ in range(numbers.reports):
+            streams.append(connect(address, 4096))
+            streams[-1].sendall(requests)
+            # Limits the rate: this case is about memory, and encoding the responses can keep two cores busy.
+            time.sleep(0.05)
+        time.sleep(max(0, until - time.monotonic()))
+        close_all(streams)
+        member.close()
 
     return attack
 

@@ -23,7 +23,6 @@ import remoting
 
 SETTINGS = {"enablePropertyFilter": "true"}
 UPDATE_CONFIG = 25
-HEART_BEAT = 34
 QUERY_ASSIGNMENT = 400
 POP_MESSAGE = 200050
 ACK_MESSAGE = 200051
@@ -224,7 +223,7 @@ def keeps_its_share(checks, group):
         connections.append(remoting.Connection(group.nodes()[name]["address"], 10))
         member = {"groupName": GROUP, "messageModel": "CLUSTERING", "subscriptionDataSet": []}
         body = {"clientID": consumer, "producerDataSet": [], "consumerDataSet": [member]}
-        connections[-1].call(HEART_BEAT, {}, json.dumps(body).encode())
+        connections[-1].call(remoting.HEART_BEAT, {}, json.dumps(body).encode())
 
     leader = group.await_leader()
     started = next(name for name in group.all_nodes if name != leader)

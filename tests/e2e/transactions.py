@@ -26,7 +26,6 @@ SETTINGS = {
     "transactionTimeOut": 1000,
     "transactionCheckMax": CHECK_MAX,
 }
-HEART_BEAT = 34
 END_TRANSACTION = 37
 CHECK_TRANSACTION_STATE = 39
 RESUME_CHECK_HALF_MESSAGE = 323
@@ -69,7 +68,7 @@ class Producer(threading.Thread):
         self.failed = None
         self.start()
         body = {"clientID": f"tx@{id(self)}", "consumerDataSet": [], "producerDataSet": [{"groupName": group}]}
-        self.call(HEART_BEAT, {}, json.dumps(body).encode())
+        self.call(remoting.HEART_BEAT, {}, json.dumps(body).encode())
 
     def run(self):
         try:

@@ -19,7 +19,6 @@ import remoting
 
 # Pause between two transfers. Unit: seconds.
 CALM = 0.5
-HEART_BEAT = 34
 GET_CONSUMER_LIST_BY_GROUP = 38
 SEND_REPLY_MESSAGE = 324
 PUSH_REPLY_MESSAGE_TO_CLIENT = 326
@@ -106,7 +105,7 @@ def reply_after_transfer(checks, cluster):
     leader = cluster.await_leader()
     requester = remoting.Connection(cluster.nodes()[leader]["address"], 10)
     body = {"clientID": "requester", "consumerDataSet": [], "producerDataSet": [{"groupName": "requesters"}]}
-    requester.call(HEART_BEAT, {}, json.dumps(body).encode())
+    requester.call(remoting.HEART_BEAT, {}, json.dumps(body).encode())
     _, leader = by_request(checks, cluster)
     address = cluster.nodes()[leader]["address"]
     remoting.create_topic(address, "replies", 1)
@@ -146,7 +145,7 @@ def consumers_after_restart(checks, cluster):
         "subscriptionDataSet": [],
     }
     body = {"clientID": "member", "consumerDataSet": [group], "producerDataSet": []}
-    consumer.call(HEART_BEAT, {}, json.dumps(body).encode())
+    consumer.call(remoting.HEART_BEAT, {}, json.dumps(body).encode())
     cluster.kill(restarted)
     cluster.restart(restarted)
     cluster.await_caught_up(restarted)

@@ -90,7 +90,11 @@ pub(super) async fn update_config(broker: &Arc<Broker>, request: &Request) -> Ha
         disk_space::look(&changed.node);
         Ok(())
     });
-    update.await?.map(|()| success(request))
+    let updated = update.await.map_err(|error| {
+        let remark = format!("{error}; getBrokerConfig shows whether the change has taken effect");
+        Refusal::new(ResponseCode::SYSTEM_ERROR, remark)
+    });
+    updated?.map(|()| success(request))
 }
 
 fn change_config(broker: &Broker, wanted: &Properties) -> Result<(), Refusal> {

@@ -47,13 +47,15 @@ use tokio::time::Instant;
 pub(crate) use crate::refusal::Refusal;
 use crate::{
     broker::Broker,
-    budget::{NoRoom, Permit},
+    budget::{Account, Holder, NoRoom, Permit},
     node::Node,
     server::Connection,
 };
 
 /// Longest body of a response: the largest frame minus room for its header. Every message fits.
 const ANSWER_BYTES_MAX: usize = FRAME_BYTES_MAX - (64 << 10);
+/// Longest body of a response that is sent whatever the memory budget says. Unit: bytes.
+const ANSWER_BYTES_FEW: usize = 32 << 10;
 /// Longest JSON body of a request, enough for about ten thousand topics. Decoded, it takes several
 /// times as much memory. Unit: bytes.
 const JSON_BYTES_MAX: usize = 4 << 20;
@@ -82,6 +84,13 @@ pub(crate) struct Request {
 pub(crate) struct Room(Mutex<Option<Permit>>);
 
 impl Room {
+    fn is_reserved(&self) -> bool {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_some()
+    }
+
     /// Releases the reservation. A request that holds one while it waits for messages would hold up the responses
     /// to all other requests of its connection.
     fn release(&self) {
@@ -99,16 +108,31 @@ impl Request {
     /// are free for this one. Call it before reading the response's data from the log.
     async fn room(&self, broker: &Broker, bytes: usize) -> Result<(), NoRoom> {
         self.room.release();
-        let account = match &self.connection {
-            Some(connection) => &connection.account,
-            None => &broker.forwarded,
-        };
-        let room = account.room(bytes).await;
+        let room = self.account(broker).room(bytes).await;
         if matches!(room, Err(NoRoom::Busy)) {
             broker.metrics.limit_reached("memory_budget");
         }
         self.room.put(Some(room?));
         Ok(())
+    }
+
+    /// Takes memory for something that exists already, without waiting.
+    fn take(&self, broker: &Broker, holder: Holder, bytes: usize) -> Result<Permit, NoRoom> {
+        let taken = self.account(broker).try_take(holder, bytes);
+        taken.ok_or_else(|| {
+            broker.metrics.limit_reached("memory_budget");
+            NoRoom::Busy
+        })
+    }
+
+    /// Returns the account that is charged for this request.
+    fn account(&self, broker: &Broker) -> Arc<Account> {
+        match (&self.connection, self.deadline) {
+            (Some(connection), _) => Arc::clone(&connection.account),
+            (None, Some(_)) => Arc::clone(&broker.forwarded),
+            // A request of the broker itself, such as a search of the console, must not hold up forwarded ones.
+            (None, None) => broker.budget.account(),
+        }
     }
 
     /// Decodes the JSON body.
@@ -160,7 +184,6 @@ fn answer_bytes_max(code: RequestCode) -> Option<usize> {
         | RequestCode::GET_ALL_CONSUMER_OFFSET
         | RequestCode::GET_BROKER_CONSUME_STATS
         | RequestCode::GET_ALL_PRODUCER_INFO
-        | RequestCode::INVOKE_BROKER_TO_GET_CONSUMER_STATUS
         | RequestCode::GET_ALL_MESSAGE_REQUEST_MODE => Some(FRAME_BYTES_MAX),
         _ => None,
     }
@@ -225,7 +248,19 @@ pub(crate) async fn handle(broker: &Arc<Broker>, request: &Request) -> RemotingC
         None => route(broker, request).await,
     };
     let response = handled.and_then(|response| check_frame_size(request, response));
+    let response = response.and_then(|response| check_budget(broker, request, response));
     response.unwrap_or_else(|refusal| refusal.response(&request.command))
+}
+
+/// Refuses a large response for which nothing was reserved, if the budget has no memory for it. Only requests that
+/// change nothing have such responses, so clients can repeat them.
+fn check_budget(broker: &Broker, request: &Request, response: RemotingCommand) -> Handled {
+    let bytes = response.body.len();
+    if bytes > ANSWER_BYTES_FEW && !request.room.is_reserved() {
+        let memory = request.take(broker, Holder::Answers, bytes)?;
+        request.room.put(Some(memory));
+    }
+    Ok(response)
 }
 
 /// Refuses a response too long for clients: one that receives it closes the connection, and with it

@@ -101,8 +101,11 @@ pub(super) async fn pull(broker: &Arc<Broker>, request: &Request) -> Handled {
         Ok(target) => target,
         Err(refusal) => return ask_leader(broker, request, &pull).await.ok_or(refusal),
     };
+    // While the pull waits, a later heartbeat may replace the subscription that was charged for its selector.
+    let mut _memory = None;
     if let Some(selector) = &target.selector {
         pull.messages_max = selected_at_a_time(selector);
+        _memory = Some(request.take(broker, Holder::Parked, 2 * selector.text_bytes())?);
     }
     if let Some(response) = reset::told(broker, request, &pull, &target).await {
         return Ok(response);

@@ -321,7 +321,7 @@ async fn scanned(
     let search = search.clone();
     let work = move || scan(&reader, &search, &addresses, is_abandoned);
     match broker.searches.run(work).await {
-        Err(DiskQueueError::Late(_)) => {
+        Err(DiskQueueError::Busy) => {
             broker.metrics.limit_reached("searches_max");
             let remark = "[OVERLOAD]too many searches for messages by key";
             Err(Refusal::new(ResponseCode::SYSTEM_BUSY, remark))

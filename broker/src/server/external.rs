@@ -11,9 +11,11 @@ use tokio::time::timeout;
 use super::{Connection, InFlight, dispatch, origin::Origin};
 use crate::{
     broker::Broker,
+    budget::{Holder, NoRoom},
     namesrv::NameServer,
     net::resolve,
     port_keeper::{LEADS, RELAY},
+    refusal::Refusal,
 };
 
 /// How long a new connection waits for the leader's host name to resolve.
@@ -69,7 +71,15 @@ fn ask(
     let connection = Arc::clone(connection);
     tokio::spawn(async move {
         let listener = connection.origin.as_ref().map(|origin| &*origin.name);
-        let response = namesrv.answer(&command, listener).await;
+        let mut response = namesrv.answer(&command, listener).await;
+        // Key-values can make it as large as a frame. Every request to a name server can be repeated.
+        let memory = connection
+            .account
+            .try_take(Holder::Answers, response.body.len());
+        if memory.is_none() {
+            broker.metrics.limit_reached("memory_budget");
+            response = Refusal::from(NoRoom::Busy).response(&command);
+        }
         dispatch::respond(&broker, &connection, &command, &response);
         drop(in_flight);
     });
