@@ -361,7 +361,7 @@ def repeated_commits(address, numbers, stack):
     return attack
 
 
-ALL = (slow_readers, half_frames, parked_pulls, bursts, large_senders, refusals, repeated_commits)
+ALL = (slow_readers, half_frames, parked_pulls, unread_reports, bursts, large_senders, refusals, repeated_commits)
 CASES = {case.__name__: case for case in ALL}
 # Cases whose connections stay open.
 STAYING = {"large_senders"}
