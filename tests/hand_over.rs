@@ -217,27 +217,34 @@ fn a_hand_over_that_is_given_up_at_any_moment_holds_nothing_back() {
 
 #[test]
 fn a_target_that_is_gone_costs_nothing_although_the_leader_is_asked_for_the_truth_all_the_time() {
-    let mut bed = Bed::new(2);
-    let (leader, target, _) = bed.places();
-    let to = Some(bed.id(target));
-    bed.ask(leader, SOON_MS, move |admin| async move {
-        let _ = admin.transfer_leader(to).await;
-    });
-    // The target is up to date, but is cut off before it is told to lead.
-    bed.cut_off(target);
-    let (net, broker) = bed.client(leader);
-    let asks = bed.cluster.with_clients(|| {
-        tokio::spawn(async move {
-            let mut client = Client::new(net);
-            loop {
-                let _ = client.end(&broker, 0).await;
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        })
-    });
-    bed.run(1_000);
-    assert!(bed.accepts_message(leader, SOON_MS), "somebody leads");
-    asks.abort();
+    // The target is cut off before it agrees, after that, or after it was told to lead.
+    for ms in (0..=20).step_by(2) {
+        let mut bed = Bed::new(2);
+        bed.run(3_000);
+        let (leader, target, _) = bed.places();
+        let to = Some(bed.id(target));
+        bed.ask(leader, SOON_MS, move |admin| async move {
+            let _ = admin.transfer_leader(to).await;
+        });
+        bed.run(ms);
+        bed.cut_off(target);
+        let (net, broker) = bed.client(leader);
+        let asks = bed.cluster.with_clients(|| {
+            tokio::spawn(async move {
+                let mut client = Client::new(net);
+                loop {
+                    let _ = client.end(&broker, 0).await;
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            })
+        });
+        bed.run(1_000);
+        assert!(
+            bed.accepts_message(leader, SOON_MS),
+            "cut off after {ms} ms"
+        );
+        asks.abort();
+    }
 }
 
 #[test]
@@ -246,9 +253,16 @@ fn a_target_whose_disk_stalls_holds_the_intake_up_for_a_moment_only() {
     let (leader, target, _) = bed.places();
     let to = Some(bed.id(target));
     // The target is up to date and may lead, but cannot persist its vote.
+    bed.run(3_000);
     bed.cluster.nodes[target].slow = Duration::from_secs(10);
+    let term = bed.status(leader).unwrap().term;
     bed.hand_over(leader, to).unwrap_err();
     assert_eq!(bed.leader(), Some(leader));
+    assert_eq!(
+        bed.status(leader).unwrap().term,
+        term,
+        "without an election"
+    );
     assert!(bed.accepts_message(leader, 1_000));
 }
 
