@@ -8,8 +8,8 @@ benchmark Producer. Prints one table and, for information, how the figures compa
 standard error.
 
 With --beside BINARY another RaftMQ program, such as that of an earlier commit, takes its turns too. Its ratio shows
-what has become faster or slower since, and plain sends that are clearly slower count as a failure. --without-rocketmq
-then leaves RocketMQ out, and needs no Java.
+what has become faster or slower since, and plain sends or reads that are clearly slower count as a failure.
+--without-rocketmq then leaves RocketMQ out, and needs no Java.
 """
 
 import argparse
@@ -43,7 +43,7 @@ OLD = {size: f"compare_old_{size}" for size in SIZES}
 OLD_MESSAGES = 400_000
 OLD_CONNECTIONS = 4
 
-# With --beside, the ratio of rates below which sends count as slower. Medians of a few rounds differ by less.
+# With --beside, the ratio of rates below which a case counts as slower. Medians of a few rounds differ by less.
 SLOWER = 0.9
 
 # Number of connections for transactions and timer messages, each with one message in flight.
@@ -351,12 +351,13 @@ def report(comparison_run):
 
 
 def judge(checks, results):
-    """Checks that plain sends are as fast as with the earlier program."""
-    for name in (generator_case(*load, size) for load in LOADS for size in SIZES):
+    """Checks that plain sends and reads of old messages are as fast as with the earlier program."""
+    sends = [generator_case(*load, size) for load in LOADS for size in SIZES]
+    for name in [*sends, *map(old_case, SIZES)]:
         if name in results:
             ratios = comparison.ratios(results[name][OURS], results[name][EARLIER])
             text = f"{name}: {comparison.ratio_text(ratios)} as fast as before"
-            checks.check(statistics.median(ratios) >= SLOWER, text, "sends are slower")
+            checks.check(statistics.median(ratios) >= SLOWER, text, "it is slower")
 
 
 def arguments():
