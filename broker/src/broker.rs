@@ -53,7 +53,7 @@ use crate::{
 const SEARCHES_MAX: usize = 2;
 /// Timeout for a search, most of which may be spent waiting for earlier ones. `mqadmin` gives up after 5 s.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(4);
-/// Timeout for a change of the configuration file, with the wait for earlier ones. No tool waits longer.
+/// Timeout for a change of the configuration file, with the wait for earlier ones.
 const CONFIG_UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Concurrent scrapes that read consumer lag. Anyone who reaches the HTTP port can scrape, and consumers need
 /// the same threads to read old messages.
