@@ -6,13 +6,13 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-/// Memory for cached blocks: 128 of the usual 64 KiB. Unit: bytes.
-const BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Memory for cached blocks: 128 of those written under load, which have 128 KiB on average. Unit: bytes.
+const BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Larger blocks hold one large entry, which is rarely read twice. Unit: bytes.
 pub(crate) const BLOCK_BYTES_MAX: u64 = 512 * 1024;
 
 /// Consecutive whole entries, verified.
-#[derive(Debug, Clone)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct Block {
     /// Address of the first byte.
     pub(crate) start: u64,
@@ -20,6 +20,12 @@ pub(crate) struct Block {
 }
 
 impl Block {
+    /// The `len` bytes at `from`, if the block has all of them.
+    pub(crate) fn get(&self, from: u64, len: usize) -> Option<&[u8]> {
+        let from = usize::try_from(from.checked_sub(self.start)?).ok()?;
+        self.bytes.get(from..)?.get(..len)
+    }
+
     /// The bytes `from..to`, or as many of them as the block has; `None` when it lacks the first.
     pub(crate) fn part(&self, from: u64, to: u64) -> Option<Bytes> {
         let from = usize::try_from(from.checked_sub(self.start)?).ok()?;

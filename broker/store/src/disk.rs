@@ -81,6 +81,12 @@ pub trait DiskFile: Send + Sync + Debug {
     /// Reads up to `buf.len()` bytes at `offset`; fewer, or none, only at the end of the file.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
+    /// Fills `buf` from `offset` on if that needs no wait for the device, and returns whether it did. Always false
+    /// where the system cannot tell.
+    fn read_cached_at(&self, _buf: &mut [u8], _offset: u64) -> bool {
+        false
+    }
+
     /// Writes the whole buffer at `offset`; the file grows when needed.
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
 
@@ -354,6 +360,15 @@ impl DiskFile for RealFile {
         Ok(filled)
     }
 
+    #[cfg(target_os = "linux")]
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> bool {
+        use rustix::io::{ReadWriteFlags, preadv2};
+        let len = buf.len();
+        let parts = &mut [io::IoSliceMut::new(buf)];
+        // A file system without support for this flag gives an error, like a page that is not cached.
+        preadv2(&self.0, parts, offset, ReadWriteFlags::NOWAIT) == Ok(len)
+    }
+
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.0.write_all_at(buf, offset)
     }
@@ -402,98 +417,5 @@ struct RealLock {
 impl DiskLock for RealLock {}
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn folders_are_made_with_their_parents_and_again_without_harm() {
-        let dir = tempfile::tempdir().unwrap();
-        let folder = dir.path().join("store/commitlog");
-        for _ in 0..2 {
-            RealDisk.create_dir_all(&folder).unwrap();
-            RealDisk.create_dir_all(Path::new(".")).unwrap();
-            RealDisk.create_dir_all(Path::new("/")).unwrap();
-        }
-        assert!(RealDisk.exists(&folder).unwrap());
-        for made in [&folder, &dir.path().join("store")] {
-            let mode = fs::metadata(made).unwrap().mode();
-            assert_eq!(mode & 0o007, 0, "{made:?} is open to other users");
-        }
-        RealDisk.create(&dir.path().join("file")).unwrap();
-        let through_a_file = dir.path().join("file/folder");
-        assert!(RealDisk.create_dir_all(&through_a_file).is_err());
-    }
-
-    #[test]
-    fn what_the_super_user_makes_belongs_to_the_owner_of_the_folder() {
-        const OWNER: (u32, u32) = (4711, 4712);
-        let dir = tempfile::tempdir().unwrap();
-        let owner = |path: &Path| {
-            let found = fs::metadata(path).unwrap();
-            (found.uid(), found.gid())
-        };
-        // Only root can give files away.
-        if lchown(dir.path(), Some(OWNER.0), Some(OWNER.1)).is_err() {
-            return;
-        }
-        let folder = dir.path().join("store/commitlog");
-        RealDisk.create_dir_all(&folder).unwrap();
-        RealDisk.create(&folder.join("file")).unwrap();
-        let _lock = RealDisk.lock(&dir.path().join("lock")).unwrap();
-        for made in ["store", "store/commitlog", "store/commitlog/file", "lock"] {
-            assert_eq!(owner(&dir.path().join(made)), OWNER, "{made}");
-        }
-    }
-
-    #[test]
-    fn a_link_in_the_place_of_a_file_is_not_followed() {
-        let dir = tempfile::tempdir().unwrap();
-        let (link, other) = (dir.path().join("vote"), dir.path().join("other"));
-        fs::write(&other, "kept").unwrap();
-        std::os::unix::fs::symlink(&other, &link).unwrap();
-        assert!(RealDisk.create(&link).is_err() && RealDisk.lock(&link).is_err());
-        assert_eq!(fs::read(&other).unwrap(), b"kept");
-    }
-
-    #[test]
-    fn who_only_looks_changes_nothing_and_keeps_a_broker_out() {
-        let dir = tempfile::tempdir().unwrap();
-        let (file, lock) = (dir.path().join("file"), dir.path().join("lock"));
-        let unlocked = ReadOnlyDisk.lock(&lock).unwrap();
-        assert!(!RealDisk.exists(&lock).unwrap());
-        drop(unlocked);
-        let written = RealDisk.create(&file).unwrap();
-        written.write_all_at(b"kept", 0).unwrap();
-        let read = ReadOnlyDisk.open(&file).unwrap();
-        assert!(read.write_all_at(b"lost", 0).is_err());
-        assert!(read.set_len(0).is_err());
-        assert!(ReadOnlyDisk.create(&file).is_err());
-        assert!(ReadOnlyDisk.remove(&file).is_err());
-        let new_folder = dir.path().join("new");
-        assert!(ReadOnlyDisk.create_dir_all(&new_folder).is_err());
-        assert_eq!(written.len().unwrap(), 4);
-
-        let broker = RealDisk.lock(&lock).unwrap();
-        assert!(ReadOnlyDisk.lock(&lock).is_err());
-        drop(broker);
-        let looking = [(); 2].map(|()| ReadOnlyDisk.lock(&lock).unwrap());
-        assert!(RealDisk.lock(&lock).is_err());
-        drop(looking);
-        RealDisk.lock(&lock).unwrap();
-    }
-
-    #[test]
-    fn used_percent_is_rounded_up_and_stays_within_0_to_100() {
-        let percent = |used_bytes, available_bytes| {
-            DiskSpace {
-                used_bytes,
-                available_bytes,
-            }
-            .used_percent()
-        };
-        assert_eq!(percent(90, 10), 90);
-        assert_eq!(percent(901, 99), 91);
-        assert_eq!(percent(1, u64::MAX), 1);
-        assert_eq!((percent(0, 0), percent(0, 5), percent(5, 0)), (0, 0, 100));
-    }
-}
+#[path = "disk_test.rs"]
+mod tests;

@@ -23,6 +23,7 @@ pub mod timer;
 mod append;
 mod behind;
 mod blocks;
+mod cached;
 mod commit_log;
 mod config;
 mod cut;
@@ -76,6 +77,7 @@ mod recover_tests;
 #[cfg(test)]
 mod repair_tests;
 
+pub use cached::CachedReader;
 pub use commit_log::{CommitLog, Completion};
 pub use config::{FlushPolicy, LogConfig};
 pub use cut::PurgedSegments;

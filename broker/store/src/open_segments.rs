@@ -34,6 +34,11 @@ impl Handle {
     pub(crate) fn set(&self, file: Arc<dyn DiskFile>) {
         self.opened().file = Some(file);
     }
+
+    /// Returns the file if it is open. Does not wait for another thread, which may be opening it.
+    pub(crate) fn if_open(&self) -> Option<Arc<dyn DiskFile>> {
+        self.0.try_lock().ok()?.file.clone()
+    }
 }
 
 impl Segment {

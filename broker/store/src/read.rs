@@ -34,13 +34,6 @@ impl CommitLog {
         Reader::unless_cut(self, |reader| reader.bytes(physical_offset, len))
     }
 
-    /// Like [`Self::read_bytes`], but a read from memory ends with the payload it begins in, so that nothing is copied.
-    /// A message never spans two payloads.
-    pub fn read_part(&self, physical_offset: u64, len: usize) -> Result<Bytes, StoreError> {
-        let part = self.state().tail.part(physical_offset, len);
-        part.map_or_else(|| self.read_bytes(physical_offset, len), Ok)
-    }
-
     /// Whether the entries from `index` on are in memory, so that reading them needs no disk.
     pub fn is_in_tail(&self, index: u64) -> bool {
         self.state().is_in_tail(index)

@@ -39,6 +39,7 @@ struct Faults {
     write: AtomicBool,
     syncs: AtomicU64,
     reads: AtomicU64,
+    page_cache: AtomicBool,
     /// Number of changes that still succeed before the power fails.
     changes_left: Mutex<Option<u64>>,
 }
@@ -51,6 +52,7 @@ impl Default for Faults {
             write: AtomicBool::new(false),
             syncs: AtomicU64::new(0),
             reads: AtomicU64::new(0),
+            page_cache: AtomicBool::new(true),
             changes_left: Mutex::new(None),
         }
     }
@@ -125,6 +127,11 @@ impl MemoryDisk {
     /// Number of reads of files so far.
     pub(crate) fn reads(&self) -> u64 {
         self.faults.reads.load(Ordering::Relaxed)
+    }
+
+    /// Whether the files are in the page cache, as they are at first.
+    pub(crate) fn set_page_cache(&self, is_cached: bool) {
+        self.faults.page_cache.store(is_cached, Ordering::Relaxed);
     }
 
     /// Changes the bytes of a file durably, unnoticed by the store.
@@ -284,6 +291,15 @@ impl DiskFile for MemoryFile {
         let read = buf.len().min(content.now.len() - from);
         buf[..read].copy_from_slice(&content.now[from..from + read]);
         Ok(read)
+    }
+
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> bool {
+        let content = self.content.lock().unwrap();
+        let wanted = offset as usize..offset as usize + buf.len();
+        let is_cached = self.faults.page_cache.load(Ordering::Relaxed)
+            && self.bad_sectors.lock().unwrap().is_empty();
+        let bytes = content.now.get(wanted).filter(|_| is_cached);
+        bytes.map(|bytes| buf.copy_from_slice(bytes)).is_some()
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {

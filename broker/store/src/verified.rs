@@ -27,14 +27,11 @@ impl Reader<'_> {
         let (disk, segment) = (self.log.disk(), &piece.segment);
         let (start, end) = segment.block_around(disk, from, piece.entries_end)?;
         if end - start.physical <= BLOCK_BYTES_MAX
-            && let Ok(bytes) = segment.read_block(disk, start, end)
+            && let Some(block) = segment.read_block(disk, start, end)
+            && let Some(part) = block.part(from, piece.to)
         {
-            let start = start.physical;
-            let block = Block { start, bytes };
-            if let Some(part) = block.part(from, piece.to) {
-                self.log.blocks.put(self.epoch, block);
-                return Ok(part);
-            }
+            self.log.blocks.put(self.epoch, block);
+            return Ok(part);
         }
         // Large entries, or damage in the block: the wanted entries may still be whole.
         let mut part = vec![0; (piece.to - from) as usize];
@@ -44,17 +41,11 @@ impl Reader<'_> {
 }
 
 impl Segment {
-    /// Reads the entries from `start` to `end`. Fails unless all are whole.
-    fn read_block(&self, disk: &dyn Disk, start: Point, end: u64) -> Result<Bytes, StoreError> {
-        let len = (end - start.physical) as usize;
-        let mut reader = self.reader(disk, end, len)?;
-        let mut at = start;
-        while at.physical < end {
-            let header = reader.header(at)?.0;
-            self.verified_payload(&mut reader, &header)?;
-            at = Point::behind(&header);
-        }
-        Ok(Bytes::copy_from_slice(reader.get(start.physical, len)?))
+    /// Reads the entries from `start` to `end`; `None` unless all are whole.
+    fn read_block(&self, disk: &dyn Disk, start: Point, end: u64) -> Option<Block> {
+        let mut bytes = vec![0; (end - start.physical) as usize];
+        self.read_exact(disk, &mut bytes, start.physical).ok()?;
+        verify_block(start, bytes)
     }
 
     /// Reads `buf.len()` bytes at an address. The entries that hold them end at or before `end` and must be whole. Of
@@ -99,6 +90,24 @@ impl Segment {
     }
 }
 
+/// Returns `bytes` as a block if they are nothing but whole entries, the first of which is that of `start`.
+pub(crate) fn verify_block(start: Point, bytes: Vec<u8>) -> Option<Block> {
+    let (mut at, mut rest) = (start, bytes.as_slice());
+    while !rest.is_empty() {
+        let (header, _) = Header::decode(rest).ok()?;
+        let (entry, after) = rest.split_at_checked(header.total_bytes as usize)?;
+        let is_in_place = header.physical_offset == at.physical && header.id.index == at.index;
+        if !is_in_place || crc32c::crc32c(&entry[HEADER_BYTES..]) != header.payload_crc {
+            return None;
+        }
+        (at, rest) = (Point::behind(&header), after);
+    }
+    Some(Block {
+        start: start.physical,
+        bytes: bytes.into(),
+    })
+}
+
 /// Copies the overlap of `bytes`, which begin at address `bytes_at`, into `buf`, which begins at `buf_at`.
 fn copy_overlap(buf: &mut [u8], buf_at: u64, bytes: &[u8], bytes_at: u64) {
     let from = buf_at.max(bytes_at);
@@ -110,7 +119,7 @@ fn copy_overlap(buf: &mut [u8], buf_at: u64, bytes: &[u8], bytes_at: u64) {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::path::{Path, PathBuf};
     use std::sync::{Arc, Barrier};
 
@@ -121,7 +130,7 @@ mod tests {
     use crate::{CommitLog, LogConfig, LogPosition};
 
     /// A log that keeps nothing in memory, with segments of several blocks.
-    fn open_on_disk(disk: &MemoryDisk) -> Arc<CommitLog> {
+    pub(crate) fn open_on_disk(disk: &MemoryDisk) -> Arc<CommitLog> {
         let config = LogConfig {
             tail_bytes: 0,
             segment_bytes: 10 * STEP_BYTES,
@@ -134,14 +143,14 @@ mod tests {
     }
 
     /// Appends entries and then one more, which evicts them from memory.
-    fn append_to_disk(log: &CommitLog, term: u64, count: u64, payload_bytes: usize) {
+    pub(crate) fn append_to_disk(log: &CommitLog, term: u64, count: u64, payload_bytes: usize) {
         append_flushed(log, term, count, payload_bytes);
         append_flushed(log, term, 1, 0);
         let last = log.state().tail.first_index();
         assert_eq!(last, log.last_id().map(|last| last.index));
     }
 
-    fn first_segment() -> PathBuf {
+    pub(crate) fn first_segment() -> PathBuf {
         Path::new(DIR).join(format!("{:020}", 0))
     }
 

@@ -9,7 +9,7 @@ use raftmq_remoting::{
     message::{MESSAGE_BYTES_MIN, MessageView, patch_physical_offset, patch_queue_offset, views},
     properties::iter_properties,
 };
-use raftmq_store::{StoreError, index::IndexUnit};
+use raftmq_store::{CachedReader, CommitLog, StoreError, index::IndexUnit};
 
 use super::{KeptUnits, Pull, Refusal, Target};
 use crate::{broker::Broker, long_poll::TagFilter, machine::Machine};
@@ -224,39 +224,48 @@ impl Wanted {
     }
 }
 
-fn is_in_memory(machine: &Machine, chosen: &[(u64, IndexUnit)]) -> bool {
-    runs(chosen).all(|run| {
-        let (start, length) = range_of(run);
-        machine.log().is_in_memory(start, length)
-    })
+/// Appends records to `body` for as long as that needs no wait for the disk. Returns how many.
+fn copy_cached(log: &CommitLog, chosen: &[(u64, IndexUnit)], body: &mut BytesMut) -> usize {
+    let mut reader = CachedReader::new(log);
+    let is_copied = |(queue_offset, unit): &&(u64, IndexUnit)| {
+        let record = reader.get(unit.physical_offset, unit.size as usize);
+        append_record(body, record, *queue_offset, unit).is_some()
+    };
+    chosen.iter().take_while(is_copied).count()
 }
 
-/// Copies the records into one buffer and patches their offsets. Neighbours share one range read, or one for each
-/// entry in memory, which avoids copying what lies between them, mostly messages of other queues.
-fn copy_records(machine: &Machine, chosen: &[(u64, IndexUnit)]) -> Result<Bytes, StoreError> {
-    let bytes = chosen.iter().map(|(_, unit)| unit.size as usize).sum();
-    let mut body = BytesMut::with_capacity(bytes);
+/// Appends the records to `body`, and may wait for the disk. Neighbours share one range read.
+fn copy_records(
+    log: &CommitLog,
+    chosen: &[(u64, IndexUnit)],
+    mut body: BytesMut,
+) -> Result<BytesMut, StoreError> {
     for run in runs(chosen) {
-        let (mut start, mut length) = range_of(run);
-        let mut range = machine.log().read_part(start, length)?;
+        let (start, length) = range_of(run);
+        let range = log.read_bytes(start, length)?;
         for (queue_offset, unit) in run {
-            if end_of(unit) > start + range.len() as u64 {
-                length -= usize::try_from(unit.physical_offset - start).expect("inside the run");
-                start = unit.physical_offset;
-                range = machine.log().read_part(start, length)?;
-            }
             let at = usize::try_from(unit.physical_offset - start).expect("inside the run");
             let record = range.get(at..at + unit.size as usize);
-            let record = record.filter(|record| record.len() >= MESSAGE_BYTES_MIN);
-            let record = record
+            append_record(&mut body, record, *queue_offset, unit)
                 .ok_or_else(|| StoreError::decode("a message", "it is shorter than any record"))?;
-            let copied = body.len();
-            body.extend_from_slice(record);
-            patch_queue_offset(&mut body[copied..], *queue_offset);
-            patch_physical_offset(&mut body[copied..], unit.physical_offset);
         }
     }
-    Ok(body.freeze())
+    Ok(body)
+}
+
+/// Appends a record and patches its offsets; `None` if it is missing or too short to have them.
+fn append_record(
+    body: &mut BytesMut,
+    record: Option<&[u8]>,
+    queue_offset: u64,
+    unit: &IndexUnit,
+) -> Option<()> {
+    let record = record.filter(|record| record.len() >= MESSAGE_BYTES_MIN)?;
+    let at = body.len();
+    body.extend_from_slice(record);
+    patch_queue_offset(&mut body[at..], queue_offset);
+    patch_physical_offset(&mut body[at..], unit.physical_offset);
+    Some(())
 }
 
 /// Groups units that lie close together in the log.
@@ -364,22 +373,21 @@ impl Found {
 
     /// Reads the chosen records, like [`look`] on another thread if the disk is needed.
     pub(in crate::handler) async fn read(&mut self, broker: &Broker) -> Result<(), Refusal> {
+        let mut body = BytesMut::with_capacity(self.bytes());
         let chosen = std::mem::take(&mut self.chosen);
         self.messages = chosen.len();
         self.last_physical_offset = chosen.last().map_or(0, |(_, unit)| unit.physical_offset);
         let from = chosen.first().map_or(0, |(queue_offset, _)| *queue_offset);
-        let copied = if is_in_memory(&broker.machine, &chosen) {
-            copy_records(&broker.machine, &chosen)
+        let cached = copy_cached(broker.machine.log(), &chosen, &mut body);
+        let copied = if cached == chosen.len() {
+            Ok(body)
         } else {
             let machine = Arc::clone(&broker.machine);
-            let read = broker
-                .node
-                .cold_reads
-                .run(move || copy_records(&machine, &chosen));
-            read.await?
+            let rest = move || copy_records(machine.log(), &chosen[cached..], body);
+            broker.node.cold_reads.run(rest).await?
         };
         match copied {
-            Ok(body) => self.body = body,
+            Ok(body) => self.body = body.freeze(),
             // Retention deleted them between the look and the read.
             Err(StoreError::OutOfRange { .. }) => {
                 let (machine, queue) = (Arc::clone(&broker.machine), self.queue);

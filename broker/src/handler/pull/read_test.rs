@@ -1,10 +1,7 @@
 //! Tests for reads of pulls.
 
-use std::path::Path;
-
 use raftmq_simulated_disk::disk::SimDisk;
-use raftmq_state::State;
-use raftmq_store::{CommitLog, Disk, EntryKind, LogConfig, LogId, NewEntry, index::QueueIndex};
+use raftmq_store::{Disk, EntryKind, LogConfig, LogId, NewEntry};
 
 use super::*;
 
@@ -66,7 +63,7 @@ fn records_of_several_entries_are_copied_with_their_places() {
         preallocate_bytes: 0,
         ..LogConfig::new("/log")
     };
-    let (log, ..) = CommitLog::open(Arc::clone(&disk), config, None).unwrap();
+    let (log, ..) = CommitLog::open(disk, config, None).unwrap();
     let entry = |(index, mark): (u64, u8)| NewEntry {
         id: LogId {
             term: 1,
@@ -92,7 +89,15 @@ fn records_of_several_entries_are_copied_with_their_places() {
         }
     }
     assert_eq!(run_length(&chosen), chosen.len());
-    let index = QueueIndex::open(disk, Path::new("/index"), None).unwrap();
-    let machine = Machine::new(State::new(), Arc::new(index), log, Arc::default(), 0);
-    assert_eq!(copy_records(&machine, &chosen).unwrap(), copied);
+    for cached in 0..=chosen.len() {
+        let (first, rest) = chosen.split_at(cached);
+        let mut body = BytesMut::new();
+        assert_eq!(copy_cached(&log, first, &mut body), cached);
+        assert_eq!(copy_records(&log, rest, body).unwrap(), copied);
+    }
+    // Nothing is copied from behind a record that is not at hand.
+    chosen[2].1.physical_offset = log.max_physical();
+    let mut body = BytesMut::new();
+    assert_eq!(copy_cached(&log, &chosen, &mut body), 2);
+    assert_eq!(body, copied[..200]);
 }
