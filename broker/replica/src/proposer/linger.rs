@@ -13,17 +13,20 @@ use tokio::time::Instant;
 const LINGER_MAX: Duration = Duration::from_millis(1);
 /// With fewer commands answered and waiting there is little to save, so an entry does not wait.
 const COMMANDS_MIN: usize = 8;
-/// An entry with this many commands is worth its cost, and leaves at once. Twice as many gave no more throughput
-/// (measured): brokers and clients then take turns instead of working at the same time.
-const COMMANDS_ENOUGH: usize = 32;
+/// An entry with this many commands is worth its cost, and leaves at once. Half as many gave the same throughput for a
+/// sixth more processor time (64 connections, 1 KiB, two cores).
+const COMMANDS_ENOUGH: usize = 64;
 /// The same for its size. Unit: bytes.
-const BYTES_ENOUGH: usize = 64 << 10;
+const BYTES_ENOUGH: usize = 128 << 10;
 /// What a wait that times out adds to the debt. One that succeeds pays back 1.
 const TIMEOUT_COST: u8 = 4;
 /// Debt above which entries stop waiting: these clients are far away, or send at their own pace.
 const DEBT_MAX: u8 = 8 * TIMEOUT_COST;
-/// How long they stop. Afterwards, three timeouts in a row stop them again.
-const PAUSE: Duration = Duration::from_secs(1);
+/// How long they stop at first: on a busy machine even nearby clients are late now and then. Afterwards, three timeouts
+/// in a row stop them again, for twice as long.
+const PAUSE_MIN: Duration = Duration::from_millis(8);
+/// The longest such pause.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The commands that have arrived for the next entry, and those that are expected.
 #[derive(Debug, Default)]
@@ -32,6 +35,8 @@ pub(super) struct Linger {
     bytes: usize,
     wait: Option<Wait>,
     debt: u8,
+    /// Length of the last pause; zero once the debt is paid.
+    pause: Duration,
     paused_until: Option<Instant>,
 }
 
@@ -66,7 +71,7 @@ impl Linger {
             wait.missing -= 1;
             if wait.missing == 0 {
                 self.wait = None;
-                self.debt = self.debt.saturating_sub(1);
+                self.pay_back();
             }
         }
         self.wait.is_none() || self.has_enough()
@@ -79,7 +84,7 @@ impl Linger {
             Some(wait) if has_enough => {
                 // The next entry waits for the others.
                 wait.until = now + LINGER_MAX;
-                self.debt = self.debt.saturating_sub(1);
+                self.pay_back();
             }
             Some(wait) if now < wait.until => return Some(wait.until),
             Some(_) => self.time_out(now),
@@ -93,12 +98,20 @@ impl Linger {
         self.commands >= COMMANDS_ENOUGH || self.bytes >= BYTES_ENOUGH
     }
 
+    fn pay_back(&mut self) {
+        self.debt = self.debt.saturating_sub(1);
+        if self.debt == 0 {
+            self.pause = Duration::ZERO;
+        }
+    }
+
     fn time_out(&mut self, now: Instant) {
         self.wait = None;
         self.debt += TIMEOUT_COST;
         if self.debt > DEBT_MAX {
             self.debt = DEBT_MAX - 2 * TIMEOUT_COST;
-            self.paused_until = Some(now + PAUSE);
+            self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
+            self.paused_until = Some(now + self.pause);
         }
     }
 }
@@ -141,17 +154,36 @@ mod tests {
         assert_eq!(linger.poll(now), None);
     }
 
-    #[test]
-    fn clients_that_do_not_come_back_are_rarely_waited_for() {
-        let (mut linger, begin) = (Linger::default(), Instant::now());
-        let waited = (0..5_000).filter(|number| {
-            let now = begin + 2 * LINGER_MAX * *number;
-            let waits = round(&mut linger, now, 10, 1);
-            assert_eq!(linger.poll(now + LINGER_MAX), None);
+    /// Answers ten commands every two milliseconds, `rounds` times, and sends `back` new ones each time. Returns how
+    /// often an entry would have waited for them.
+    fn waits_in(linger: &mut Linger, now: &mut Instant, rounds: usize, back: usize) -> usize {
+        let waited = (0..rounds).filter(|_| {
+            *now += 2 * LINGER_MAX;
+            let waits = round(linger, *now, 10, 1);
+            for _ in 1..back {
+                linger.arrived(100);
+            }
+            assert_eq!(linger.poll(*now + LINGER_MAX), None);
             waits
         });
-        // Nine times at first, then three times in each of the other nine seconds.
-        assert_eq!(waited.count(), 9 + 3 * 9);
+        waited.count()
+    }
+
+    #[test]
+    fn clients_that_do_not_come_back_are_rarely_waited_for() {
+        let (mut linger, mut now) = (Linger::default(), Instant::now());
+        // Nine times at first, then three times after each pause: seven short ones, then one a second.
+        assert_eq!(waits_in(&mut linger, &mut now, 1_000, 1), 9 + 3 * 7);
+        assert_eq!(waits_in(&mut linger, &mut now, 5_000, 1), 3 * 10);
+    }
+
+    #[test]
+    fn clients_that_were_late_for_a_moment_are_soon_waited_for_again() {
+        let (mut linger, mut now) = (Linger::default(), Instant::now());
+        for _ in 0..20 {
+            assert_eq!(waits_in(&mut linger, &mut now, 9, 1), 9);
+            assert_eq!(waits_in(&mut linger, &mut now, 50, 10), 50 - 4);
+        }
     }
 
     #[test]
