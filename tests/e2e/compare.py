@@ -213,7 +213,7 @@ class Comparison:
                 yield producer_case(size), functools.partial(measure.java_produce, **case)
         if "old" in self.options.parts:
             for size, topic in OLD.items():
-                case = {"topic": topic, "connections": OLD_CONNECTIONS, "number": number}
+                case = {"topic": topic, "connections": OLD_CONNECTIONS, "number": number, "seconds": seconds}
                 yield old_case(size), functools.partial(measure.bench_consume, **case)
         yield from self.features(number)
 

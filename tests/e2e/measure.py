@@ -18,9 +18,9 @@ TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 # Writing this to clear_refs resets the peak memory of a process to its current size.
 RESET_PEAK = "5"
 
-# Brokers count as quiet when together they use less than this share of one core over this many seconds. After the
+# Brokers count as quiet when each of them uses less than this share of one core over this many seconds. After the
 # timeout a run begins anyway.
-QUIET_SHARE = 0.3
+QUIET_SHARE = 0.25
 QUIET_LOOK = 0.5
 QUIET_TIMEOUT = 15
 
@@ -87,9 +87,9 @@ def await_quiet(pids):
     """Waits until the brokers have finished their background work; returns whether they have."""
     end = time.monotonic() + QUIET_TIMEOUT
     while time.monotonic() < end:
-        before = cpu_of(pids)
+        before = {pid: cpu_seconds(pid) for pid in pids}
         time.sleep(QUIET_LOOK)
-        if cpu_of(pids) - before < QUIET_SHARE * QUIET_LOOK:
+        if all(cpu_seconds(pid) - cpu < QUIET_SHARE * QUIET_LOOK for pid, cpu in before.items()):
             return True
     return False
 
@@ -224,12 +224,21 @@ def fill(system, topic, size, messages, properties=()):
         raise e2e.Broken(f"{system.label} took {report['messages']} of {messages} messages: {report['failures']}")
 
 
-def bench_consume(system, topic, connections, number):
-    """Runs `raftmq bench consume` once over a whole topic, with a new group. The messages are old, so there are no
-    latencies."""
+def bench_consume(system, topic, connections, number, seconds):
+    """Runs `raftmq bench consume` over a whole topic, again and again with a new group, for at least `seconds`: one
+    pass is too short to be measured well. The messages are old, so there are no latencies."""
     reset_peaks(system.pids())
-    load = ["-c", connections, "--from", "first", "--until-empty", "-g", f"compare_{number}"]
-    return run_of(bench(system, "consume", topic, FILL_TIMEOUT, *load), {})
+    passes, passed = [], 0
+    while passed < seconds:
+        load = ["-c", connections, "--from", "first", "--until-empty", "-g", f"compare_{number}_{len(passes)}"]
+        passes.append(run_of(bench(system, "consume", topic, FILL_TIMEOUT, *load), {}))
+        passed += passes[-1].seconds
+    return passes[-1]._replace(
+        rate=sum(one.rate * one.seconds for one in passes) / passed,
+        seconds=passed,
+        failed=sum(one.failed for one in passes),
+        cpu=sum(one.cpu for one in passes),
+    )
 
 
 def java_produce(system, folder, size, seconds, number):
