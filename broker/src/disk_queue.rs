@@ -17,6 +17,9 @@ const COLD_READS_MAX: usize = 64;
 /// Timeout for a read. Clients give up a pull after 10 s.
 const COLD_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Operations in progress from which the disk counts as congested.
+const CONGESTED_FROM: usize = 8;
+
 /// Why work has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DiskQueueError {
@@ -34,6 +37,7 @@ pub(crate) enum DiskQueueError {
 #[derive(Debug)]
 pub(crate) struct DiskQueue {
     permits: Arc<Semaphore>,
+    most: usize,
     timeout: Duration,
 }
 
@@ -47,8 +51,14 @@ impl DiskQueue {
     pub(crate) fn new(most: usize, timeout: Duration) -> Self {
         Self {
             permits: Arc::new(Semaphore::new(most)),
+            most,
             timeout,
         }
+    }
+
+    /// Whether operations are piling up, so that the disk should get no work except through this queue.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.most - self.permits.available_permits() >= CONGESTED_FROM
     }
 
     /// Runs `work` on a thread that may block on the disk.
@@ -96,7 +106,8 @@ mod tests {
     async fn reads_at_a_time_are_bounded_also_when_nobody_waits_for_them_any_more() {
         let reads = DiskQueue::for_cold_reads();
         let mut go_on = Vec::new();
-        for _ in 0..COLD_READS_MAX {
+        for running in 0..COLD_READS_MAX {
+            assert_eq!(reads.is_congested(), running >= CONGESTED_FROM);
             let (sender, may_go_on) = mpsc::channel::<()>();
             go_on.push(sender);
             // Started and abandoned.

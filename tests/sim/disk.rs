@@ -408,6 +408,16 @@ impl DiskFile for SimFile {
         Ok(read)
     }
 
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> bool {
+        let inner = self.disk.lock_inner();
+        let from = usize::try_from(offset).unwrap_or(usize::MAX);
+        let rest = inner.contents[self.id].get(from..).unwrap_or_default();
+        // Two of three reads hit the page cache, and so neither wait nor fail.
+        let is_cached = !(from + buf.len()).is_multiple_of(3);
+        let bytes = rest.get(..buf.len()).filter(|_| is_cached);
+        bytes.map(|bytes| buf.copy_from_slice(bytes)).is_some()
+    }
+
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let _cost = cost::disk(Operation::Write, &self.path());
         let mut inner = self.disk.lock_inner();

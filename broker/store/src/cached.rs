@@ -8,28 +8,31 @@ use crate::commit_log::CommitLog;
 use crate::log_state::Piece;
 use crate::verified::verify_block;
 
-/// Most that one reader takes from the page cache. Copying and verifying it takes some tenths of a millisecond, for
-/// which the other tasks of the thread wait. Unit: bytes.
-const LOAD_BYTES_MAX: u64 = 1024 * 1024;
-
-/// Reads records from the tail of the log, from verified blocks, or from the page cache. Meant for one request.
+/// Reads records from the tail of the log, from verified blocks, or from the page cache. Meant for a few of them.
 #[derive(Debug)]
 pub struct CachedReader<'a> {
     log: &'a CommitLog,
-    /// What is left of [`LOAD_BYTES_MAX`].
-    loadable: u64,
+    load_bytes_max: u64,
+    loaded_bytes: u64,
     /// The bytes from the last record that was looked up to the end of its payload or block.
     at_hand: Block,
 }
 
 impl<'a> CachedReader<'a> {
-    /// Creates a reader of `log`.
-    pub fn new(log: &'a CommitLog) -> Self {
+    /// Creates a reader that takes at most `load_bytes_max` from the page cache. Copying and verifying a mebibyte takes
+    /// some tenths of a millisecond.
+    pub fn new(log: &'a CommitLog, load_bytes_max: u64) -> Self {
         Self {
             log,
-            loadable: LOAD_BYTES_MAX,
+            load_bytes_max,
+            loaded_bytes: 0,
             at_hand: Block::default(),
         }
+    }
+
+    /// How much this reader has asked the page cache for. Unit: bytes.
+    pub fn loaded_bytes(&self) -> u64 {
+        self.loaded_bytes
     }
 
     /// Returns the bytes `physical_offset..physical_offset + len`, which must lie in one payload.
@@ -81,10 +84,11 @@ impl<'a> CachedReader<'a> {
         };
         let end = next.map_or(u64::MAX, |next| next.physical);
         let len = end.min(piece.entries_end) - start.physical;
-        if len > BLOCK_BYTES_MAX.min(self.loadable) {
+        if len > BLOCK_BYTES_MAX.min(self.load_bytes_max - self.loaded_bytes) {
             return None;
         }
-        self.loadable -= len;
+        self.loaded_bytes += len;
+        self.log.open_segments.touch(segment);
         let mut bytes = vec![0; len as usize];
         let is_read = file.read_cached_at(&mut bytes, start.physical - segment.base);
         is_read.then(|| verify_block(start, bytes))?
@@ -100,6 +104,7 @@ mod tests {
     use crate::verified::tests::{append_to_disk, first_segment, open_on_disk};
 
     const PAYLOAD: usize = 1000;
+    const LOAD_BYTES_MAX: u64 = 1024 * 1024;
 
     /// Address of the payload of an entry, if all have [`PAYLOAD`] bytes.
     fn payload_of(index: u64) -> u64 {
@@ -108,7 +113,7 @@ mod tests {
 
     /// Whether a new reader gives the payload of an entry. If it does, it must be the right one.
     fn gives(log: &CommitLog, index: u64) -> bool {
-        let mut reader = CachedReader::new(log);
+        let mut reader = CachedReader::new(log, LOAD_BYTES_MAX);
         let read = reader.get(payload_of(index), PAYLOAD);
         assert!(read.is_none_or(|read| read == [index as u8; PAYLOAD]));
         read.is_some()
@@ -123,7 +128,7 @@ mod tests {
         assert!(log.is_in_tail(700) && !log.is_in_tail(699));
         assert!(log.segment_bases().len() > 1);
         let before = disk.reads();
-        let mut reader = CachedReader::new(&log);
+        let mut reader = CachedReader::new(&log, LOAD_BYTES_MAX);
         for index in (0..=700).chain([3, 0]) {
             let read = reader.get(payload_of(index) + 10, 20);
             assert_eq!(read, Some(&[index as u8; 20][..]), "{index}");
@@ -156,10 +161,14 @@ mod tests {
         let disk = MemoryDisk::default();
         let log = open_on_disk(&disk);
         append_to_disk(&log, 1, 1200, PAYLOAD);
-        let mut reader = CachedReader::new(&log);
+        let mut reader = CachedReader::new(&log, LOAD_BYTES_MAX);
         let refused = (0..1200).find(|index| reader.get(payload_of(*index), 1).is_none());
         let refused = refused.unwrap();
         assert!((LOAD_BYTES_MAX / 2..LOAD_BYTES_MAX).contains(&payload_of(refused - 1)));
+        assert_eq!(
+            reader.loaded_bytes(),
+            payload_of(refused) - HEADER_BYTES as u64
+        );
         assert!(gives(&log, refused));
     }
 

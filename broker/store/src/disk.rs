@@ -82,7 +82,7 @@ pub trait DiskFile: Send + Sync + Debug {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// Fills `buf` from `offset` on if that needs no wait for the device, and returns whether it did. Always false
-    /// where the system cannot tell.
+    /// where the system cannot tell. A miss may start a read of the device in the background.
     fn read_cached_at(&self, _buf: &mut [u8], _offset: u64) -> bool {
         false
     }

@@ -116,6 +116,11 @@ const NEWEST: usize = 4;
 pub(crate) struct OpenSegments(Mutex<VecDeque<Weak<Segment>>>);
 
 impl OpenSegments {
+    /// Records a use of a segment that was open already. Closes none, since that may block.
+    pub(crate) fn touch(&self, segment: &Arc<Segment>) {
+        self.note(segment, usize::MAX, 0);
+    }
+
     /// Records a use. Returns the least recently used segment that begins before `newest` if more than `max` are open:
     /// the caller closes it.
     fn note(&self, segment: &Arc<Segment>, max: usize, newest: u64) -> Option<Arc<Segment>> {

@@ -10,6 +10,7 @@ use raftmq_remoting::{
     properties::iter_properties,
 };
 use raftmq_store::{CachedReader, CommitLog, StoreError, index::IndexUnit};
+use tokio::task::coop::consume_budget;
 
 use super::{KeptUnits, Pull, Refusal, Target};
 use crate::{broker::Broker, long_poll::TagFilter, machine::Machine};
@@ -23,6 +24,8 @@ const SCAN_STEP: usize = 512;
 const READ_GAP_MAX: u64 = 4 << 10;
 /// Longest range read. Longer ones would cost more memory than the reads they save. Unit: bytes.
 const READ_SPAN_MAX: u64 = 512 << 10;
+/// Most that one read takes from the page cache on its own task, while the other tasks of the thread wait. Unit: bytes.
+const LOAD_BYTES_MAX: u64 = 1 << 20;
 /// Largest product of a selector's and the properties' length at which each name is looked up by
 /// scanning the properties. Beyond it a hash map is faster, and the work no longer grows with both.
 const SCANNED_BYTES_MAX: usize = 256 << 10;
@@ -225,8 +228,11 @@ impl Wanted {
 }
 
 /// Appends records to `body` for as long as that needs no wait for the disk. Returns how many.
-fn copy_cached(log: &CommitLog, chosen: &[(u64, IndexUnit)], body: &mut BytesMut) -> usize {
-    let mut reader = CachedReader::new(log);
+fn copy_cached(
+    reader: &mut CachedReader<'_>,
+    chosen: &[(u64, IndexUnit)],
+    body: &mut BytesMut,
+) -> usize {
     let is_copied = |(queue_offset, unit): &&(u64, IndexUnit)| {
         let record = reader.get(unit.physical_offset, unit.size as usize);
         append_record(body, record, *queue_offset, unit).is_some()
@@ -378,23 +384,32 @@ impl Found {
         self.messages = chosen.len();
         self.last_physical_offset = chosen.last().map_or(0, |(_, unit)| unit.physical_offset);
         let from = chosen.first().map_or(0, |(queue_offset, _)| *queue_offset);
-        let cached = copy_cached(broker.machine.log(), &chosen, &mut body);
+        let cold_reads = &broker.node.cold_reads;
+        // A miss starts the kernel's readahead, which would get around the limit of that queue.
+        let load_bytes_max = if cold_reads.is_congested() {
+            0
+        } else {
+            LOAD_BYTES_MAX
+        };
+        let mut reader = CachedReader::new(broker.machine.log(), load_bytes_max);
+        let cached = copy_cached(&mut reader, &chosen, &mut body);
         let copied = if cached == chosen.len() {
+            // A pop may read thousands of queues in a row: each 4 KiB counts as one operation of the task.
+            for _ in 0..reader.loaded_bytes() >> 12 {
+                consume_budget().await;
+            }
             Ok(body)
         } else {
             let machine = Arc::clone(&broker.machine);
             let rest = move || copy_records(machine.log(), &chosen[cached..], body);
-            broker.node.cold_reads.run(rest).await?
+            cold_reads.run(rest).await?
         };
         match copied {
             Ok(body) => self.body = body.freeze(),
             // Retention deleted them between the look and the read.
             Err(StoreError::OutOfRange { .. }) => {
                 let (machine, queue) = (Arc::clone(&broker.machine), self.queue);
-                let bounds = broker
-                    .node
-                    .cold_reads
-                    .run(move || machine.bounds_in_log(queue));
+                let bounds = cold_reads.run(move || machine.bounds_in_log(queue));
                 self.status = Status::MessageWasRemoving;
                 self.next = bounds.await?.0.max(from);
                 self.messages = 0;

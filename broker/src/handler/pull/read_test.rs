@@ -89,15 +89,16 @@ fn records_of_several_entries_are_copied_with_their_places() {
         }
     }
     assert_eq!(run_length(&chosen), chosen.len());
+    let mut reader = CachedReader::new(&log, LOAD_BYTES_MAX);
     for cached in 0..=chosen.len() {
         let (first, rest) = chosen.split_at(cached);
         let mut body = BytesMut::new();
-        assert_eq!(copy_cached(&log, first, &mut body), cached);
+        assert_eq!(copy_cached(&mut reader, first, &mut body), cached);
         assert_eq!(copy_records(&log, rest, body).unwrap(), copied);
     }
     // Nothing is copied from behind a record that is not at hand.
     chosen[2].1.physical_offset = log.max_physical();
     let mut body = BytesMut::new();
-    assert_eq!(copy_cached(&log, &chosen, &mut body), 2);
+    assert_eq!(copy_cached(&mut reader, &chosen, &mut body), 2);
     assert_eq!(body, copied[..200]);
 }
