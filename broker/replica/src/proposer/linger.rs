@@ -9,12 +9,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long an entry waits for answered clients. The timer of the runtime may add as much again.
-const LINGER_MAX: Duration = Duration::from_millis(1);
+/// How long an entry waits for answered clients: this much, and [`LINGER_EACH`] for each of their commands. The timer
+/// of the runtime may add a millisecond.
+const LINGER_MIN: Duration = Duration::from_millis(1);
+/// About what a response and the next request cost a broker and its client on a busy machine.
+const LINGER_EACH: Duration = Duration::from_micros(50);
+/// The longest wait.
+const LINGER_MAX: Duration = Duration::from_millis(4);
 /// With fewer commands answered and waiting there is little to save, so an entry does not wait.
 const COMMANDS_MIN: usize = 8;
-/// An entry with this many commands is worth its cost, and leaves at once. Half as many gave the same throughput for a
-/// sixth more processor time (64 connections, 1 KiB, two cores).
+/// An entry with this many commands is worth its cost, and leaves at once. Half as many gave about the same throughput
+/// for 6 to 17 % more processor time (64 connections, two cores).
 const COMMANDS_ENOUGH: usize = 64;
 /// The same for its size. Unit: bytes.
 const BYTES_ENOUGH: usize = 128 << 10;
@@ -44,22 +49,38 @@ pub(super) struct Linger {
 struct Wait {
     /// Commands that were answered and have not been followed by new ones; at least 1.
     missing: usize,
-    until: Instant,
+    /// Commands that this wait has been for, the missing ones included.
+    awaited: usize,
+    since: Instant,
+}
+
+impl Wait {
+    fn new(missing: usize, since: Instant) -> Self {
+        Self {
+            missing,
+            awaited: missing,
+            since,
+        }
+    }
+
+    fn until(&self) -> Instant {
+        let awaited = u32::try_from(self.awaited).unwrap_or(u32::MAX);
+        self.since + LINGER_MAX.min(LINGER_MIN + LINGER_EACH * awaited)
+    }
 }
 
 impl Linger {
     /// Records that the commands of an entry, at least one, are being answered.
     pub(super) fn answered(&mut self, commands: usize, now: Instant) {
-        let until = now + LINGER_MAX;
         if let Some(wait) = &mut self.wait {
             wait.missing += commands;
-            // A command that has arrived must not wait longer for it.
+            wait.awaited += commands;
+            // A command that has arrived must not wait longer than the limit.
             if self.commands == 0 {
-                wait.until = until;
+                *wait = Wait::new(wait.missing, now);
             }
         } else if self.commands + commands >= COMMANDS_MIN && self.paused_until <= Some(now) {
-            let missing = commands;
-            self.wait = Some(Wait { missing, until });
+            self.wait = Some(Wait::new(commands, now));
         }
     }
 
@@ -83,10 +104,10 @@ impl Linger {
         match &mut self.wait {
             Some(wait) if has_enough => {
                 // The next entry waits for the others.
-                wait.until = now + LINGER_MAX;
+                *wait = Wait::new(wait.missing, now);
                 self.pay_back();
             }
-            Some(wait) if now < wait.until => return Some(wait.until),
+            Some(wait) if now < wait.until() => return Some(wait.until()),
             Some(_) => self.time_out(now),
             None => {}
         }
@@ -146,6 +167,20 @@ mod tests {
     }
 
     #[test]
+    fn more_clients_get_more_time_up_to_a_limit() {
+        let now = Instant::now();
+        let micros = [&[10][..], &[10, 30], &[1_000]].map(|entries| {
+            let mut linger = Linger::default();
+            for commands in entries {
+                linger.answered(*commands, now);
+                linger.arrived(100);
+            }
+            (linger.poll(now).unwrap() - now).as_micros()
+        });
+        assert_eq!(micros, [1_500, 3_000, 4_000]);
+    }
+
+    #[test]
     fn an_entry_that_is_large_enough_leaves_without_the_others() {
         let (mut linger, now) = (Linger::default(), Instant::now());
         assert!(!round(&mut linger, now, 100, COMMANDS_ENOUGH));
@@ -158,12 +193,12 @@ mod tests {
     /// often an entry would have waited for them.
     fn waits_in(linger: &mut Linger, now: &mut Instant, rounds: usize, back: usize) -> usize {
         let waited = (0..rounds).filter(|_| {
-            *now += 2 * LINGER_MAX;
+            *now += Duration::from_millis(2);
             let waits = round(linger, *now, 10, 1);
             for _ in 1..back {
                 linger.arrived(100);
             }
-            assert_eq!(linger.poll(*now + LINGER_MAX), None);
+            assert_eq!(linger.poll(*now + LINGER_MIN + 10 * LINGER_EACH), None);
             waits
         });
         waited.count()
