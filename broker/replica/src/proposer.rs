@@ -2,7 +2,7 @@
 //!
 //! It puts all waiting commands into one entry, up to a byte limit, and keeps up to four entries in
 //! flight. On an idle node a command leaves at once. The next entry fills while four are being flushed,
-//! or for a millisecond while many clients are about to send again (`linger.rs`). The store timestamp of
+//! or for up to 4 ms while many clients are about to send again (`linger.rs`). The store timestamp of
 //! a batch is set here.
 
 mod linger;

@@ -8,7 +8,7 @@ use crate::commit_log::CommitLog;
 use crate::log_state::Piece;
 use crate::verified::verify_block;
 
-/// Reads records from the tail of the log, from verified blocks, or from the page cache. Meant for a few of them.
+/// Reads records from the tail of the log, from verified blocks, or from the page cache. Make one for each response.
 #[derive(Debug)]
 pub struct CachedReader<'a> {
     log: &'a CommitLog,
@@ -19,8 +19,8 @@ pub struct CachedReader<'a> {
 }
 
 impl<'a> CachedReader<'a> {
-    /// Creates a reader that takes at most `load_bytes_max` from the page cache. Copying and verifying a mebibyte takes
-    /// some tenths of a millisecond.
+    /// Creates a reader that takes at most `load_bytes_max` from the page cache. This bounds how long it keeps its
+    /// thread busy with copying and verifying.
     pub fn new(log: &'a CommitLog, load_bytes_max: u64) -> Self {
         Self {
             log,

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 /// How long an entry waits for answered clients: this much, and [`LINGER_EACH`] for each of their commands. The timer
 /// of the runtime may add a millisecond.
 const LINGER_MIN: Duration = Duration::from_millis(1);
-/// About what a response and the next request cost a broker and its client on a busy machine.
+/// Time for one response and the next request. Chosen so that 64 clients get [`LINGER_MAX`]: on two busy cores, 2 ms
+/// were too short for them.
 const LINGER_EACH: Duration = Duration::from_micros(50);
 /// The longest wait.
 const LINGER_MAX: Duration = Duration::from_millis(4);
