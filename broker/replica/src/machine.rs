@@ -144,6 +144,12 @@ impl Machine {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the formation id of the log; `None` if it has none yet, or while a snapshot replaces the state.
+    /// That takes long with many queues, and Raft's thread must not wait for it.
+    pub(crate) fn formation(&self) -> Option<String> {
+        self.state.try_read().ok()?.formation().map(str::to_owned)
+    }
+
     /// Returns the consume queue.
     #[must_use]
     pub fn index(&self) -> &Arc<QueueIndex> {

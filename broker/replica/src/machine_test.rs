@@ -3,7 +3,7 @@
 #[path = "leader_test.rs"]
 mod leader;
 
-use std::path::Path;
+use std::{path::Path, sync::mpsc, thread, time::Duration};
 
 use raftmq_remoting::{body::TopicConfig, message::MessageRecord};
 use raftmq_simulated_disk::disk::SimDisk;
@@ -103,6 +103,17 @@ fn a_queue_begins_where_the_log_does_while_purged_files_are_still_being_deleted(
     machine.log().reset(purged, 10_000, 0).unwrap();
     assert_eq!(machine.index().bounds(0), (0, 2));
     assert_eq!(machine.bounds_in_log(0), (1, 2));
+}
+
+#[test]
+fn the_formation_is_not_waited_for_while_a_snapshot_replaces_the_state() {
+    let machine = Arc::new(machine());
+    apply(&machine, 0, &[Command::put_formation("f".into()).encode()]);
+    assert_eq!(machine.formation().as_deref(), Some("f"));
+    let _replacing = machine.state.write().unwrap();
+    let (reader, (tell, told)) = (Arc::clone(&machine), mpsc::channel());
+    thread::spawn(move || tell.send(reader.formation()));
+    assert_eq!(told.recv_timeout(Duration::from_secs(10)), Ok(None));
 }
 
 #[test]

@@ -87,7 +87,7 @@ impl Own {
     fn note_group(&self, metrics: &RaftMetrics<TypeConfig>) {
         let members = &self.local.members;
         members.set(&metrics.membership_config);
-        members.set_formation(self.machine.state().formation());
+        members.set_formation(self.machine.formation().as_deref());
     }
 }
 
