@@ -37,6 +37,7 @@ use super::{
     machine::{RaftMachine, RaftMachineParts, SnapshotTarget, receive_snapshot},
     runtime::{observe_polls, take_longest_poll, timed},
     start_runtime,
+    types::LogId,
 };
 use crate::{
     checkpoint::{CheckpointWriter, Checkpoints, MembershipRecord},
@@ -262,6 +263,20 @@ fn entries(queues: usize) -> Vec<NewEntry> {
     std::iter::once(blank).chain(normal).collect()
 }
 
+/// Returns a node that has applied nothing of a log that creates `queues` queues, and the number of its entries.
+fn node_with_log(disk: &CountingDisk, dir: &Path, queues: usize) -> (Node, u64) {
+    let entries = entries(queues);
+    let end = entries.len() as u64;
+    let bytes: u64 = entries.iter().map(|entry| entry.payload.len() as u64).sum();
+    let node = Node::open(disk, dir, (bytes / SEGMENTS).max(SEGMENT_BYTES));
+    for entry in entries {
+        node.log.append(vec![entry], Box::new(|_| {})).unwrap();
+    }
+    node.log.flush().unwrap();
+    println!("{queues} queues, {end} entries, {bytes} bytes");
+    (node, end)
+}
+
 /// Runs one step as a task of Raft's thread, and prints the longest time that it held the thread. Also returns
 /// how much it allocated there. Unit: bytes.
 async fn step<T: Send + 'static>(
@@ -294,20 +309,7 @@ async fn raft_s_thread_waits_for_no_disk_whatever_a_large_state_needs() {
     let options = HistogramOpts::new("seconds", "help");
     observe_polls(&raft, &HistogramVec::new(options, &["task"]).unwrap());
 
-    let entries = entries(queues);
-    let end = entries.len() as u64;
-    let bytes: u64 = entries.iter().map(|entry| entry.payload.len() as u64).sum();
-    let mut leader = Node::open(
-        &disk,
-        &dir.path().join("leader"),
-        (bytes / SEGMENTS).max(SEGMENT_BYTES),
-    );
-    for entry in entries {
-        leader.log.append(vec![entry], Box::new(|_| {})).unwrap();
-    }
-    leader.log.flush().unwrap();
-    println!("{queues} queues, {end} entries, {bytes} bytes");
-
+    let (mut leader, end) = node_with_log(&disk, &dir.path().join("leader"), queues);
     let (mut leader, _) = step(&raft, "catch up, taking checkpoints", async move {
         let entries = leader.store.entries_stream(0..end).await;
         let entries = entries.map(|entry| entry.map(|entry| (entry, None)));
@@ -322,6 +324,14 @@ async fn raft_s_thread_waits_for_no_disk_whatever_a_large_state_needs() {
         }
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     };
+    // Alone, because applying allocates much more than encoding.
+    let (mut leader, encoding) = step(&raft, "take a checkpoint", async move {
+        let (last, physical) = (LogId::new_term_index(1, end - 1), leader.log.max_physical());
+        let taken = leader.machine.submit_checkpoint(last, physical, false);
+        taken.await.unwrap();
+        leader
+    })
+    .await;
     leader.target.raise(roll.id.index);
     let (snapshot, sending) = step(&raft, "send a snapshot", async move {
         leader
@@ -340,7 +350,7 @@ async fn raft_s_thread_waits_for_no_disk_whatever_a_large_state_needs() {
     let (received, receiving) = step(&raft, "receive it", receive_snapshot(bytes)).await;
     let received = received.unwrap();
     assert!(received.snapshot.decoded.is_some(), "read once");
-    step(&raft, "install it", async move {
+    let ((), installing) = step(&raft, "install it", async move {
         let (meta, data) = (received.meta, received.snapshot);
         follower
             .machine
@@ -349,6 +359,10 @@ async fn raft_s_thread_waits_for_no_disk_whatever_a_large_state_needs() {
             .unwrap();
     })
     .await;
-    assert!(sending.max(receiving) < size / 4, "{sending}, {receiving}");
+    let allocated = [encoding, sending, receiving, installing];
+    assert!(
+        allocated.iter().all(|bytes| *bytes < size / 4),
+        "{allocated:?}"
+    );
     assert_eq!(disk.on_raft_thread.load(Ordering::SeqCst), 0);
 }

@@ -210,7 +210,7 @@ impl RaftMachine {
 
     /// Encodes the state away from Raft's thread, since a large one takes longer than an election
     /// timeout. Nothing is applied meanwhile, so it is the state at one point of the log.
-    async fn submit_checkpoint(
+    pub(super) async fn submit_checkpoint(
         &mut self,
         applied: LogId,
         physical: u64,
