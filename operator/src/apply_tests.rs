@@ -125,9 +125,11 @@ fn a_refusal_is_told_in_the_words_of_the_api_server() {
 #[tokio::test(start_paused = true)]
 async fn an_api_server_that_does_not_answer_is_not_waited_for() {
     let silent = std::future::pending::<Result<(), kube::Error>>();
+    let begin = tokio::time::Instant::now();
     let error = answered("Service", "orders-leader", silent)
         .await
         .unwrap_err();
+    assert_eq!(begin.elapsed(), API_TIMEOUT);
     assert_eq!(error.reason(), "NoAnswer");
     assert_eq!(
         error.to_string(),

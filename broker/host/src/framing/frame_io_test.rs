@@ -165,7 +165,9 @@ async fn a_frame_that_trickles_in_has_a_deadline() {
         let _ = tokio::time::timeout(2 * FRAME_TIMEOUT, trickle).await;
     });
     assert!(matches!(read, Err(ConnectionError::Slow(_))), "{read:?}");
-    assert!(begin.elapsed() >= FRAME_TIMEOUT);
+    // The sender notices with its next byte.
+    let in_time = FRAME_TIMEOUT..=FRAME_TIMEOUT + Duration::from_secs(2);
+    assert!(in_time.contains(&begin.elapsed()), "{:?}", begin.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
