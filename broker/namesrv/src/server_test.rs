@@ -317,14 +317,14 @@ async fn a_broker_is_dropped_after_two_minutes_of_silence() {
     let home = tempfile::tempdir().unwrap();
     let namesrv = Namesrv::start(&MemoryNet::default(), 9876, home.path()).await;
     let mut broker = namesrv.client().await;
-    let mut client = namesrv.client().await;
     broker.call(register("a:1", 0), LONG).await.unwrap();
+    // Asked over the broker's own connection, which would otherwise be closed as idle and take the broker with it.
     for _ in 0..2 {
         sleep(Duration::from_secs(59)).await;
-        assert_eq!(code(&mut client, route("T")).await, ResponseCode::SUCCESS);
+        assert_eq!(code(&mut broker, route("T")).await, ResponseCode::SUCCESS);
     }
     sleep(Duration::from_secs(8)).await;
-    let answer = code(&mut client, route("T")).await;
+    let answer = code(&mut broker, route("T")).await;
     assert_eq!(answer, ResponseCode::TOPIC_NOT_EXIST);
     namesrv.stop().await;
 }

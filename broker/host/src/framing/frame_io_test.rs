@@ -159,15 +159,13 @@ async fn a_frame_that_trickles_in_has_a_deadline() {
     let read = async {
         let read = reader.next().await;
         drop(reader);
-        read
+        (read, begin.elapsed())
     };
-    let (read, ()) = tokio::join!(read, async {
+    let ((read, took), ()) = tokio::join!(read, async {
         let _ = tokio::time::timeout(2 * FRAME_TIMEOUT, trickle).await;
     });
     assert!(matches!(read, Err(ConnectionError::Slow(_))), "{read:?}");
-    // The sender notices with its next byte.
-    let in_time = FRAME_TIMEOUT..=FRAME_TIMEOUT + Duration::from_secs(2);
-    assert!(in_time.contains(&begin.elapsed()), "{:?}", begin.elapsed());
+    assert_eq!(took, FRAME_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
