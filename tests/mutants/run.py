@@ -43,9 +43,8 @@ BUILD_TIMEOUT, CHECK_TIMEOUT, LIFE_TIMEOUT = 2400, 600, 1800
 PATIENCE = 4
 LIVES_AT_A_TIME = 2
 
-# Builds the broker and the simulation together, so that they share their libraries.
-PROGRAMS = ["cargo", "build", "--locked", "--release", "--package", "raftmq", "--package", "raftmq-tests"]
-PROGRAMS += ["--bin", "raftmq", "--bin", "simulation"]
+# Builds the program whose name follows. With both packages, the broker and the simulation share their libraries.
+PROGRAM = ["cargo", "build", "--locked", "--release", "--package", "raftmq", "--package", "raftmq-tests", "--bin"]
 
 # Matches the line of a failed test in the output of cargo test and of the scripts.
 FAILED = re.compile(r"^(?:test (\S+) \.\.\. FAILED|FAIL (.*?)(?::.*)?)$", re.MULTILINE)
@@ -150,20 +149,20 @@ def cargo_test(package, *target):
     return Command([*command, "--no-run"], command, is_cargo=True)
 
 
+# Checks that need only one part of the workspace. Their mutants have a copy of their own, because an incremental build
+# uses little more than one core.
+PARTS = ("host", "namesrv", "operator", "remoting", "replica", "state", "store")
 CHECKS = {
-    **{name: cargo_test(f"raftmq-{name}") for name in ("host", "namesrv", "replica", "state", "store")},
+    **{name: cargo_test(f"raftmq-{name}") for name in PARTS},
     "broker": cargo_test("raftmq"),
     **{
         name: cargo_test("raftmq-tests", "--test", name)
         for name in ("crash_points", "hand_over", "lost_ends", "master_slave")
     },
-    "repair": Command(PROGRAMS, [sys.executable, "tests/e2e/repair.py"]),
+    "repair": Command([*PROGRAM, "raftmq"], [sys.executable, "tests/e2e/repair.py"]),
     # Enough lives for a defect that shows itself often.
     "simulation": Lives(24, 200),
 }
-# Checks that need only a part of the broker. Their mutants have a copy of their own, because an incremental build
-# uses little more than one core.
-PARTS = {"host", "namesrv", "replica", "state", "store"}
 
 
 class Mutant:
@@ -267,7 +266,7 @@ class Copy:
 
     def simulation(self, name):
         """Builds the simulation from the current code and keeps it under this name."""
-        self.build(PROGRAMS)
+        self.build([*PROGRAM, "simulation"])
         return shutil.copy2(self.target / "release/simulation", self.folder / f"simulation.{name}")
 
 
