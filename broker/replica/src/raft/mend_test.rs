@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use raftmq_simulated_disk::disk::SimDisk;
 use raftmq_store::{EntryKind, LogConfig, LogId as StoreLogId, NewEntry, RangeSource};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::*;
 use crate::{
@@ -149,6 +149,21 @@ async fn what_a_member_that_cannot_be_reached_may_have_is_not_gone() {
     let task = tokio::spawn(run(Arc::clone(&log), peers(1, &net)));
     assert!(!comes_true(|| log.damage().gone_until() > 0).await);
     task.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_waits_ten_seconds_for_a_member_that_cannot_be_reached_and_no_longer() {
+    let net: Arc<dyn Net> = Arc::new(MemoryNet::default());
+    let (log, physical) = damaged(&SimDisk::default());
+    let purged = open(&SimDisk::default(), ENTRIES);
+    purged.purge_upto(id(150)).unwrap();
+    let _server = serve(2, &net, &purged).await;
+    let found = LiveDamage::locate(&log, physical).unwrap().unwrap();
+    let mender = found.mender(&log).unwrap();
+    let begin = Instant::now();
+    let (_, asked) = peers(1, &net).fetch(mender).await.unwrap();
+    assert_eq!(asked, Asked::Purged { by_all: false });
+    assert_eq!(begin.elapsed().as_secs(), 10);
 }
 
 #[tokio::test(start_paused = true)]

@@ -177,19 +177,19 @@ impl RepairPeers {
         loop {
             let (asked, outcome) = self.ask_all(mender, round).await?;
             mender = asked;
-            let is_enough = match outcome {
-                Asked::Proven(_) | Asked::Purged { by_all: true } => true,
+            let left = match outcome {
+                Asked::Proven(_) | Asked::Purged { by_all: true } => Duration::ZERO,
                 Asked::Purged { by_all: false } => {
                     let since = purged_since.get_or_insert_with(Instant::now);
-                    since.elapsed() >= PURGED_WAIT
+                    PURGED_WAIT.saturating_sub(since.elapsed())
                 }
-                Asked::Incomplete => false,
+                Asked::Incomplete => Duration::MAX,
             };
-            if is_enough {
+            if left.is_zero() {
                 return Ok((mender, outcome));
             }
             complain(&mender, round);
-            sleep(pause).await;
+            sleep(pause.min(left)).await;
             (pause, round) = ((pause * 2).min(PAUSE_MAX), round + 1);
         }
     }
