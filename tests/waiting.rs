@@ -1,10 +1,11 @@
-//! Delayed messages in simulated time.
+//! Delayed messages and waiting pops in simulated time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use raftmq_tests::sim::client::Client;
 use raftmq_tests::sim::cluster::Cluster;
+use raftmq_tests::sim::faults::{Operation, Rule};
 use raftmq_tests::sim::history::Outcome;
 use raftmq_tests::sim::node::NodeSettings;
 use tokio::time::sleep;
@@ -102,4 +103,22 @@ fn delay_levels_go_on_when_a_message_was_stored_by_a_clock_that_was_ahead() {
     bed.set_clocks(0);
     bed.send(delayed);
     assert!(bed.come(2));
+}
+
+/// A task that never waits would keep simulated time from advancing, and this test from ending.
+#[test]
+fn a_waiting_pop_does_not_spin_when_raft_has_ended() {
+    let mut bed = Bed::new(3);
+    // The group is at the feature level of pops once it accepts a timer message.
+    bed.send("TIMER_DELAY_SEC\u{1}600\u{2}");
+    let (mut client, broker) = bed.client();
+    let pop = async move { client.pop(&broker, 1, 60_000).await };
+    assert!(bed.cluster.await_client(500, pop).is_none(), "it waits");
+    for node in &bed.cluster.nodes {
+        node.disk().fail(Rule::next(Operation::Sync));
+    }
+    let (mut client, broker) = bed.client();
+    let send = async move { client.send(&broker, 0, 0).await };
+    bed.cluster.await_client(100, send);
+    assert!(!bed.cluster.ends.is_empty(), "a failed sync ends a broker");
 }

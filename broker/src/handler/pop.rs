@@ -111,7 +111,8 @@ pub(super) async fn pop(broker: &Arc<Broker>, request: &Request) -> Handled {
         tokio::select! {
             biased;
             () = &mut told => {}
-            _ = role.changed() => {}
+            // An error means that Raft has ended, and the role stays as it was.
+            changed = role.changed() => if changed.is_err() { break },
             () = request.leaving() => {}
             () = sleep(left.min(look_again(broker, &pop))) => {}
         }
