@@ -39,8 +39,9 @@ MARGIN = 160 * MIB
 CONNECTION = 64 << 10
 # Memory that may remain after a burst: meanwhile the tail of the log (32 MiB) has been filled.
 KEPT_MAX = 64 * MIB
-# How long releasing memory may take; the allocator waits 10 s. Unit: seconds.
-SETTLE = 12
+# How long releasing memory takes at least and at most: the allocator returns it over 10 s, and its thread may be late.
+# Unit: seconds.
+SETTLE, SETTLE_MAX = 12, 30
 # Alone, p99 is a few milliseconds; below this limit a factor means nothing on two cores shared with the greedy clients
 # and other work. Without a memory budget it was 500 ms and more. Unit: ms.
 P99_FLOOR = 100.0
@@ -400,13 +401,21 @@ def measure(case, numbers, settings):
         figures.p99, figures.failed = other.report()
         figures.peak = peak.stop()
         figures.cpu = usage.cpu_seconds(pid) - cpu_before
-        time.sleep(SETTLE)
-        figures.after = e2e.memory_bytes(pid)
+        figures.after = settled_memory(pid, figures.before + KEPT_MAX)
         figures.stored = stored_bytes(cluster) - stored_before
         # Measure again, because other work on the machine comes and goes.
         figures.p99_alone = max(figures.p99_alone, Other(address, 3).report()[0])
         figures.log = log_bytes(cluster) - log_before
     return figures
+
+
+def settled_memory(pid, limit):
+    """Returns the memory of a process once it is below `limit`, or has had enough time for that. Unit: bytes."""
+    end = time.monotonic() + SETTLE_MAX
+    time.sleep(SETTLE)
+    while (memory := e2e.memory_bytes(pid)) > limit and time.monotonic() < end:
+        time.sleep(2)
+    return memory
 
 
 def connections_of(name, numbers):

@@ -333,13 +333,10 @@ async fn raft_s_thread_waits_for_no_disk_whatever_a_large_state_needs() {
     })
     .await;
     leader.target.raise(roll.id.index);
-    let (snapshot, sending) = step(&raft, "send a snapshot", async move {
-        leader
-            .machine
-            .get_current_snapshot()
-            .await
-            .unwrap()
-            .unwrap()
+    // Each step returns its node: freeing a large state would count as a long poll.
+    let ((snapshot, _leader), sending) = step(&raft, "send a snapshot", async move {
+        let snapshot = leader.machine.get_current_snapshot().await;
+        (snapshot.unwrap().unwrap(), leader)
     })
     .await;
     let size = snapshot.snapshot.bytes.len() as u64;
@@ -350,13 +347,11 @@ async fn raft_s_thread_waits_for_no_disk_whatever_a_large_state_needs() {
     let (received, receiving) = step(&raft, "receive it", receive_snapshot(bytes)).await;
     let received = received.unwrap();
     assert!(received.snapshot.decoded.is_some(), "read once");
-    let ((), installing) = step(&raft, "install it", async move {
+    let (_follower, installing) = step(&raft, "install it", async move {
         let (meta, data) = (received.meta, received.snapshot);
+        let installed = follower.machine.install_snapshot(&meta, data).await;
+        installed.unwrap();
         follower
-            .machine
-            .install_snapshot(&meta, data)
-            .await
-            .unwrap();
     })
     .await;
     let allocated = [encoding, sending, receiving, installing];
