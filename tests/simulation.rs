@@ -30,11 +30,14 @@ use std::time::{Duration, Instant};
 
 use raftmq::config::BrokerRole;
 use raftmq_tests::sim::classes::Classes;
+use raftmq_tests::sim::cluster::{STEP_MS, STEPS};
 use raftmq_tests::sim::random::Random;
 use raftmq_tests::sim::trial::{Plan, Report, run};
 
 /// Environment variable with the seed of a child process.
 const CHILD: &str = "RAFTMQ_SIM_CHILD";
+/// Real time without a step after which a life hangs. The checks at its end take seconds.
+const HANGS_AFTER: Duration = Duration::from_secs(180);
 
 thread_local! {
     static CHANCE: Cell<u64> = const { Cell::new(0) };
@@ -129,6 +132,7 @@ fn live(seed: u64, seconds: u64) -> ExitCode {
     if let Ok(filter) = std::env::var("RAFTMQ_SIM_LOG") {
         raftmq_tests::sim::log::start(&filter);
     }
+    std::thread::spawn(end_if_it_hangs);
     let begin = Instant::now();
     // On its own thread, whose hash keys have not been drawn yet, so that logging changes nothing.
     let life = std::thread::spawn(move || {
@@ -146,6 +150,20 @@ fn live(seed: u64, seconds: u64) -> ExitCode {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
+    }
+}
+
+/// Ends the process when simulated time stands still, which it does while a task is always ready to run (V12).
+fn end_if_it_hangs() {
+    let mut steps = 0;
+    loop {
+        std::thread::sleep(HANGS_AFTER);
+        let before = std::mem::replace(&mut steps, STEPS.load(Ordering::Relaxed));
+        if steps == before {
+            let ms = steps * STEP_MS;
+            println!("problem V12: time stands still at {ms} ms: a task never waits");
+            std::process::exit(1);
+        }
     }
 }
 

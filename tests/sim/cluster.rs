@@ -5,6 +5,7 @@
 //! step does not matter.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use raftmq::http::AdminOps;
@@ -36,6 +37,9 @@ const ID_MAX: HostId = 95;
 const RETURNS_ONE_IN: u64 = 3;
 /// Part of such a reason if the disk was full.
 const NO_SPACE: &str = "no storage space";
+
+/// Number of steps that the clusters of this process have begun. It shows another thread that time advances.
+pub static STEPS: AtomicU64 = AtomicU64::new(0);
 
 /// Addresses of brokers; the list may change.
 pub type Addresses = Arc<Mutex<Vec<String>>>;
@@ -263,6 +267,7 @@ impl Cluster {
 
     /// Advances time by one step.
     pub fn step(&mut self) {
+        STEPS.fetch_add(1, Ordering::Relaxed);
         self.now_ms += STEP_MS;
         let now_ms = self.now_ms;
         lock(&self.ledger).now_ms = now_ms;

@@ -104,7 +104,7 @@ pub struct Report {
 pub fn run(plan: Plan) -> Report {
     let mut trial = Trial::new(plan);
     let alive = trial.suffer(plan.faults_ms) && trial.recover();
-    if alive && trial.comparable {
+    if alive {
         trial.settle();
         trial.compare();
     } else {
@@ -147,9 +147,6 @@ struct Trial {
     random: Random,
     settings: NodeSettings,
     damages: bool,
-    /// Whether all replicas must be the same in the end. They may differ if some have deleted what is damaged on
-    /// others; then only the history of the clients is checked.
-    comparable: bool,
     report: Report,
 }
 
@@ -188,7 +185,6 @@ impl Trial {
             random: own,
             settings,
             damages,
-            comparable: !(damages && settings.deletes),
             report: Report::default(),
         }
     }
