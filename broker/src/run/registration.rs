@@ -83,16 +83,20 @@ pub(super) async fn register_send_only(
         deletions.borrow_and_update();
         let (withdraw, withdrawing) = watch::channel(false);
         let registrar = start(&config, &broker, &net, &input, &withdrawing, &told);
-        tokio::select! {
+        let goes_on = tokio::select! {
             biased;
-            _ = stopping.wait_for(|stop| *stop) => {}
-            _ = role.wait_for(|role| role.serving) => {}
+            _ = stopping.wait_for(|stop| *stop) => false,
+            leads = role.wait_for(|role| role.serving) => leads.is_ok(),
             // A client that deletes a topic tells the name servers only for its own cluster, and they keep
             // topics that are missing from a registration. Unregistering the broker removes its topics.
-            _ = deletions.changed() => {}
-        }
+            deleted = deletions.changed() => deleted.is_ok(),
+        };
         withdraw.send_replace(true);
         registrar.stopped().await;
+        // Once Raft has ended, the last role stays visible, and a follower would register again at once.
+        if !goes_on {
+            return;
+        }
     }
 }
 
