@@ -118,7 +118,7 @@ fn mend(disk: &SimDisk, whole: &SimDisk, recording: &Recording) -> Result<(), St
                         }
                     }
                 }
-                survey.mend(&mender)?;
+                survey.mend(mender)?;
             }
         }
     }

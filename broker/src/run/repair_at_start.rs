@@ -202,19 +202,15 @@ async fn mend(
     loop {
         let (back, asked) = peers.fetch(mender).await?;
         if let Asked::Proven(from) = asked {
-            let (survey, back) = blocking(move || {
-                survey.mend(&back)?;
-                Ok((survey, back))
-            })
-            .await?;
-            peers.note_mended(&back, &from);
+            let bytes = back.bytes();
+            let survey = blocking(move || survey.mend(back).map(|()| survey)).await?;
+            peers.note_mended(physical, bytes, &from);
             return Ok(survey);
         }
         if let Some(position) = position_behind(config, disk, peers, physical).await? {
             peers.note_purged(physical, position.end_physical);
             return blocking(move || {
-                // This deletes its spool file.
-                drop(back);
+                back.discard()?;
                 survey.begin_at(&position)?;
                 Ok(survey)
             })

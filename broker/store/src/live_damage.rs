@@ -70,11 +70,17 @@ impl LiveDamage {
         Mender::new(log.disk_handle(), self.damage.clone())
     }
 
-    /// Writes the repaired range; durable on return. Returns false if the log was cut in the meantime.
-    pub fn mend(&self, log: &CommitLog, mender: &Mender) -> Result<bool, StoreError> {
+    /// Writes the repaired range and discards `mender`; durable on return. Returns false if the log was cut in the
+    /// meantime.
+    pub fn mend(&self, log: &CommitLog, mender: Mender) -> Result<bool, StoreError> {
+        let (written, discarded) = (self.write(log, &mender), mender.discard());
+        written.and_then(|is_mended| discarded.map(|()| is_mended))
+    }
+
+    fn write(&self, log: &CommitLog, mender: &Mender) -> Result<bool, StoreError> {
         for piece in mender.pieces() {
             let Some((segment, _)) = log.state().part_on_disk(piece.base) else {
-                return mender.remove_spool().map(|()| false);
+                return Ok(false);
             };
             let file = segment.file(log.disk())?;
             let mut is_cut = false;
@@ -89,11 +95,10 @@ impl LiveDamage {
                 judge(log, &segment, written)
             })?;
             if is_cut {
-                return mender.remove_spool().map(|()| false);
+                return Ok(false);
             }
             judge(log, &segment, file.sync_data())?;
         }
-        mender.remove_spool()?;
         Ok(true)
     }
 }

@@ -6,10 +6,7 @@
 //! right bytes, which the next start verifies entry by entry.
 
 use std::path::{Path, PathBuf};
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::Arc;
 
 use crate::behind::SECTOR_BYTES;
 use crate::disk::{Disk, DiskFile};
@@ -72,13 +69,14 @@ pub enum Taken {
 }
 
 /// Collects the right bytes for a [`Damage`].
+///
+/// Dropping it does not touch the disk, since a task that is cancelled drops it on a thread that must not block. The
+/// spool file then stays until the next repair or start. To give up a repair, call [`Self::discard`].
 #[derive(Debug)]
 pub struct Mender {
     disk: Arc<dyn Disk>,
     damage: Damage,
     spool: Arc<dyn DiskFile>,
-    /// Whether the spool file still exists.
-    has_file: AtomicBool,
     cursor: Cursor,
     /// The beginning of an entry whose end has not arrived yet.
     pending: Vec<u8>,
@@ -117,7 +115,6 @@ impl Mender {
             cursor: damage.from.clone(),
             damage,
             spool,
-            has_file: AtomicBool::new(true),
             pending: Vec::new(),
             pieces: Vec::new(),
             anchor: 0,
@@ -279,7 +276,7 @@ impl Mender {
                 self.sync_dir()?;
             }
         }
-        self.remove_spool()
+        Ok(())
     }
 
     pub(crate) fn pieces(&self) -> &[Piece] {
@@ -307,9 +304,9 @@ impl Mender {
         Ok(())
     }
 
-    /// Removes the spool file.
-    pub(crate) fn remove_spool(&self) -> Result<(), StoreError> {
-        self.has_file.store(false, Ordering::Relaxed);
+    /// Removes and closes the spool file, whose space may be all that is left on a nearly full disk. Both take long
+    /// for a large file.
+    pub fn discard(self) -> Result<(), StoreError> {
         crate::cut::remove_if_there(self.disk.as_ref(), &self.spool_path())
     }
 
@@ -322,16 +319,6 @@ impl Mender {
         self.disk
             .sync_dir(dir)
             .map_err(|source| StoreError::io("sync", dir, source))
-    }
-}
-
-impl Drop for Mender {
-    /// An abandoned spool file must not hold space, which may be all that is left on a nearly full disk.
-    fn drop(&mut self) {
-        if self.has_file.load(Ordering::Relaxed) {
-            // If this fails, the next repair replaces the file, or the next start removes it.
-            let _ = self.remove_spool();
-        }
     }
 }
 

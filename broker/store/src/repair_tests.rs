@@ -62,6 +62,7 @@ fn fetch(
         }
         mender.start_again();
     }
+    mender.discard()?;
     Ok(None)
 }
 
@@ -86,7 +87,7 @@ fn repair(
                     return Err(StoreError::decode("a range", "no peer has it"));
                 };
                 ranges.push((from, from + mender.bytes()));
-                survey.mend(&mender)?;
+                survey.mend(mender)?;
             }
         }
     }
@@ -423,7 +424,7 @@ fn damage_of_an_open_log_is_found_by_the_scrub_and_mended_in_place() {
             let mender = fetch(&disk, found.damage.clone(), std::slice::from_ref(&whole))
                 .unwrap()
                 .unwrap();
-            assert!(found.mend(&log, &mender).unwrap());
+            assert!(found.mend(&log, mender).unwrap());
             assert_equal(&disk, &whole, &bases, &format!("{at}"));
             assert!(LiveDamage::locate(&log, *from).unwrap().is_none());
         }
@@ -448,7 +449,7 @@ fn a_range_proven_before_the_log_was_cut_is_not_written_after() {
     log.truncate_after(Some(3)).unwrap();
     append_flushed(&log, 9, 8, 700);
     let before = text(&disk);
-    assert!(!found.mend(&log, &mender).unwrap());
+    assert!(!found.mend(&log, mender).unwrap());
     assert_eq!(text(&disk), before);
 }
 
@@ -536,7 +537,7 @@ fn a_sector_that_cannot_be_read_is_mended_like_a_wrong_one() {
             let mender = fetch(&damaged, damage, std::slice::from_ref(&whole))
                 .unwrap()
                 .unwrap();
-            survey.mend(&mender).unwrap();
+            survey.mend(mender).unwrap();
             assert!(matches!(survey.next_damage().unwrap(), Found::End));
             drop(survey);
             open(&damaged).unwrap();
@@ -584,7 +585,7 @@ fn the_scrub_finds_a_sector_that_cannot_be_read_also_among_zeros() {
         let mender = fetch(&disk, found.damage.clone(), std::slice::from_ref(&whole))
             .unwrap()
             .unwrap();
-        assert!(found.mend(&log, &mender).unwrap());
+        assert!(found.mend(&log, mender).unwrap());
         assert!(LiveDamage::locate(&log, damaged).unwrap().is_none());
     }
 }

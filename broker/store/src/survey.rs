@@ -250,9 +250,9 @@ impl Survey {
         Ok(anchors)
     }
 
-    /// Writes a repaired range; durable on return. The next read verifies it again.
-    pub fn mend(&mut self, mender: &Mender) -> Result<(), StoreError> {
-        mender.write()?;
+    /// Writes a repaired range and discards `mender`; durable on return. The next read verifies it again.
+    pub fn mend(&mut self, mender: Mender) -> Result<(), StoreError> {
+        mender.write().and(mender.discard())?;
         self.list_again()
     }
 

@@ -99,22 +99,12 @@ async fn mend(
                     // A range that all peers have deleted is deleted here too (`retention.rs`).
                     log.damage().note_gone(from_physical, &log.segment_bases());
                 }
-                // Dropping it deletes its file, which may be large.
-                return blocking(move || {
-                    drop(mender);
-                    Ok(false)
-                })
-                .await;
+                return blocking(move || mender.discard().map(|()| false)).await;
             }
         };
-        let written = Arc::clone(log);
-        let (mender, is_mended) = blocking(move || {
-            let is_mended = found.mend(&written, &mender)?;
-            Ok((mender, is_mended))
-        })
-        .await?;
-        if is_mended {
-            peers.note_mended(&mender, &from);
+        let (written, bytes) = (Arc::clone(log), mender.bytes());
+        if blocking(move || found.mend(&written, mender)).await? {
+            peers.note_mended(from_physical, bytes, &from);
         }
     }
 }

@@ -7,8 +7,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use raftmq_simulated_disk::disk::SimDisk;
-use raftmq_store::{EntryKind, LogConfig, LogId as StoreLogId, NewEntry, RangeSource};
+use raftmq_simulated_disk::{cost, disk::SimDisk};
+use raftmq_store::{Disk, EntryKind, LogConfig, LogId as StoreLogId, NewEntry, RangeSource};
 use tokio::time::{Instant, timeout};
 
 use super::*;
@@ -27,6 +27,7 @@ use crate::{
 /// Index of the entry that is damaged on the node.
 const DAMAGED: u64 = 30;
 const ENTRIES: u64 = 200;
+const SPOOL: &str = "/node/commitlog/repair.new";
 
 fn id(index: u64) -> StoreLogId {
     StoreLogId {
@@ -181,4 +182,35 @@ async fn mending_waits_longer_and_longer_for_space_and_goes_on_when_there_is_som
     disk.set_quota(None);
     assert!(comes_true(|| LiveDamage::locate(&log, physical).unwrap().is_none()).await);
     task.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_that_is_cancelled_does_not_touch_the_disk() {
+    let net: Arc<dyn Net> = Arc::new(MemoryNet::default());
+    let (log, physical) = damaged(&SimDisk::default());
+    let found = LiveDamage::locate(&log, physical).unwrap().unwrap();
+    let (mender, peers) = (found.mender(&log).unwrap(), peers(1, &net));
+    let _step = cost::step();
+    let fetched = async move { timeout(Duration::from_secs(5), peers.fetch(mender)).await };
+    tokio::spawn(fetched).await.unwrap().unwrap_err();
+    assert_eq!(cost::take_found().0, Vec::<String>::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_leaves_no_spool_file_however_it_ends() {
+    for (peer_entries, spare_bytes, expected) in [
+        (ENTRIES, None, Some(true)),
+        (DAMAGED - 10, None, Some(false)),
+        (ENTRIES, Some(100), None),
+    ] {
+        let net: Arc<dyn Net> = Arc::new(MemoryNet::default());
+        let disk = SimDisk::default();
+        let (log, physical) = damaged(&disk);
+        disk.set_quota(spare_bytes.map(|spare: u64| disk.used_bytes() + spare));
+        let peer = open(&SimDisk::default(), peer_entries);
+        let _server = serve(2, &net, &peer).await;
+        let mended = mend(&log, &peers(1, &net), physical, 0).await;
+        assert_eq!(mended.ok(), expected);
+        assert!(!disk.exists(Path::new(SPOOL)).unwrap(), "{expected:?}");
+    }
 }

@@ -297,12 +297,12 @@ impl RepairPeers {
     }
 
     /// Counts and logs a range that was repaired with bytes of `from`.
-    pub fn note_mended(&self, mender: &Mender, from: &[u64]) {
+    pub fn note_mended(&self, physical: u64, bytes: u64, from: &[u64]) {
         self.metrics.log.repaired_ranges_total.inc();
-        self.metrics.log.repaired_bytes_total.inc_by(mender.bytes());
+        self.metrics.log.repaired_bytes_total.inc_by(bytes);
         tracing::warn!(
-            physical = mender.damage().from_physical(),
-            bytes = mender.bytes(),
+            physical,
+            bytes,
             peers = ?from,
             "repaired a damaged range of the log"
         );
@@ -344,9 +344,13 @@ impl RepairPeers {
                 Ok(RangeAnswer::Behind) => return Ok((mender, Ok(Given::Behind))),
                 Err(error) => return Ok((mender, Err(error))),
             };
-            let (back, taken) = blocking(move || {
-                let taken = mender.take(&bytes)?;
-                Ok((mender, taken))
+            let (back, taken) = blocking(move || match mender.take(&bytes) {
+                Ok(taken) => Ok((mender, taken)),
+                Err(error) => {
+                    // If this fails too, the next repair replaces the file.
+                    let _ = mender.discard();
+                    Err(error)
+                }
             })
             .await?;
             mender = back;
