@@ -4,14 +4,15 @@
 //!
 //! openraft forwards flush completions after a sleep of 1 µs. A tokio timer rounds that up to its
 //! next tick, about a millisecond, during which every acknowledgement of the node would wait.
-//! A sleep of at most [`SHORT_SLEEP`] therefore yields to the other tasks once and is over.
+//! A sleep of at most [`SHORT_SLEEP`] therefore yields to the other tasks once and is over. Raft's
+//! clock is the exception: woken early, it would send the same tick again and again until it is due.
 //!
 //! openraft gives up a vote that does not come within an election timeout, as happens on slow disks
 //! (`election_pace.rs`). The transport has its own limits, so openraft only gets a longer one here.
 
 use std::{
     any::type_name,
-    cell::RefCell,
+    cell::{Cell, RefCell},
     fmt::Debug,
     future::Future,
     pin::Pin,
@@ -32,6 +33,9 @@ use crate::host::{is_simulated, random_number};
 /// Longest sleep that is replaced by a yield; far below tokio's 1 ms timer tick.
 const SHORT_SLEEP: Duration = Duration::from_micros(50);
 
+/// Name of the task that is Raft's clock.
+const TICK: &str = "tick";
+
 /// Duration from which a poll counts as long: a heartbeat waits as long as the longest one. All
 /// others cost two readings of the clock.
 const LONG_POLL: Duration = Duration::from_millis(1);
@@ -44,6 +48,8 @@ struct LongPolls {
 
 thread_local! {
     static LONG_POLLS: RefCell<Option<LongPolls>> = const { RefCell::new(None) };
+    /// Name of the task that is being polled; empty if it has none.
+    static TASK: Cell<&'static str> = const { Cell::new("") };
 }
 
 /// Starts observing how long tasks hold the one thread of `runtime`, by the names they were spawned
@@ -97,8 +103,9 @@ impl<F: Future> Future for Timed<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let begin = Instant::now();
+        let (begin, outer) = (Instant::now(), TASK.replace(self.task));
         let polled = self.future.as_mut().poll(context);
+        TASK.set(outer);
         let took = begin.elapsed();
         if took >= LONG_POLL {
             note_poll(self.task, took);
@@ -116,7 +123,7 @@ fn task_of<F>() -> &'static str {
         ("snapshot_transmitter", "snapshot"),
         ("replication", "replication"),
         ("heartbeat", "heartbeat"),
-        ("tick", "tick"),
+        ("tick", TICK),
     ];
     known
         .into_iter()
@@ -201,7 +208,7 @@ impl AsyncRuntime for RaftRuntime {
 
     fn sleep_until(deadline: Self::Instant) -> Sleep {
         let left = deadline.saturating_duration_since(TokioInstant::now());
-        if left <= SHORT_SLEEP {
+        if left <= SHORT_SLEEP && TASK.get() != TICK {
             Sleep::Yield { polled: false }
         } else {
             Sleep::Timer(Box::pin(TokioRuntime::sleep_until(deadline)))
@@ -294,7 +301,15 @@ mod tests {
         let start = Instant::now();
         for _ in 0..1000 {
             RaftRuntime::sleep(Duration::from_micros(1)).await;
+            RaftRuntime::sleep_until(TokioInstant::now() + Duration::from_micros(1)).await;
         }
         assert!(start.elapsed().is_zero(), "short sleeps must only yield");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_clock_of_raft_is_not_woken_before_it_is_due() {
+        let due = TokioInstant::now() + SHORT_SLEEP / 2;
+        timed(TICK, async { RaftRuntime::sleep_until(due).await }).await;
+        assert!(TokioInstant::now() >= due);
     }
 }
