@@ -53,6 +53,10 @@ const SALT: u64 = 0x4e57;
 const DEFERRED_SALT: u64 = 0xdefe_44ed;
 /// The same for clients that pop.
 const POP_SALT: u64 = 0x9090;
+/// Size of a disk. Unit: bytes.
+const DISK_BYTES: u64 = 192 << 20;
+/// How long such a disk lasts under the heaviest load if nothing is deleted. Unit: ms.
+const DISK_LASTS_MS: u64 = 900_000;
 /// Size of a disk that also keeps the data of former masters. Unit: bytes.
 const MASTER_DISK_BYTES: u64 = 768 << 20;
 
@@ -492,12 +496,19 @@ fn settings(plan: &Plan, classes: Classes, random: &mut Random) -> NodeSettings 
         true => FlushDiskType::AsyncFlush,
         false => FlushDiskType::SyncFlush,
     };
+    let segment_bytes = [16, 64, 512][random.below(3) as usize] << 10;
+    let deletes = random.once_in(2);
+    let disk_bytes = match plan.master {
+        Some(_) => MASTER_DISK_BYTES,
+        None if deletes => DISK_BYTES,
+        None => DISK_BYTES * plan.faults_ms.div_ceil(DISK_LASTS_MS).max(1),
+    };
     NodeSettings {
         nodes: 3,
-        segment_bytes: [16, 64, 512][random.below(3) as usize] << 10,
+        segment_bytes,
         flush,
-        deletes: random.once_in(2),
-        disk_bytes: plan.master.map_or(192 << 20, |_| MASTER_DISK_BYTES),
+        deletes,
+        disk_bytes,
         formed: classes.has(Class::Formed),
         part_bytes: classes.has(Class::Parts).then_some(PART_BYTES),
         master: plan.master,
