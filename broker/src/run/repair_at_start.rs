@@ -26,6 +26,9 @@ use crate::{
 /// Interval at which peers are asked again for a checkpoint that none of them had. They may have one once a
 /// new segment begins.
 const CHECKPOINT_PAUSE: Duration = Duration::from_secs(5);
+/// First such pause of a node without any checkpoint; doubles up to [`CHECKPOINT_PAUSE`]. That node does not know the
+/// members that joined later, until they connect to it.
+const FIRST_CHECKPOINT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Returns the opened folder and the listener of the Raft port, which a repair uses meanwhile. Returns `None`
 /// if the process was asked to stop.
@@ -260,7 +263,7 @@ async fn await_checkpoint(
         physical,
         "no checkpoint is intact; fetching one from the peers"
     );
-    let mut round = 0;
+    let (mut pause, mut round) = (FIRST_CHECKPOINT_PAUSE, 0);
     let (checkpoint, restored) = loop {
         if let Some(found) = peers.fetch_checkpoint(physical).await {
             break found;
@@ -268,8 +271,8 @@ async fn await_checkpoint(
         if is_told(round) {
             tracing::error!(physical, "no peer has a checkpoint; asking them again");
         }
-        round += 1;
-        sleep(CHECKPOINT_PAUSE).await;
+        sleep(pause).await;
+        (pause, round) = ((pause * 2).min(CHECKPOINT_PAUSE), round + 1);
     };
     let (config, disk) = (config.clone(), Arc::clone(disk));
     blocking(move || adopt(&config, &disk, checkpoint, restored))

@@ -214,3 +214,17 @@ async fn a_repair_leaves_no_spool_file_however_it_ends() {
         assert!(!disk.exists(Path::new(SPOOL)).unwrap(), "{expected:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn silent_peers_are_waited_for_together_when_a_checkpoint_is_fetched() {
+    let net: Arc<dyn Net> = Arc::new(MemoryNet::default());
+    let (mut silent, mut waits) = (Vec::new(), Vec::new());
+    for id in [2, 3] {
+        silent.push(net.bind(address(id).parse().unwrap()).await.unwrap());
+        let begin = Instant::now();
+        assert!(peers(1, &net).fetch_checkpoint(0).await.is_none());
+        waits.push(begin.elapsed());
+    }
+    assert!(!waits[0].is_zero());
+    assert_eq!(waits[1], waits[0]);
+}

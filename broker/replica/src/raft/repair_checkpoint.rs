@@ -13,10 +13,10 @@ use raftmq_store::{StoreError, checkpoint::Checkpoint};
 use tokio::time::timeout;
 
 use super::{
-    peer::{self, PeerConnection},
+    peer::PeerConnection,
     repair_peers::{ANSWER_TIMEOUT, RepairPeers, blocking},
     snapshot_intake::SNAPSHOT_BYTES_MAX,
-    wire::{self, Channel, Kind},
+    wire::{self, Kind},
 };
 use crate::checkpoint::{Checkpoints, Restored, restore};
 
@@ -49,8 +49,8 @@ impl RepairPeers {
     /// Fetches an intact checkpoint that stands at the end of a segment after `physical`, from the
     /// first peer that has one. Everything in a checkpoint was committed, so any peer's is right.
     pub async fn fetch_checkpoint(&self, physical: u64) -> Option<(Checkpoint, Restored)> {
-        for (id, address) in self.others() {
-            match self.ask_checkpoint(id, &address, physical).await {
+        for (id, connected) in self.connect_all(&self.others()).await {
+            match Self::ask_checkpoint(connected, physical).await {
                 Ok(Some((_, restored))) if restored.position.end_physical <= physical => {
                     tracing::debug!(peer = id, "a peer's checkpoint does not reach far enough");
                 }
@@ -66,13 +66,10 @@ impl RepairPeers {
     }
 
     async fn ask_checkpoint(
-        &self,
-        id: u64,
-        address: &str,
+        connected: Result<PeerConnection, io::Error>,
         behind: u64,
     ) -> Result<Option<(Checkpoint, Restored)>, io::Error> {
-        let (net, local) = (&self.net, &self.local);
-        let mut connection = peer::connect(net, local, id, address, Channel::Repair).await?;
+        let mut connection = connected?;
         let mut data = BytesMut::new();
         let mut index = ANY;
         loop {

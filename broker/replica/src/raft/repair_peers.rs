@@ -309,7 +309,7 @@ impl RepairPeers {
     }
 
     /// Connects to all of them at once: unreachable ones may take two seconds each to fail.
-    async fn connect_all(
+    pub(super) async fn connect_all(
         &self,
         others: &[(u64, String)],
     ) -> BTreeMap<u64, Result<PeerConnection, io::Error>> {
