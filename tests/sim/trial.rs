@@ -55,7 +55,7 @@ const DEFERRED_SALT: u64 = 0xdefe_44ed;
 const POP_SALT: u64 = 0x9090;
 /// Size of a disk. Unit: bytes.
 const DISK_BYTES: u64 = 192 << 20;
-/// How long such a disk lasts under the heaviest load if nothing is deleted. Unit: ms.
+/// Duration of faults for which one such disk is given if nothing is deleted. Seed 126 filled one in 1,627 s. Unit: ms.
 const DISK_LASTS_MS: u64 = 900_000;
 /// Size of a disk that also keeps the data of former masters. Unit: bytes.
 const MASTER_DISK_BYTES: u64 = 768 << 20;
