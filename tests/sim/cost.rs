@@ -30,7 +30,7 @@ const FRAMES: usize = 6;
 const PLACES: [&str; 2] = ["broker/", "openraft-"];
 
 /// Exceptions: a code location and the reason why it is allowed.
-const ALLOWED: [(&str, &str); 4] = [
+const ALLOWED: [(&str, &str); 5] = [
     (
         "src/core/shared_replicate_batch.rs",
         "when Raft starts, its queues are made in full length: always the same, and before it serves",
@@ -38,6 +38,10 @@ const ALLOWED: [(&str, &str); 4] = [
     (
         "src/engine/engine_output.rs",
         "the same, when what was read of the log before it took some of the turn",
+    ),
+    (
+        "src/storage/helper.rs",
+        "a starting Raft reads the unapplied entries from the disk: a process yields at each read, a simulated one need not",
     ),
     (
         "store/src/tail.rs",
