@@ -20,15 +20,15 @@ use crate::{
     host,
     metrics::Metrics,
     net::{Listener, Net},
-    raft::{Asked, RepairPeers, RepairSource, blocking, is_told},
+    raft::{Asked, RepairPeers, RepairSource, Rounds, blocking},
 };
 
 /// Interval at which peers are asked again for a checkpoint that none of them had. They may have one once a
 /// new segment begins.
 const CHECKPOINT_PAUSE: Duration = Duration::from_secs(5);
-/// First such pause of a node without any checkpoint; doubles up to [`CHECKPOINT_PAUSE`]. That node does not know the
-/// members that joined later, until they connect to it.
-const FIRST_CHECKPOINT_PAUSE: Duration = Duration::from_millis(200);
+/// A node without any checkpoint asks sooner at first: it does not know the members that joined later, until they
+/// connect to it.
+const CHECKPOINT_ROUNDS: Rounds = Rounds::new(Duration::from_millis(200), CHECKPOINT_PAUSE);
 
 /// Returns the opened folder and the listener of the Raft port, which a repair uses meanwhile. Returns `None`
 /// if the process was asked to stop.
@@ -263,16 +263,15 @@ async fn await_checkpoint(
         physical,
         "no checkpoint is intact; fetching one from the peers"
     );
-    let (mut pause, mut round) = (FIRST_CHECKPOINT_PAUSE, 0);
+    let mut rounds = CHECKPOINT_ROUNDS;
     let (checkpoint, restored) = loop {
         if let Some(found) = peers.fetch_checkpoint(physical).await {
             break found;
         }
-        if is_told(round) {
+        if rounds.is_logged() {
             tracing::error!(physical, "no peer has a checkpoint; asking them again");
         }
-        sleep(pause).await;
-        (pause, round) = ((pause * 2).min(CHECKPOINT_PAUSE), round + 1);
+        rounds.wait().await;
     };
     let (config, disk) = (config.clone(), Arc::clone(disk));
     blocking(move || adopt(&config, &disk, checkpoint, restored))

@@ -9,16 +9,14 @@ use tokio::{runtime::Handle, time::sleep};
 
 use super::{
     ConsensusParts,
-    repair_peers::{Asked, RepairPeers, blocking, complain},
+    repair_peers::{Asked, RepairPeers, Rounds, blocking, complain},
     transport::Transport,
 };
 
 /// Pause between checks for noted damage.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Pause after a check that left something damaged; doubles up to [`PAUSE_MAX`].
-const PAUSE: Duration = Duration::from_millis(500);
-/// See [`PAUSE`].
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Pace of the checks while something is left damaged.
+const ROUNDS: Rounds = Rounds::new(Duration::from_millis(500), Duration::from_secs(10));
 
 /// Repairs damage for as long as the process lives, unless there are no peers to ask.
 pub(super) fn start(runtime: &Handle, transport: &Transport, parts: &ConsensusParts) {
@@ -33,12 +31,12 @@ pub(super) fn start(runtime: &Handle, transport: &Transport, parts: &ConsensusPa
 }
 
 async fn run(log: Arc<CommitLog>, peers: RepairPeers) {
-    let (mut pause, mut round) = (PAUSE, 0);
+    let mut rounds = ROUNDS;
     loop {
         let noted: Vec<u64> = std::iter::from_fn(|| log.damage().take()).collect();
         let mut left = false;
         for physical in noted {
-            match mend(&log, &peers, physical, round).await {
+            match mend(&log, &peers, physical, rounds).await {
                 Ok(true) => {}
                 Ok(false) => {
                     log.damage().note(physical);
@@ -54,10 +52,9 @@ async fn run(log: Arc<CommitLog>, peers: RepairPeers) {
             }
         }
         if left {
-            sleep(pause).await;
-            (pause, round) = ((pause * 2).min(PAUSE_MAX), round + 1);
+            rounds.wait().await;
         } else {
-            (pause, round) = (PAUSE, 0);
+            rounds = ROUNDS;
             sleep(CHECK_INTERVAL).await;
         }
     }
@@ -68,7 +65,7 @@ async fn mend(
     log: &Arc<CommitLog>,
     peers: &RepairPeers,
     physical: u64,
-    round: usize,
+    rounds: Rounds,
 ) -> Result<bool, StoreError> {
     let mut mended_at = None;
     loop {
@@ -88,13 +85,13 @@ async fn mend(
             tracing::error!(physical, "a repaired range is damaged again");
             return Ok(false);
         }
-        if round == 0 {
+        if rounds.number() == 0 {
             peers.note_damage(&found.damage);
         }
-        let (mender, from): (Mender, _) = match peers.ask_all(mender, round).await? {
+        let (mender, from): (Mender, _) = match peers.ask_all(mender, rounds.number()).await? {
             (mender, Asked::Proven(from)) => (mender, from),
             (mender, outcome) => {
-                complain(&mender, round);
+                complain(&mender, rounds);
                 if outcome == (Asked::Purged { by_all: true }) {
                     // A range that all peers have deleted is deleted here too (`retention.rs`).
                     log.damage().note_gone(from_physical, &log.segment_bases());

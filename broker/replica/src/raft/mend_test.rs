@@ -209,7 +209,7 @@ async fn a_repair_leaves_no_spool_file_however_it_ends() {
         disk.set_quota(spare_bytes.map(|spare: u64| disk.used_bytes() + spare));
         let peer = open(&SimDisk::default(), peer_entries);
         let _server = serve(2, &net, &peer).await;
-        let mended = mend(&log, &peers(1, &net), physical, 0).await;
+        let mended = mend(&log, &peers(1, &net), physical, ROUNDS).await;
         assert_eq!(mended.ok(), expected);
         assert!(!disk.exists(Path::new(SPOOL)).unwrap(), "{expected:?}");
     }

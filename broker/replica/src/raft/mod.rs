@@ -86,7 +86,7 @@ pub use self::{
     gate::IntakeGate,
     group::MemberChanges,
     ha::Replica,
-    repair_peers::{Asked, RepairPeers, RepairSource, blocking, is_told},
+    repair_peers::{Asked, RepairPeers, RepairSource, Rounds, blocking},
     runtime::timed,
     start::{ConsensusParts, NoteFormation},
     visit::{Seen, Visitor, see},

@@ -10,6 +10,7 @@
 //! A peer that has deleted a range sends a later checkpoint instead (`repair_checkpoint.rs`).
 
 mod ranges;
+mod rounds;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,12 +24,13 @@ use raftmq_store::{Damage, Mender, RangeAnswer, RangeRequest, RangeSource, Store
 use tokio::{
     sync::oneshot,
     task::{JoinHandle, JoinSet},
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 
 pub(crate) use self::ranges::{
     decode_answer, decode_request, encode_answer, encode_request, serve_ranges,
 };
+pub use self::rounds::Rounds;
 use super::{
     machine::stored_membership,
     peer::{self, Local, PeerConnection},
@@ -79,10 +81,8 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// what others have purged: a process that restarts is back by then. All that can be lost is this
 /// node's copy of what a peer's retention has deleted.
 const PURGED_WAIT: Duration = Duration::from_secs(10);
-/// Pause before peers are asked again when none of them had the range; doubles up to [`PAUSE_MAX`].
-const PAUSE: Duration = Duration::from_millis(200);
-/// See [`PAUSE`]. Also how often a range that no peer has is logged.
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Pace at which peers are asked again when none of them had the range.
+const ROUNDS: Rounds = Rounds::new(Duration::from_millis(200), Duration::from_secs(10));
 /// Silence after which a connection for ranges is closed; peers close theirs after use.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of connections served while Raft is not started: every peer repairs one range at a time.
@@ -172,10 +172,10 @@ impl RepairPeers {
     /// # Errors
     /// When this node's own disk fails.
     pub async fn fetch(&self, mut mender: Mender) -> Result<(Mender, Asked), StoreError> {
-        let (mut pause, mut round) = (PAUSE, 0);
+        let mut rounds = ROUNDS;
         let mut purged_since = None;
         loop {
-            let (asked, outcome) = self.ask_all(mender, round).await?;
+            let (asked, outcome) = self.ask_all(mender, rounds.number()).await?;
             mender = asked;
             let left = match outcome {
                 Asked::Proven(_) | Asked::Purged { by_all: true } => Duration::ZERO,
@@ -188,9 +188,8 @@ impl RepairPeers {
             if left.is_zero() {
                 return Ok((mender, outcome));
             }
-            complain(&mender, round);
-            sleep(pause.min(left)).await;
-            (pause, round) = ((pause * 2).min(PAUSE_MAX), round + 1);
+            complain(&mender, rounds);
+            rounds.wait_at_most(left).await;
         }
     }
 
@@ -366,15 +365,9 @@ impl RepairPeers {
     }
 }
 
-/// Returns whether try number `round`, from 0, is worth a log line: they become ever rarer.
-#[must_use]
-pub fn is_told(round: usize) -> bool {
-    round == 0 || round.is_power_of_two()
-}
-
-/// Logs that no peer has a damaged range, if `round` is worth a log line.
-pub fn complain(mender: &Mender, round: usize) {
-    if !is_told(round) {
+/// Logs that no peer has a damaged range, if the current round is worth a log line.
+pub fn complain(mender: &Mender, rounds: Rounds) {
+    if !rounds.is_logged() {
         return;
     }
     let damage = mender.damage();
