@@ -167,7 +167,7 @@ struct Node {
     log: Arc<CommitLog>,
 }
 
-fn run_flusher(mut flusher: Flusher) {
+pub(super) fn run_flusher(mut flusher: Flusher) {
     thread::spawn(move || {
         while matches!(
             flusher.run_once(),

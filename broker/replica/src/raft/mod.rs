@@ -43,6 +43,8 @@ mod server;
 mod snapshot_intake;
 mod start;
 #[cfg(test)]
+mod start_test;
+#[cfg(test)]
 mod suite_test;
 mod ticks;
 mod transfer;

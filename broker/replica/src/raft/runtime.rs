@@ -52,6 +52,17 @@ thread_local! {
     static TASK: Cell<&'static str> = const { Cell::new("") };
 }
 
+#[cfg(test)]
+thread_local! {
+    static SPAWNED: RefCell<std::collections::BTreeSet<&'static str>> = RefCell::default();
+}
+
+/// Returns the names of the tasks that openraft has spawned from this thread.
+#[cfg(test)]
+pub(super) fn spawned_tasks() -> std::collections::BTreeSet<&'static str> {
+    SPAWNED.with_borrow(Clone::clone)
+}
+
 /// Starts observing how long tasks hold the one thread of `runtime`, by the names they were spawned
 /// with. In a simulation polls take no time.
 pub(super) fn observe_polls(runtime: &Handle, seconds: &HistogramVec) {
@@ -195,7 +206,10 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(timed(task_of::<T>(), future))
+        let task = task_of::<T>();
+        #[cfg(test)]
+        SPAWNED.with_borrow_mut(|spawned| spawned.insert(task));
+        TokioRuntime::spawn(timed(task, future))
     }
 
     fn sleep(duration: Duration) -> Sleep {
