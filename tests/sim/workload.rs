@@ -323,12 +323,14 @@ impl Worker {
 
     async fn time(&mut self, queue: u32, id: u64) -> Outcome<()> {
         let (broker, ms) = (self.broker(), self.random.below(TIMER_MS_MAX));
+        tracing::debug!(id, broker, ms, "sending a timer message");
         self.client.send_later(&broker, queue, id, ms).await
     }
 
     /// Sends a half message and ends the transaction. The end is retried, even if it was already carried out.
     async fn transact(&mut self, queue: u32, id: u64) -> Outcome<()> {
         let broker = self.broker();
+        tracing::debug!(id, broker, "sending a half message");
         let half = match self.client.send_half(&broker, queue, id).await {
             Outcome::Done(half) => half,
             // The transaction is never ended, so the message is not delivered.
@@ -342,6 +344,7 @@ impl Worker {
                 .client
                 .end_transaction(&broker, half, id, commits)
                 .await;
+            tracing::debug!(id, broker, ?half, commits, ?ended, "ending a transaction");
             is_tried |= ended != Outcome::Refused;
             match ended {
                 Outcome::Done(()) if commits => return Outcome::Done(()),
