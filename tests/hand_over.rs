@@ -411,6 +411,36 @@ fn a_node_whose_disk_is_full_is_not_made_leader() {
 }
 
 #[test]
+fn a_commit_that_a_lost_leader_has_stored_is_not_refused_by_the_next_one() {
+    let mut bed = Bed::new(5);
+    let (leader, follower, other) = bed.places();
+    let (net, broker) = bed.client(follower);
+    let (mut client, at) = (Client::new(Arc::clone(&net)), broker.clone());
+    let prepare = async move { (client.send_half(&at, 0, 1).await, client) };
+    let Some((Outcome::Done(half), mut client)) = bed.cluster.await_client(SOON_MS, prepare) else {
+        panic!("the half message was not stored");
+    };
+    // The next leader will refuse messages.
+    let disk = bed.cluster.nodes[other].disk();
+    disk.set_quota(Some(disk.used_bytes()));
+    bed.run(2_000);
+    let [from, to] = [leader, follower].map(|at| bed.cluster.nodes[at].id);
+    let way = bed.cluster.network.way(from, to);
+    let answers_lost = Way { cut: true, ..way };
+    bed.cluster.network.set_way(from, to, answers_lost);
+    let at = broker.clone();
+    let commit = async move { client.end_transaction(&at, half, 1, true).await };
+    let commit = bed.cluster.with_clients(|| tokio::spawn(commit));
+    bed.run(100);
+    bed.cluster.nodes[leader].kill(End::Killed);
+    let outcome = bed.cluster.await_client(SOON_MS, commit).unwrap().unwrap();
+    assert_eq!(bed.leader(), Some(other));
+    let end = async move { Client::new(net).end(&broker, 0).await };
+    assert_eq!(bed.cluster.await_client(SOON_MS, end), Some(Some(1)));
+    assert_eq!(outcome, Outcome::Unknown);
+}
+
+#[test]
 fn a_leader_that_is_cut_off_does_not_confirm_a_topic_that_it_already_has() {
     let mut bed = Bed::new(5);
     let (leader, ..) = bed.places();

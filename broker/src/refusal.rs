@@ -10,6 +10,9 @@ use raftmq_store::StoreError;
 
 use crate::{budget::NoRoom, disk_queue::DiskQueueError, proposer::SubmitError};
 
+const LEADER_GONE: &str =
+    "the leader went away, outcome unknown: the request may or may not have been carried out";
+
 /// A refusal: response code and remark.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
@@ -53,6 +56,34 @@ impl Refusal {
     pub(crate) fn response(self, request: &RemotingCommand) -> RemotingCommand {
         RemotingCommand::response_to(request, self.code).with_remark(self.remark)
     }
+}
+
+/// Builds the response to a request for which no leader was found.
+pub(crate) fn no_leader(request: &RemotingCommand) -> RemotingCommand {
+    let remark = "no leader was elected in time; the broker group has no quorum or is electing";
+    Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark).response(request)
+}
+
+/// Builds the response to a request that a leader has received but not answered.
+pub(crate) fn leader_gone(request: &RemotingCommand) -> RemotingCommand {
+    Refusal::new(ResponseCode::SYSTEM_ERROR, LEADER_GONE).response(request)
+}
+
+/// Corrects the response to a request that was repeated because a leader did not answer it. Codes 2 and 14 promise
+/// that nothing was done, which is true only of the last attempt.
+pub(crate) fn after_unknown_outcome(mut response: RemotingCommand) -> RemotingCommand {
+    let failures = [
+        ResponseCode::SYSTEM_ERROR,
+        ResponseCode::SYSTEM_BUSY,
+        ResponseCode::SERVICE_NOT_AVAILABLE,
+    ];
+    if !failures.contains(&ResponseCode(response.code)) {
+        return response;
+    }
+    response.code = ResponseCode::SYSTEM_ERROR.0;
+    let reason = response.remark.as_deref().unwrap_or_default();
+    let remark = format!("{LEADER_GONE}; repeating it failed: {reason}");
+    response.with_remark(remark)
 }
 
 /// Returns the response as this client can handle it, or `None` to send no response, so that the client

@@ -23,7 +23,7 @@ use crate::{
     handler::{self, Refusal, Request, Room, send},
     proposer::SubmitError,
     raft::ForwardError,
-    refusal::{may_follow_a_refusal, understood},
+    refusal::{after_unknown_outcome, leader_gone, may_follow_a_refusal, no_leader, understood},
 };
 
 /// How long a request may wait for a leader and its response. RocketMQ clients give up a send after 3 s.
@@ -164,10 +164,26 @@ async fn handle(
     let deadline = since + limit;
     if Instant::now() >= deadline {
         // A send that waited for a quorum in vain. Its client gives up now, and may send the message again.
-        return Some(no_leader(&request.command, true));
+        return Some(no_leader(&request.command));
     }
-    let mut held = None;
     let mut is_known = true;
+    let response = attempt_until(broker, request, deadline, &mut is_known).await?;
+    Some(match is_known {
+        true => response,
+        false => after_unknown_outcome(response),
+    })
+}
+
+/// Has the leader handle a request, and repeats it while there is none. Clears `is_known` when an attempt may have
+/// been carried out without an answer.
+async fn attempt_until(
+    broker: &Arc<Broker>,
+    request: &Request,
+    deadline: Instant,
+    is_known: &mut bool,
+) -> Option<RemotingCommand> {
+    let code = RequestCode(request.command.code);
+    let mut held = None;
     loop {
         if code.needs_confirmed_leader() && broker.has_lost_master() {
             // The slave's data is the best available until its master is back.
@@ -181,9 +197,9 @@ async fn handle(
             match forward(broker, request, deadline).await {
                 Forwarded::Answered(response) => return response,
                 Forwarded::Unknown if !code.may_be_repeated() => {
-                    return Some(no_leader(&request.command, false));
+                    return Some(leader_gone(&request.command));
                 }
-                Forwarded::Unknown => is_known = false,
+                Forwarded::Unknown => *is_known = false,
                 Forwarded::NoLeader => {}
             }
         }
@@ -191,11 +207,11 @@ async fn handle(
             held = Hold::begin(broker, &request.command);
         }
         let Some(hold) = &mut held else {
-            return Some(no_leader(&request.command, is_known));
+            return Some(no_leader(&request.command));
         };
         if !wait_for_leader(broker, deadline).await {
             hold.result = "expired";
-            return Some(no_leader(&request.command, is_known));
+            return Some(no_leader(&request.command));
         }
     }
 }
@@ -240,19 +256,6 @@ fn own_request(broker: &Broker, command: RemotingCommand) -> Request {
         room: Room::default(),
         deadline: None,
     }
-}
-
-/// Builds the response for a missing leader. `is_known`: nothing was done, which is what code 14 promises.
-fn no_leader(command: &RemotingCommand, is_known: bool) -> RemotingCommand {
-    let (code, remark) = if is_known {
-        let remark = "no leader was elected in time; the broker group has no quorum or is electing";
-        (ResponseCode::SERVICE_NOT_AVAILABLE, remark)
-    } else {
-        let remark = "the leader went away, outcome unknown: the request may or may not have been \
-                      carried out";
-        (ResponseCode::SYSTEM_ERROR, remark)
-    };
-    Refusal::new(code, remark).response(command)
 }
 
 /// Handles a request on the serving leader. Returns `None` if it stopped serving before anything was done.
