@@ -186,6 +186,22 @@ fn a_follower_with_an_older_copy_of_its_volume_is_guarded_until_it_has_caught_up
     assert!(ended, "it has everything and does not vote");
 }
 
+#[test]
+fn a_node_that_stops_records_that_all_of_its_log_is_synced() {
+    let mut group = Group::start(FlushDiskType::SyncFlush, 2);
+    let (leader, _) = group.leader();
+    let follower = (leader + 1) % 3;
+    group.send(leader, 20);
+    group.catch_up(leader);
+    let node = &mut group.cluster.nodes[follower];
+    let end = log_on_disk(node, CommitLog::max_physical);
+    assert!(node.synced_watermark() < end, "recorded before the stop");
+    node.ask_to_stop();
+    let is_gone = |cluster: &mut Cluster| !cluster.nodes[follower].is_up();
+    assert!(group.cluster.step_until(CATCH_UP_MS, is_gone));
+    assert_eq!(group.cluster.nodes[follower].synced_watermark(), end);
+}
+
 /// A group in which one node is guarded and another one, the leader, never returns.
 struct Left {
     group: Group,

@@ -313,7 +313,7 @@ async fn close(broker: &Broker, close_ports: &watch::Sender<bool>, clock: &StopC
     close_ports.send_replace(true);
     clock.last_step("stop raft", consensus.stop()).await;
     let log = Arc::clone(broker.machine.log());
-    let flushed = blocking(move || log.flush());
+    let flushed = blocking(move || log.flush_with_hints());
     match clock.last_step("flush the log", flushed).await {
         Some(Ok(Err(error))) => tracing::warn!(%error, "failed to flush the log"),
         Some(Err(error)) => tracing::warn!(%error, "failed to flush the log"),

@@ -316,7 +316,7 @@ impl Writer {
         hint.into_iter().chain(hint_sync).chain(sync).min()
     }
 
-    /// Final sync and hints of a closed log.
+    /// Final sync and hints, before the process ends.
     pub(crate) fn finish(&mut self, log: &CommitLog) -> Result<(), StoreError> {
         self.sync_unsynced(log)?;
         let hints = log.current_hints();
@@ -328,6 +328,14 @@ impl CommitLog {
     /// Flushes everything appended so far on the caller's thread, and syncs it whatever the policy is.
     pub fn flush(&self) -> Result<(), StoreError> {
         self.io().flush_all(self)
+    }
+
+    /// Like [`CommitLog::flush`], and then saves the hints durably. For a process that is about to end and does not wait
+    /// for the flusher: without the synced length, the next start would take a lost end for a torn write.
+    pub fn flush_with_hints(&self) -> Result<(), StoreError> {
+        let mut io = self.io();
+        io.flush_all(self)?;
+        io.finish(self)
     }
 }
 
