@@ -51,7 +51,8 @@ def run(checks):
             while_running(checks, group, load)
             by_scrub(checks, group)
             for_a_follower_behind(checks, group, number)
-            follower_without_end(checks, group)
+            follower_without_end(checks, group, recorded=True)
+            follower_without_end(checks, group, recorded=False)
         lost_end(checks, group)
 
 
@@ -186,18 +187,26 @@ def while_running(checks, group, load):
         # Damages each entry at one node only.
         mine = random.sample(sealed[number :: len(files)], 12)
         places[name] = [(base, at, entry) for base, at, entry in mine if len(entry) > 1000]
+    # What was just read is in the cache of verified blocks, where damage on the disk would not show.
+    stop_all(group)
+    for name in files:
+        group.restart(name)
+    group.await_ready()
     before = {name: mended(group, name)[0] for name in files}
     for name, mine in places.items():
         for base, at, entry in mine:
             files[name].flip(base, at + random.choice((7, 200, len(entry) - 1)))
+    refusals = 0
     for name in files:
         found, refused = records(address[name], load.topic)
+        refusals += refused
         wrong = [place for place in expected if found.get(place) != expected[place]]
         checks.check(
             not wrong,
             f"{name}: {len(found)} messages are the bytes they were; {refused} pulls were refused meanwhile",
             f"{len(wrong)} are not, {wrong[:3]}",
         )
+    checks.check(refusals > 0, "the pulls met the damage", "none was refused")
     for name, mine in places.items():
         e2e.await_that(f"{name} to be mended", MEND_TIMEOUT, lambda: is_whole(files[name], mine))
         e2e.await_that(f"{name} to count", MEND_TIMEOUT, lambda: mended(group, name)[0] >= before[name] + len(mine))
@@ -271,25 +280,36 @@ def lose_end(group, name, entries):
         log.write(base, at, bytes(len(entry)))
 
 
-def follower_without_end(checks, group):
-    """Restarts a follower with less than it has acknowledged, under the same leader."""
+def follower_without_end(checks, group, recorded):
+    """Restarts a follower with less than it has acknowledged, under the same leader. If it has `recorded` how much was
+    synced, it notices the loss by itself; otherwise it learns of it from the leader."""
     leader = group.await_leader()
     name = next(name for name in group.all_nodes if name != leader)
     client = remoting.Client([group.nodes()[leader]["address"]])
+    vote_file = logs(group)[name].folder / "vote"
+    older = vote_file.read_bytes()
     for number in range(20):
         client.send("tail", 0, f"{number:032X}")
     group.await_all_equal()
     group.end([name], signal.SIGTERM)
     lose_end(group, name, 10)
+    if not recorded:
+        vote_file.write_bytes(older)
+    output = group.log_of(name)
+    before = output.stat().st_size
+
+    def since_restart():
+        return output.read_bytes()[before:].decode(errors="replace")
+
     group.restart(name)
-    e2e.await_that(
-        f"{name} to vote again",
-        MEND_TIMEOUT,
-        lambda: group.status(name) and group.metric(name, "raftmq_raft_votes_withheld") == 0,
+    # The metric of withheld votes cannot be awaited: it is 0 too until the leader has answered.
+    e2e.await_that(f"{name} to vote again", MEND_TIMEOUT, lambda: "the log is complete again" in since_restart())
+    text = since_restart()
+    checks.check(
+        ("the log ends before what was synced" if recorded else "missing entries that it has acknowledged") in text,
+        f"{name} noticed {'by itself' if recorded else 'through the leader'} that the end of its log is lost",
+        text[-2000:],
     )
-    text = (group.folder / f"{name}.log").read_text(errors="replace")
-    # Found by the node itself, or by the leader if the last sync was too recent to be recorded.
-    checks.check("lost the end of its log" in text, f"{name} noticed that the end of its log is lost", text[-500:])
     client.send("tail", 0, f"{99:032X}")
     group.await_caught_up(name)
     check_equal(checks, group, f"{name} got the end of its log again from {leader}")
