@@ -3,8 +3,8 @@
 //! [`TURN_BYTES_MAX`]. Disk operations are reported where they happen ([`disk`]). Both are allowed on broker threads
 //! that may block, which the broker announces with `Simulation::aside`.
 //!
-//! A turn is one poll of a task, or several between which it did not yield: [`watched`] runs when it does. Equal runs
-//! have equal turns.
+//! A turn is one poll of a task, or several between which it did not yield: [`watched`] runs when it does. A turn
+//! also ends where a real process would wait for a thread that may block ([`end_turn`]). Equal runs have equal turns.
 
 use std::backtrace::Backtrace;
 use std::cell::{Cell, RefCell};
@@ -30,7 +30,7 @@ const FRAMES: usize = 6;
 const PLACES: [&str; 2] = ["broker/", "openraft-"];
 
 /// Exceptions: a code location and the reason why it is allowed.
-const ALLOWED: [(&str, &str); 5] = [
+const ALLOWED: [(&str, &str); 4] = [
     (
         "src/core/shared_replicate_batch.rs",
         "when Raft starts, its queues are made in full length: always the same, and before it serves",
@@ -38,10 +38,6 @@ const ALLOWED: [(&str, &str); 5] = [
     (
         "src/engine/engine_output.rs",
         "the same, when what was read of the log before it took some of the turn",
-    ),
-    (
-        "src/storage/helper.rs",
-        "a starting Raft reads the unapplied entries from the disk: a process yields at each read, a simulated one need not",
     ),
     (
         "store/src/tail.rs",
@@ -168,12 +164,19 @@ pub async fn watched<T>(future: impl Future<Output = T>) -> T {
             now.is_counting.set(true);
             WATCHER.set(Some(context.waker().clone()));
             now.is_counting.set(false);
-            now.task.set(None);
-            now.taken.set(0);
         });
+        end_turn();
         future.as_mut().poll(context)
     })
     .await
+}
+
+/// Counts further allocations of the current task as a new turn.
+pub fn end_turn() {
+    NOW.with(|now| {
+        now.task.set(None);
+        now.taken.set(0);
+    });
 }
 
 /// Marks the beginning or end of work that is done on a thread that may block, or outside of the process.
@@ -305,5 +308,12 @@ mod tests {
             }
         };
         assert_eq!(found_of(others), (Vec::new(), TURN_BYTES_MAX / 2));
+        let between_reads = async {
+            for _ in 0..100 {
+                note(TURN_BYTES_MAX / 2);
+                end_turn();
+            }
+        };
+        assert_eq!(found_of(between_reads), (Vec::new(), TURN_BYTES_MAX / 2));
     }
 }

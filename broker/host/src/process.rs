@@ -28,6 +28,9 @@ pub trait Simulation {
     /// Reports that work begins or ends that has a thread of its own outside of a simulation.
     fn aside(&self, begins: bool);
 
+    /// Reports that the current task yields here outside of a simulation.
+    fn end_turn(&self);
+
     /// Ends the process. Nothing that it does from now on may have an effect.
     fn end_process(&self, reason: &str);
 
@@ -100,6 +103,7 @@ pub async fn blocking<T: Send + 'static>(
             if !pause.is_zero() {
                 sleep(pause).await;
             }
+            simulated(|simulation| simulation.end_turn());
             Ok(aside(work))
         }
     }

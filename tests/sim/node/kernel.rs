@@ -57,6 +57,10 @@ impl Simulation for Kernel {
         cost::aside(begins);
     }
 
+    fn end_turn(&self) {
+        cost::end_turn();
+    }
+
     fn end_process(&self, reason: &str) {
         let mut ended = self.ended.borrow_mut();
         if ended.is_none() {
