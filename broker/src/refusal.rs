@@ -198,6 +198,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_repeated_request_that_fails_has_an_unknown_outcome_and_other_answers_stay() {
+        let request = RemotingCommand::request(RequestCode::END_TRANSACTION);
+        let repeated = |code| {
+            let response = RemotingCommand::response_to(&request, code).with_remark("why");
+            let told = after_unknown_outcome(response);
+            (ResponseCode(told.code), told.remark.unwrap())
+        };
+        for code in [
+            ResponseCode::SYSTEM_ERROR,
+            ResponseCode::SYSTEM_BUSY,
+            ResponseCode::SERVICE_NOT_AVAILABLE,
+        ] {
+            let remark = format!("{LEADER_GONE}; repeating it failed: why");
+            assert_eq!(repeated(code), (ResponseCode::SYSTEM_ERROR, remark));
+        }
+        for code in [ResponseCode::SUCCESS, ResponseCode::NO_PERMISSION] {
+            assert_eq!(repeated(code), (code, "why".to_owned()));
+        }
+    }
+
+    #[test]
     fn clients_get_no_refusal_that_they_take_for_something_else() {
         let told = |code, (language, version), answer| {
             let mut request = RemotingCommand::request(code);
