@@ -173,6 +173,37 @@ fn a_vote_that_a_failed_sync_left_in_memory_is_saved_by_the_start_that_goes_by_i
 }
 
 #[test]
+fn a_vote_survives_although_the_first_start_failed_to_sync_the_new_vote_file() {
+    let open = |disk: &SimDisk| {
+        let disk = Arc::new(disk.clone());
+        CommitLog::open(disk, workload::config(FlushPolicy::Sync), None)
+    };
+    // Each sync of a first start fails in turn: that of the file, and that of its folder.
+    for after in 0.. {
+        let disk = SimDisk::recording();
+        disk.fail(Rule {
+            after,
+            ..Rule::next(Operation::Sync)
+        });
+        if open(&disk).is_ok() {
+            assert!(after >= 2, "only {after} syncs");
+            break;
+        }
+        let mut standing = Standing::default();
+        for change in disk.changes() {
+            standing.apply(&change);
+        }
+        let (disk, mut standing) = standing.resume();
+        open(&disk).unwrap().0.save_vote(b"vote").unwrap();
+        for change in disk.changes() {
+            standing.apply(&change);
+        }
+        let found = open(&standing.durable()).unwrap().0.read_vote();
+        assert_eq!(found, Some(b"vote".to_vec()), "sync {after} failed");
+    }
+}
+
+#[test]
 fn a_recording_is_the_same_each_time() {
     let record = || record(ASYNC, 7, 1500).changes;
     assert!(record() == record());

@@ -24,6 +24,8 @@ pub const VOTE_BYTES_MAX: usize = 64;
 
 pub(crate) const FILE_NAME: &str = "vote";
 const BLOCK_BYTES: u64 = 4096;
+/// Three pairs of slots, each slot in a block of its own.
+const FILE_BYTES: u64 = 6 * BLOCK_BYTES;
 const SLOT_BYTES: usize = 512;
 const HEAD_BYTES: usize = 16;
 const MAGIC_VERSION: [u8; 4] = *b"RMV\x01";
@@ -103,22 +105,19 @@ impl VoteFile {
     pub(crate) fn open(disk: &dyn Disk, dir: &Path, may_create: bool) -> Result<Self, StoreError> {
         let path = dir.join(FILE_NAME);
         let io = |source| StoreError::io("open", &path, source);
-        let whole_bytes = 6 * BLOCK_BYTES;
         let found = if disk.exists(&path).map_err(io)? {
             let file = disk.open(&path).map_err(io)?;
-            (file.len().map_err(io)? >= whole_bytes).then_some(file)
+            (file.len().map_err(io)? >= FILE_BYTES).then_some(file)
         } else {
             None
         };
+        let was_found = found.is_some();
         let file = match found {
             Some(file) => file,
             // A file that is too short was being created when the process ended.
             None if may_create => {
                 let file = disk.create(&path).map_err(io)?;
-                file.write_all_at(&vec![0; whole_bytes as usize], 0)
-                    .map_err(io)?;
-                file.sync_data().map_err(io)?;
-                disk.sync_dir(dir).map_err(io)?;
+                initialise(disk, dir, file.as_ref()).map_err(io)?;
                 file
             }
             None => {
@@ -128,7 +127,7 @@ impl VoteFile {
             }
         };
         let mut opened = Self {
-            path,
+            path: path.clone(),
             file,
             vote: None,
             marks: Marks::default(),
@@ -145,6 +144,11 @@ impl VoteFile {
         }
         if let Some(bytes) = opened.load(Pair::Marks)?.content {
             opened.marks = Marks::decode(&bytes)?;
+        }
+        // A file that was never used may exist only in the page cache: its creation was interrupted, or its sync failed.
+        let is_unused = opened.sequences == [0; 3] && opened.unreadable.is_empty();
+        if may_create && was_found && is_unused {
+            initialise(disk, dir, opened.file.as_ref()).map_err(io)?;
         }
         Ok(opened)
     }
@@ -323,6 +327,13 @@ impl VoteFile {
             may_be_under_way,
         })
     }
+}
+
+/// Fills the file with empty slots; its content, length and name are durable on return.
+fn initialise(disk: &dyn Disk, dir: &Path, file: &dyn DiskFile) -> std::io::Result<()> {
+    file.write_all_at(&vec![0; FILE_BYTES as usize], 0)?;
+    file.sync_data()?;
+    disk.sync_dir(dir)
 }
 
 /// Content of a pair of slots.
