@@ -47,7 +47,8 @@ const ASYNC: FlushPolicy = FlushPolicy::Async {
     interval: Duration::from_millis(50),
 };
 const THREADS: usize = 2;
-/// Interval of the points at which the process dies first, and the power fails right after the next start.
+/// Interval of the points at which the process dies first, and the power fails right after the next start. That also
+/// happens after every rename, where a file has a name that is not yet durable.
 const SECOND_CRASH_EVERY: usize = 5;
 /// Interval of the points at which bits are flipped on the disk afterwards.
 const DAMAGE_EVERY: usize = 4;
@@ -260,7 +261,7 @@ fn check_part(recording: &Recording, part: usize, depth: Depth, counters: &Count
             }
             counters.disks.fetch_add(1, Ordering::Relaxed);
         }
-        if number % SECOND_CRASH_EVERY == 0 {
+        if number % SECOND_CRASH_EVERY == 0 || matches!(change, Change::Rename(..)) {
             if let Err(problem) = verdict::check_second(&standing, recording, change) {
                 panic!("a power cut after the start after change {number}: {problem}");
             }

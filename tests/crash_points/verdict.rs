@@ -62,20 +62,28 @@ pub fn check(
     Ok(first)
 }
 
-/// Simulates a process that dies, a second one that opens the log, parts of which may be in the page cache only, and
-/// then a power cut. Whatever the second process found, and may have told others, must still be there.
+/// Simulates a process that dies, a second one that opens the data folder, parts of which may be in the page cache only,
+/// and then a power cut. Whatever the second process found, and may have told others, must still be there.
 pub fn check_second(
     standing: &Standing,
     recording: &Recording,
     last: &Change,
 ) -> Result<(), String> {
     let (disk, mut standing) = standing.resume();
+    let files = (open_identity(&disk)?, open_checkpoints(&disk)?.1);
     let (found, log, _) = open(&disk, recording, None)?;
     drop(log);
     for change in disk.changes() {
         standing.apply(&change);
     }
-    let (after, ..) = open(&standing.after(Crash::Lost, last), recording, None)?;
+    let disk = standing.after(Crash::Lost, last);
+    let left = (open_identity(&disk)?, open_checkpoints(&disk)?.1);
+    if left != files {
+        return Err(format!(
+            "incarnation and checkpoints {files:?} became {left:?}"
+        ));
+    }
+    let (after, ..) = open(&disk, recording, None)?;
     if after != found {
         let facts = |facts: &Facts| {
             let vote = facts.vote.as_deref().map(String::from_utf8_lossy);
@@ -183,16 +191,30 @@ fn is_same(version: &Version, found: &StoredEntry) -> bool {
     version.id == found.id && version.payload == found.payload
 }
 
-/// Checks that the identity is the last one written, or the one being written.
-fn check_identity(disk: &SimDisk, recording: &Recording, at: usize) -> Result<(), String> {
+/// Opens the identity as a start does. Returns the incarnation; `None` if the folder has no identity.
+fn open_identity(disk: &SimDisk) -> Result<Option<String>, String> {
     let dir = Path::new(DATA_DIR);
     let is_there = disk.exists(&dir.join("identity"));
-    let mut found = None;
-    if is_there.map_err(|error| format!("identity: {error}"))? {
-        let opened = Identity::open_or_create(disk, dir, &identity(), "", true);
-        found = Some(opened.map_err(|error| format!("identity: {error}"))?);
+    if !is_there.map_err(|error| format!("identity: {error}"))? {
+        return Ok(None);
     }
-    let incarnation = found.map(|identity| identity.incarnation);
+    let opened = Identity::open_or_create(disk, dir, &identity(), "", true);
+    let found = opened.map_err(|error| format!("identity: {error}"))?;
+    Ok(Some(found.incarnation))
+}
+
+/// Opens the folder of the checkpoints as a start does. Returns it, and the indexes of its checkpoints.
+fn open_checkpoints(disk: &SimDisk) -> Result<(CheckpointDir, Vec<u64>), String> {
+    let fail = |error: StoreError| format!("checkpoints: {error}");
+    let folder =
+        CheckpointDir::open(Arc::new(disk.clone()), Path::new(CHECKPOINT_DIR)).map_err(fail)?;
+    let indexes = folder.list().map_err(fail)?;
+    Ok((folder, indexes))
+}
+
+/// Checks that the identity is the last one written, or the one being written.
+fn check_identity(disk: &SimDisk, recording: &Recording, at: usize) -> Result<(), String> {
+    let incarnation = open_identity(disk)?;
     if !recording
         .history
         .identities
@@ -210,8 +232,7 @@ fn check_checkpoints(
     at: usize,
 ) -> Result<Option<LogPosition>, String> {
     let fail = |error: StoreError| format!("checkpoints: {error}");
-    let folder =
-        CheckpointDir::open(Arc::new(disk.clone()), Path::new(CHECKPOINT_DIR)).map_err(fail)?;
+    let (folder, _) = open_checkpoints(disk)?;
     let newest = folder.newest_valid().map_err(fail)?;
     if let Some(skipped) = newest.skipped.first() {
         return Err(format!("checkpoint {} is damaged", skipped.index));

@@ -148,7 +148,8 @@ pub struct CheckpointDir {
 }
 
 impl CheckpointDir {
-    /// Opens the folder, creates it if missing, and removes files whose writing a crash interrupted.
+    /// Opens the folder, creates it if missing, and removes files whose writing a crash interrupted. The checkpoints in
+    /// it are durable on return.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, StoreError> {
         disk.create_dir_all(dir)
             .map_err(|error| StoreError::io("create", dir, error))?;
@@ -162,6 +163,10 @@ impl CheckpointDir {
                     .map_err(|error| StoreError::io("remove", &path, error))?;
             }
         }
+        // A process may have died between naming a checkpoint and syncing the folder. The log is about to be purged or
+        // reset on the strength of that checkpoint.
+        disk.sync_dir(dir)
+            .map_err(|error| StoreError::io("sync", dir, error))?;
         Ok(Self::of_existing(disk, dir))
     }
 

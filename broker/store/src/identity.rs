@@ -40,7 +40,8 @@ pub struct Identity {
 impl Identity {
     /// Reads the folder's identity and compares it with `expected`, or writes `expected` into a folder without one.
     /// Returns the identity of the folder. An empty `incarnation` in `expected` matches any. A folder without an
-    /// incarnation, or whose log is gone (`has_log` is false), gets `fresh_incarnation`.
+    /// incarnation, or whose log is gone (`has_log` is false), gets `fresh_incarnation`. The identity is durable on
+    /// return.
     pub fn open_or_create(
         disk: &dyn Disk,
         dir: &Path,
@@ -60,6 +61,9 @@ impl Identity {
         found.compare(expected, dir)?;
         if found.take_incarnation(fresh_incarnation, has_log) {
             found.write(disk, dir)?;
+        } else {
+            // A process may have died between naming the file and syncing the folder.
+            disk.sync_dir(dir).map_err(io)?;
         }
         Ok(found)
     }
