@@ -1,9 +1,9 @@
-//! L8: a committed consumer offset never decreases.
+//! L8: a committed consumer offset is not lost.
 //!
-//! Each group and queue has one consumer here, which commits increasing offsets. An offset that it
-//! reads is at least the last one acknowledged as committed, unless a commit with unknown outcome
-//! was carried out late, and it must be one that was sent in a commit. Other clients may read at
-//! the same time.
+//! Each group and queue has one consumer here, which reads its offset and then commits a higher one.
+//! An offset that it reads is the last one acknowledged as committed, unless a commit with unknown
+//! outcome was carried out late. As in RocketMQ, such a commit sets the offset back, so the last
+//! acknowledged offset is not always the highest. Other clients may read at the same time.
 
 use std::collections::BTreeMap;
 
@@ -22,13 +22,11 @@ pub(super) fn check(history: &History) -> Vec<String> {
                 continue;
             };
             let (begin, end) = step.span;
-            let before = commits
-                .iter()
-                .filter(|one| one.is_done && one.span.1 < begin);
-            let known = before.map(|one| one.offset).max();
+            let is_settled = |one: &Commit| one.is_done && one.span.1 < begin;
+            let last = commits.iter().rfind(|one| is_settled(one));
+            let known = last.map(|one| one.offset);
             // Commits that overlap with the read, or whose outcome is unknown.
-            let may_be =
-                |one: &&Commit| one.span.0 < end && (!one.is_done || Some(one.offset) > known);
+            let may_be = |one: &&Commit| one.span.0 < end && !is_settled(one);
             let mut possible = commits.iter().filter(may_be);
             if read != known && !possible.any(|one| Some(one.offset) == read) {
                 problems.push(format!(
@@ -94,6 +92,22 @@ mod tests {
             let mut steps = sound.to_vec();
             steps.push(Read(wrong));
             assert_eq!(check(&history(&steps)).len(), 1, "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn after_a_late_commit_the_last_acknowledged_offset_counts_and_not_the_highest() {
+        use OffsetKind::{Commit, Read};
+        let done = Outcome::Done(());
+        for (read, problems) in [(7, 0), (9, 1)] {
+            let steps = [
+                Commit(5, Outcome::Unknown),
+                Commit(9, done),
+                Read(Some(5)),
+                Commit(7, done),
+                Read(Some(read)),
+            ];
+            assert_eq!(check(&history(&steps)).len(), problems, "{read}");
         }
     }
 }
