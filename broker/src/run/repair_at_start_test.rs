@@ -228,6 +228,25 @@ async fn damage_behind_the_checkpoint_that_peers_have_purged_is_covered_by_one_o
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rebuild_of_the_consume_queue_begins_behind_damage_that_peers_have_purged() {
+    let bases = bases();
+    let (peer, node) = (Node::new(0, CHECKPOINT), Node::new(1, CHECKPOINT));
+    peer.purge_behind(bases[3]);
+    node.flip("commitlog", &format!("{:020}", bases[2]), 150);
+    // A start that needs nothing before the checkpoint does not read there.
+    assert_eq!(node.open().applied.unwrap().index, CHECKPOINT);
+    for (path, _) in node.disk.files() {
+        if path.starts_with("/node/consumequeue") {
+            node.disk.remove(&path).unwrap();
+        }
+    }
+    let opened = start(&node, &[&peer]).await.expect("a start").unwrap();
+    assert_eq!(opened.log.min_physical(), bases[3]);
+    assert_eq!(opened.applied, opened.log.purged_id());
+    assert_complete(&opened, bases[3]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_without_a_whole_checkpoint_gets_one_from_a_peer() {
     let bases = bases();
     let (peer, node) = (Node::new(0, CHECKPOINT), Node::new(1, CHECKPOINT));

@@ -181,6 +181,9 @@ fn open_folders(
         CommitLog::open(Arc::clone(&disk), log_config, position.as_ref())?;
     tracing::info!(?report, "opened the log");
     let (index, restored) = open_index(&disk, root, &log, (&checkpoints, restored))?;
+    if let Some(position) = &position {
+        verify_replayed(&log, restored.as_ref(), position)?;
+    }
     index.set_min_physical(log.min_physical());
     let last_store_timestamp_ms = restored
         .as_ref()
@@ -216,6 +219,25 @@ fn open_folders(
         flusher,
         preallocator,
     })
+}
+
+/// Verifies the entries up to `position` that Raft will apply again, which happens only for a rebuild. Opening the log
+/// has verified those behind it. Damage must show now: if the peers have purged it, only a repair before Raft starts
+/// can move the beginning of the log past it.
+fn verify_replayed(
+    log: &CommitLog,
+    restored: Option<&Restored>,
+    position: &LogPosition,
+) -> Result<(), StoreError> {
+    /// Bytes of entries in memory at a time.
+    const STEP_BYTES: u64 = 4 << 20;
+    let mut next = restored.map_or(0, |restored| restored.id.index + 1);
+    while next <= position.id.index {
+        let entries = log.read(next, position.id.index + 1, STEP_BYTES)?;
+        let Some(last) = entries.last() else { break };
+        next = last.id.index + 1;
+    }
+    Ok(())
 }
 
 /// Returns the folder of the checkpoints.
