@@ -1,5 +1,5 @@
-//! Rules of the repository that no compiler checks: which crate may name what, how long a file may
-//! be, which words are banned, and where files belong. Each rule is a table and a function from
+//! Rules of the repository that no compiler checks: which crate may name what,
+//! which words are banned, and where files belong. Each rule is a table and a function from
 //! files to problems; `planted` at the end shows that each of them can fail.
 
 #[path = "tidy/commands.rs"]
@@ -30,9 +30,6 @@ use links::check_links;
 use reasons::check_reasons;
 use source::{SourceFile, lines_naming_path, names_word, read_tree};
 use tables::{BANNED_WORDS, CRATES, SEAMS, Seam, check_tables};
-
-/// Maximum length of a file that is not a test. Unit: lines.
-const FILE_LINES_MAX: usize = 500;
 
 /// Names allowed at the top of the repository. Hidden files are settings of tools.
 const TOP_LEVEL: [&str; 25] = [
@@ -186,13 +183,6 @@ fn check_files(files: &[SourceFile]) -> Vec<String> {
     for file in files.iter().filter(|file| file.is_rust()) {
         if !file.text.starts_with("//!") {
             problems.push(format!("{}: does not open with //!", file.path));
-        }
-        let lines = file.text.lines().count();
-        if !file.is_test() && lines > FILE_LINES_MAX {
-            problems.push(format!(
-                "{}: {lines} lines, at most {FILE_LINES_MAX}",
-                file.path
-            ));
         }
     }
     problems

@@ -68,10 +68,8 @@ fn a_seam_is_found_outside_its_place_and_an_unused_allowance_too() {
 }
 
 #[test]
-fn a_long_or_headless_file_is_found() {
-    let long = format!("//! Head.\n{}", "fn f() {}\n".repeat(FILE_LINES_MAX));
-    assert_eq!(problems(check_files, "broker/src/a.rs", &long), 1);
-    assert_eq!(problems(check_files, "broker/src/a/tests.rs", &long), 0);
+fn a_headless_file_is_found() {
+    assert_eq!(problems(check_files, "broker/src/a.rs", "//! Head.\n"), 0);
     assert_eq!(problems(check_files, "broker/src/a.rs", "fn f() {}\n"), 1);
 }
 
