@@ -183,7 +183,7 @@ impl From<SubmitError> for Refusal {
             ),
             SubmitError::Unknown => Self::new(
                 ResponseCode::SYSTEM_ERROR,
-                "in-sync replicas not enough, outcome unknown: the message may or may not be stored",
+                "outcome unknown: no quorum confirmed the message, which may or may not be stored",
             ),
             SubmitError::Stopped => Self::new(
                 ResponseCode::SERVICE_NOT_AVAILABLE,

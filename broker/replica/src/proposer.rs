@@ -67,7 +67,7 @@ pub enum SubmitError {
     #[error("not the leader")]
     NotLeader,
     /// The command may or may not be applied later.
-    #[error("in-sync replicas not enough, outcome unknown")]
+    #[error("outcome unknown: no quorum confirmed it")]
     Unknown,
     /// The node is stopping.
     #[error("broker is stopping")]
