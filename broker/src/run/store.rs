@@ -136,7 +136,7 @@ pub(super) fn read_folder(
         formation,
         restored,
         position,
-        log_config: log_config(config),
+        log_config: log_config(config).fitted_to(&**disk),
         checkpoints,
     })
 }

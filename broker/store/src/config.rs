@@ -5,6 +5,9 @@ use std::time::{Duration, Instant};
 
 use crate::flush::ASYNC_UNSYNCED_BYTES_MAX;
 
+use crate::disk::Disk;
+use crate::record::{HEADER_BYTES, PAYLOAD_BYTES_MAX};
+
 /// When an append counts as complete (`flushDiskType`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlushPolicy {
@@ -41,6 +44,25 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
+    /// Reduces the segment size if the volume holds fewer than four segments: only closed ones can be deleted. The new
+    /// size is a power of two, so that volumes of about the same size agree on it.
+    #[must_use]
+    pub fn fitted_to(mut self, disk: &dyn Disk) -> Self {
+        // The folder may not exist yet.
+        let space = self.dir.ancestors().find_map(|dir| disk.space(dir).ok());
+        let volume = space.map_or(0, |space| space.total_bytes());
+        if volume > 0 && self.segment_bytes > volume / 4 {
+            let fitting = (volume / 16).next_power_of_two().max(1 << 20);
+            self.segment_bytes = self.segment_bytes.min(fitting);
+        }
+        self
+    }
+
+    /// Whether a segment of this length must have been begun with a larger segment size.
+    pub(crate) fn is_oversized(&self, bytes: u64) -> bool {
+        bytes.saturating_sub((HEADER_BYTES + PAYLOAD_BYTES_MAX) as u64) > self.segment_bytes
+    }
+
     /// The default settings for a data folder.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {

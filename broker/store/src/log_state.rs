@@ -1,12 +1,13 @@
 //! What the log holds and where, as readers see it: segments, the tail in memory, terms, and the end of the log.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::config::LogConfig;
 use crate::error::StoreError;
 use crate::flush_queue::PendingEntry;
 use crate::mender::Anchor;
-use crate::record::{HEADER_BYTES, Header, LogId, NewEntry, StoredEntry, u32_at};
+use crate::record::{EntryKind, HEADER_BYTES, Header, LogId, NewEntry, StoredEntry, u32_at};
 use crate::segment::{Segment, begins_segment};
 use crate::tail::{Tail, TailEntry};
 
@@ -57,6 +58,16 @@ pub(crate) struct Piece {
     pub(crate) to: u64,
     /// Address where the segment's entries end, apart from those in the tail.
     pub(crate) entries_end: u64,
+}
+
+/// Whether an entry begins a new segment after the one with the addresses `active`.
+fn ends_segment(config: &LogConfig, active: Range<u64>, kind: EntryKind, total_bytes: u32) -> bool {
+    // A segment that was begun with a larger size may fill the volume before the next regular one begins. Only an
+    // entry with commands gets the checkpoint that retention needs.
+    let ends_early = kind == EntryKind::Normal && config.is_oversized(active.end - active.start);
+    ends_early
+        || !active.is_empty()
+            && begins_segment(active.end, total_bytes.into(), config.segment_bytes)
 }
 
 impl LogState {
@@ -135,10 +146,7 @@ impl LogState {
         let total_bytes = (HEADER_BYTES + payload.len()) as u32;
         let physical = self.end.physical;
         let segment = match self.segments.last() {
-            Some(active)
-                if active.base == physical
-                    || !begins_segment(physical, total_bytes.into(), config.segment_bytes) =>
-            {
+            Some(active) if !ends_segment(config, active.base..physical, kind, total_bytes) => {
                 active.clone()
             }
             _ => {
