@@ -57,6 +57,7 @@ mod survey_tests;
 mod survivor;
 mod sync;
 mod tail;
+mod truncated;
 mod varint;
 mod verified;
 mod vote;

@@ -40,7 +40,7 @@ pub fn begin_to_set_aside(disk: &dyn Disk, root: &Path, log: &Path) -> Result<St
     if let Some(name) = noted.and_then(|name| String::from_utf8(name).ok()) {
         return Ok(name);
     }
-    let name = free_name(disk, [root, log])?;
+    let name = free_name(disk, "before-joining", &[root, log])?;
     replace_file(disk, root, NOTE_NAME, name.as_bytes())?;
     Ok(name)
 }
@@ -62,8 +62,12 @@ pub fn set_aside(disk: &dyn Disk, root: &Path, log: &Path) -> Result<PathBuf, St
     Ok(root.join(name))
 }
 
-/// Returns a name that is free in both folders: an older one may have been deleted in only one of them.
-fn free_name(disk: &dyn Disk, folders: [&Path; 2]) -> Result<String, StoreError> {
+/// Returns a name that is free in all folders: an older one may have been deleted in only one of them.
+pub(crate) fn free_name(
+    disk: &dyn Disk,
+    prefix: &str,
+    folders: &[&Path],
+) -> Result<String, StoreError> {
     let is_taken = |name: &str| -> Result<bool, StoreError> {
         for folder in folders {
             let path = folder.join(name);
@@ -76,7 +80,7 @@ fn free_name(disk: &dyn Disk, folders: [&Path; 2]) -> Result<String, StoreError>
     };
     let mut number = 1;
     loop {
-        let name = format!("before-joining-{number}");
+        let name = format!("{prefix}-{number}");
         if !is_taken(&name)? {
             return Ok(name);
         }

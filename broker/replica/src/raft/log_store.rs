@@ -15,7 +15,7 @@ use openraft::{
     storage::{IOFlushed, RaftLogStorage},
     vote::leader_id_std,
 };
-use raftmq_store::{CommitLog, LogId as StoreLogId, StoreError};
+use raftmq_store::{CommitLog, FlushPolicy, LogId as StoreLogId, StoreError};
 use tokio::time::{Instant, sleep};
 
 use super::boundary::SnapshotBoundaries;
@@ -52,12 +52,17 @@ pub(crate) struct LogStore {
     pub(super) removals: Removals,
     pub(super) newest_vote: NewestVote,
     pub(super) pace: ElectionPace,
+    /// With `ASYNC_FLUSH`, the end of the log at the start. Entries up to it may be committed although Raft is not
+    /// told so, see `start.rs`.
+    doubted: Option<u64>,
 }
 
 impl LogStore {
     /// Creates a view of `log` for node `id`; `boundary` is shared with the snapshot receiver.
     pub(crate) fn new(log: Arc<CommitLog>, boundary: SnapshotBoundary, id: u64) -> Self {
+        let is_async = matches!(log.config().flush, FlushPolicy::Async { .. });
         Self {
+            doubted: log.last_id().map(|last| last.index).filter(|_| is_async),
             log,
             boundary,
             id,
@@ -336,6 +341,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
+        if let Some(index) = last
+            .map(|id| id.index())
+            .filter(|index| Some(*index) < self.doubted)
+        {
+            let log = Arc::clone(&self.log);
+            if let Some(kept) = blocking(move || log.set_aside_after(index)).await? {
+                tracing::error!(
+                    kept = %kept.display(),
+                    "the leader lacks entries that may have been acknowledged; they were set aside, and `raftmq log \
+                     export` prints their messages"
+                );
+            }
+            self.doubted = Some(index);
+        }
         let log = Arc::clone(&self.log);
         blocking(move || log.truncate_after(last.map(|id| id.index()))).await
     }
