@@ -18,6 +18,7 @@ use raftmq_tests::sim::cluster::Cluster;
 use raftmq_tests::sim::disk::SimDisk;
 use raftmq_tests::sim::history::Outcome;
 use raftmq_tests::sim::image::Crash;
+use raftmq_tests::sim::net::Way;
 use raftmq_tests::sim::node::{End, Node, NodeSettings};
 
 /// Time limit until a cluster accepts messages. Unit: ms.
@@ -145,8 +146,129 @@ fn a_member_that_kept_more_than_the_others_takes_their_log_after_a_power_cut_wit
     assert!(elected, "no leader of two");
     let (leader, _) = group.leader();
     group.send(leader, MEANWHILE);
+    let had = log_on_disk(&mut group.cluster.nodes[kept], everything);
     group.cluster.nodes[kept].start();
     group.catch_up(leader);
+    let disk = SimDisk::of_files(group.cluster.nodes[kept].disk().files());
+    let config = LogConfig::new(Node::segments().join("truncated-1"));
+    let (aside, ..) = CommitLog::open(Arc::new(disk), config, None).unwrap();
+    let last = aside.last_id().expect("nothing was set aside");
+    let entries = aside
+        .read(aside.first_index(), last.index + 1, u64::MAX)
+        .unwrap();
+    let payloads = entries.iter().rev().map(|entry| entry.payload.to_vec());
+    assert!(
+        payloads
+            .take(20)
+            .eq(had.into_iter().rev().take(20).map(|entry| entry.1))
+    );
+}
+
+impl Group {
+    /// Starts a group in which all nodes know the formation id, and returns its leader and the two followers.
+    fn established(seed: u64) -> (Self, [usize; 3]) {
+        let mut group = Self::start(FlushDiskType::SyncFlush, seed);
+        group.cluster.step_until(2_000, |_| false);
+        let (leader, _) = group.leader();
+        (group, [0, 1, 2].map(|step| (leader + step) % 3))
+    }
+
+    fn wipe(&mut self, at: usize) {
+        self.cluster.nodes[at].kill(End::Killed);
+        self.cluster.nodes[at].restore(Files::new());
+    }
+
+    /// Starts the last node. All must become ready, and the queue must end after the acknowledged messages.
+    fn heals_with(&mut self, at: usize) {
+        self.cluster.nodes[at].start();
+        let is_ready = |node: &Node| node.status().is_some_and(|status| status.ready);
+        let healed = self
+            .cluster
+            .step_until(READY_MS, |cluster| cluster.nodes.iter().all(is_ready));
+        assert!(
+            healed,
+            "{:?}",
+            self.cluster
+                .nodes
+                .iter()
+                .map(Node::status)
+                .collect::<Vec<_>>()
+        );
+        let net = Arc::clone(&self.cluster.clients_net);
+        let broker = self.cluster.nodes[at].client_address();
+        let end = async move { Client::new(net).end(&broker, 0).await };
+        assert_eq!(self.cluster.await_client(5_000, end), Some(Some(self.sent)));
+    }
+}
+
+#[test]
+fn a_wiped_node_elects_nobody_while_the_only_complete_log_is_away() {
+    for wiped_first in [false, true] {
+        let (mut group, [complete, wiped, behind]) = Group::established(10);
+        group.cluster.nodes[behind].kill(End::Killed);
+        group.send(complete, 20);
+        group.cluster.nodes[complete].kill(End::Killed);
+        group.wipe(wiped);
+        for at in if wiped_first {
+            [wiped, behind]
+        } else {
+            [behind, wiped]
+        } {
+            group.cluster.nodes[at].start();
+            let elected = group
+                .cluster
+                .step_until(READY_MS, |cluster| leader_of(cluster).is_some());
+            assert!(!elected);
+        }
+        let status = group.cluster.nodes[wiped].status().unwrap();
+        let missing = format!(
+            "node {} does not answer",
+            group.cluster.nodes[complete].raft_id()
+        );
+        assert!(
+            status.not_ready_reason.as_ref().unwrap().contains(&missing),
+            "{status:?}"
+        );
+        group.heals_with(complete);
+    }
+}
+
+#[test]
+fn a_wiped_node_gives_no_quorum_to_a_leader_that_was_replaced_while_paused() {
+    let (mut group, [stale, wiped, complete]) = Group::established(11);
+    group.cluster.pause(stale, 600_000);
+    let hosts = [stale, wiped, complete].map(|at| group.cluster.nodes[at].id);
+    for other in &hosts[1..] {
+        let cut = Way {
+            cut: true,
+            ..Way::default()
+        };
+        group.cluster.network.set_way(*other, hosts[0], cut);
+    }
+    group.cluster.step_until(5_000, |_| false);
+    group.send(complete, 20);
+    group.cluster.nodes[complete].kill(End::Killed);
+    group.wipe(wiped);
+    group
+        .cluster
+        .network
+        .set_way(hosts[1], hosts[0], Way::default());
+    group.cluster.pause(stale, 0);
+    group.cluster.nodes[wiped].start();
+    group.cluster.step_until(2 * READY_MS, |_| false);
+    assert!(group.last(wiped) <= Some(0), "it follows the stale leader");
+    group.cluster.free_ways();
+    group.heals_with(complete);
+}
+
+#[test]
+fn all_nodes_can_be_wiped_in_turn_as_soon_as_the_last_one_is_ready() {
+    let (mut group, nodes) = Group::established(12);
+    for at in nodes {
+        group.send(at, 20);
+        group.wipe(at);
+        group.heals_with(at);
+    }
 }
 
 #[test]

@@ -133,6 +133,18 @@ async fn others_with_log(
     remains: &SurvivingLog,
 ) -> usize {
     let (own, voters) = (config.raft.self_id, &remains.voters);
+    let is_configured = |address: &String| {
+        config
+            .raft
+            .peers
+            .iter()
+            .any(|peer| peer.address == *address)
+    };
+    if config.enable_dledger_commit_log && !voters.iter().any(|voter| is_configured(&voter.address))
+    {
+        // The whole group was copied or moved. Brokers at the old addresses belong to the original.
+        return 0;
+    }
     let others = voters.iter().filter(|voter| voter.id != own);
     let looks = others.map(|voter| look_at(config, net, &voter.address));
     let seen = join_all(looks).await;

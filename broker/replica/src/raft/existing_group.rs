@@ -2,7 +2,7 @@
 //!
 //! Nodes that lost their disks look like new ones. Two of them would elect one another and begin a new log,
 //! while the third node still has the old one. So each asks the others whether they have a log. If one
-//! does, it waits until that log is sent to it, and votes for a node that has it.
+//! does, it waits until that log is sent to it; `rejoin.rs` says whom it may vote for.
 
 use std::{io, sync::Arc, time::Duration};
 

@@ -103,6 +103,8 @@ impl Founder {
                 node = id,
                 "the log is empty, but another node has one; waiting for a leader to send it"
             );
+            let waits = "waits to be formed into its group, whose log another node has";
+            self.local.members.note_rejoining(Some(waits));
             return Ok(listener);
         }
         let members = config.peers.iter().map(|peer| {

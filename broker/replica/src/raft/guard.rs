@@ -35,7 +35,9 @@
 //! that it applies on its way through the log may name its id, and those of other new members, for lost
 //! disks. Two of them could elect one another by such a membership.
 //!
-//! `tests/models/guard.rs` models all of this but the last paragraph.
+//! So is a member that comes back with an empty log, see `rejoin.rs`.
+//!
+//! `tests/models/guard.rs` models all of this but the last two paragraphs.
 //!
 //! ```text
 //!   question:  no body
@@ -52,7 +54,7 @@ use std::{
     time::Duration,
 };
 
-use openraft::{Raft, async_runtime::watch::WatchReceiver};
+use openraft::{Raft, async_runtime::watch::WatchReceiver, raft::VoteRequest};
 use raftmq_store::{CommitLog, FlushPolicy};
 use tokio::{
     runtime::Handle,
@@ -67,6 +69,7 @@ use super::{
     log_store::decode_vote,
     machine::RaftMachine,
     peer,
+    rejoin::{self, Poll},
     repair_peers::blocking,
     start::may_lead,
     transport::Transport,
@@ -219,6 +222,65 @@ impl VoteGuard {
         )))
     }
 
+    /// Returns whether this node may have been wiped without the sender of `hello` being able to tell.
+    pub(super) fn may_be_wiped(&self, hello: &Hello) -> bool {
+        let knows_group = || self.transport.local.members.rejoining().is_some();
+        hello.expects.is_empty()
+            && rejoin::is_empty(&self.log)
+            && (rejoin::is_established(hello) || knows_group())
+    }
+
+    /// Checks that a node with an empty log may answer a vote or a pre-vote (raft:I5).
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub(super) async fn check_candidate(
+        &self,
+        hello: &Hello,
+        request: &VoteRequest<TypeConfig>,
+    ) -> Result<(), io::Error> {
+        if !self.may_be_wiped(hello) {
+            return Ok(());
+        }
+        let local = &self.transport.local;
+        let mut others = self.configured.clone();
+        others.retain(|(id, _)| ![local.id, hello.from].contains(id));
+        let poll = Poll::take(&self.transport, others).await;
+        poll.check_candidate(request).map_err(|reason| {
+            // A leader may have sent the log meanwhile.
+            if rejoin::is_empty(&self.log) {
+                local.members.note_rejoining(Some(&reason));
+            }
+            io::Error::other(reason)
+        })
+    }
+
+    /// Checks that this leader may take back the sender of `hello`, if that is a voter with an empty log (raft:I5).
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub(super) async fn check_follower(&self, hello: &Hello) -> Result<(), io::Error> {
+        let local = &self.transport.local;
+        let (voters, _) = local.members.parts();
+        let is_unnamed =
+            (voters.iter()).any(|voter| voter.id == hello.from && voter.incarnation.is_empty());
+        let is_established = local.members.formation().is_some_and(|id| !id.is_empty());
+        if !is_unnamed || !is_established || hello.formation.as_deref() != Some("") {
+            return Ok(());
+        }
+        let others = voters.into_iter().map(|voter| (voter.id, voter.address));
+        let others = others.filter(|(id, _)| ![local.id, hello.from].contains(id));
+        let term = self.raft.metrics().borrow_watched().current_term;
+        let poll = Poll::take(&self.transport, others.collect()).await;
+        poll.check_leader(term).map_err(|reason| {
+            let reason = format!("node {} has an empty log, and {reason}", hello.from);
+            local
+                .members
+                .refuse(hello.from, &hello.incarnation, &reason);
+            io::Error::other(reason)
+        })
+    }
+
     /// Checks whether this node may take over from a leader.
     ///
     /// # Errors
@@ -242,7 +304,12 @@ impl VoteGuard {
         let peer = hello.from;
         let members = &self.transport.local.members;
         let joins = members.new_formation(hello.formation.as_deref());
-        if self.lost().is_none() && joins.is_none() {
+        let is_wiped = joins.is_none() && self.may_be_wiped(hello);
+        if is_wiped {
+            let waits = "catches up before it votes, which needs the other voters running";
+            members.note_rejoining(Some(waits));
+        } else if self.lost().is_none() && joins.is_none() {
+            members.note_rejoining(None);
             // A node that knows no members has never had a leader.
             let is_unknown = self.addresses(peer).is_empty();
             let fitted = self.fitted.lock().unwrap_or_else(PoisonError::into_inner);
@@ -263,6 +330,10 @@ impl VoteGuard {
                 let join = Arc::clone(self).join(peer, formation.to_owned(), told.vote);
                 let joined = self.runtime.spawn(join).await;
                 joined.map_err(io::Error::other)??;
+            }
+            None if is_wiped => {
+                let begun = self.runtime.spawn(Arc::clone(self).begin(told.vote));
+                begun.await.map_err(io::Error::other)??;
             }
             None => self.compare(peer, &told).await?,
         }
@@ -438,6 +509,7 @@ impl VoteGuard {
             *self.lost.lock().unwrap_or_else(PoisonError::into_inner) = None;
             self.metrics.raft.votes_withheld.set(0);
             self.candidacy.object(Objection::EndLost, false);
+            self.transport.local.members.note_rejoining(None);
             tracing::warn!("the log is complete again; this node votes again");
         }
     }

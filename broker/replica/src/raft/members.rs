@@ -22,6 +22,7 @@ use tokio::{
 
 use super::{
     alone::{descends_from, is_recovered},
+    fence::Fence,
     levels::Levels,
     types::{PeerNode, StoredMembership},
 };
@@ -60,6 +61,10 @@ pub(crate) struct Members {
     sought: Mutex<Option<String>>,
     /// Whether the leader of this node has lost entries that are committed here.
     lost_end: AtomicBool,
+    /// What this node, which has come to an existing group with an empty log, waits for.
+    rejoining: Mutex<Option<String>>,
+    /// Whether this node may connect to the others.
+    pub(super) fence: Fence,
 }
 
 impl Members {
@@ -77,6 +82,8 @@ impl Members {
             successor_met: Notify::new(),
             sought: Mutex::default(),
             lost_end: AtomicBool::default(),
+            rejoining: Mutex::default(),
+            fence: Fence::default(),
         }
     }
 
@@ -166,6 +173,17 @@ impl Members {
     /// See [`Self::note_search`].
     pub(crate) fn search(&self) -> Option<String> {
         locked(&self.sought).clone()
+    }
+
+    /// Records what this node, which has come to an existing group with an empty log, waits for; `None` once it votes.
+    pub(super) fn note_rejoining(&self, waits_for: Option<&str>) {
+        *locked(&self.rejoining) =
+            waits_for.map(|what| format!("started with an empty log: {what}"));
+    }
+
+    /// See [`Self::note_rejoining`].
+    pub(super) fn rejoining(&self) -> Option<String> {
+        locked(&self.rejoining).clone()
     }
 
     /// Records that the leader of this node has lost entries that are committed here.

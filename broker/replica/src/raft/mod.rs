@@ -15,6 +15,7 @@ mod dead_leader;
 mod election_pace;
 mod error;
 mod existing_group;
+mod fence;
 mod first_entry;
 mod forward;
 mod founder;
@@ -36,6 +37,7 @@ mod peer;
 mod pulse;
 mod purge;
 mod reach;
+mod rejoin;
 mod repair_checkpoint;
 mod repair_peers;
 mod runtime;
@@ -107,8 +109,8 @@ use self::{
     server::RaftServer,
     snapshot_intake::SnapshotIntake,
     start::{
-        pulse_of, raft_config, raft_machine, serve_peers, start_raft, start_runtime, transport_of,
-        warn_of_moved,
+        check_addresses, pulse_of, raft_config, raft_machine, serve_peers, start_raft,
+        start_runtime, transport_of,
     },
     transfer::Transfers,
     types::{Batch, Callback, TypeConfig},
@@ -180,7 +182,7 @@ impl Consensus {
         let purging = (transport.purge_point.clone(), store.removals.clone());
         let newest_vote = store.newest_vote.clone();
         let raft = start_raft(&runtime, config, &transport, store, machine).await?;
-        warn_of_moved(&local, &parts.raft.peers);
+        check_addresses(&runtime, &transport, &parts.raft);
         let guard = VoteGuard::start(&runtime, &raft, &transport, &parts);
         let candidate = Candidate::new(local.id, &raft, &guard, &log, &parts.metrics);
         let server = RaftServer {

@@ -366,6 +366,11 @@ async fn introduce(
     channel: Channel,
     expects: String,
 ) -> Result<(PeerConnection, HelloAnswer), io::Error> {
+    if local.members.fence.is_closed() {
+        return Err(io::Error::other(
+            "this node has not been reached at its own address",
+        ));
+    }
     let hello = Hello {
         version: WIRE_VERSION,
         cluster: local.cluster.clone(),
@@ -440,6 +445,7 @@ pub(crate) async fn accept_unless(
     let stranger = refusal(&hello, local);
     if stranger.is_none() {
         local.members.meet(hello.from, &hello.address);
+        local.members.fence.observe(&hello);
     }
     let refusal = stranger.or_else(|| refuse(&hello));
     let answer = answer_body(&hello, local, refusal.as_deref())?;

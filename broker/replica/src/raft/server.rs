@@ -28,6 +28,7 @@ use super::{
     members,
     peer::{self, Local, PeerConnection, PeerReader},
     pulse::Pulse,
+    rejoin,
     repair_peers::{RepairSource, serve_ranges},
     runtime::timed,
     snapshot_intake::{SnapshotIntake, Taken},
@@ -135,7 +136,7 @@ impl RaftServer {
                 }
                 Channel::Control => self.control(connection, &hello).await,
                 Channel::Forward => forward::serve(connection, &*self.forwards).await,
-                Channel::Repair => self.repair(connection, hello.from).await,
+                Channel::Repair => self.repair(connection, &hello).await,
             }
         };
         tokio::select! {
@@ -244,7 +245,7 @@ impl RaftServer {
     }
 
     /// Serves ranges of the log to a node whose own log is damaged.
-    async fn repair(&self, mut connection: PeerConnection, from: u64) -> Result<(), io::Error> {
+    async fn repair(&self, mut connection: PeerConnection, hello: &Hello) -> Result<(), io::Error> {
         let source = RepairSource {
             ranges: RangeSource::of(&self.log),
             checkpoints: Arc::clone(&self.checkpoints),
@@ -253,7 +254,8 @@ impl RaftServer {
             if kind != Kind::LogEnd {
                 return Err(wire::malformed("repair"));
             }
-            let answer = guard::answer_end(&self.raft, self.local.id, from).await?;
+            self.guard.check_follower(hello).await?;
+            let answer = guard::answer_end(&self.raft, self.local.id, hello.from).await?;
             connection.writer.send(&answer).await?;
         }
         Ok(())
@@ -270,12 +272,16 @@ impl RaftServer {
                 Kind::Vote => {
                     let request = wire::decode_vote(body)?;
                     self.check_electoral(hello, request.last_log_id).await?;
+                    self.guard.check_candidate(hello, &request).await?;
                     let response = self.raft.vote(request).await.map_err(io::Error::other)?;
                     wire::encode_vote_result(&response)
                 }
                 Kind::PreVote => {
                     let request = wire::decode_vote(body)?;
-                    self.check_electoral(hello, request.last_log_id).await?;
+                    if !rejoin::is_poll(&request) {
+                        self.check_electoral(hello, request.last_log_id).await?;
+                        self.guard.check_candidate(hello, &request).await?;
+                    }
                     let response = self
                         .raft
                         .pre_vote(request)
@@ -296,7 +302,13 @@ impl RaftServer {
                     agreed = answer.ok();
                     frame
                 }
-                Kind::SnapshotBegin => self.snapshot(body, &mut connection, hello.from).await?,
+                Kind::SnapshotBegin => {
+                    if self.guard.may_be_wiped(hello) {
+                        // A deposed leader is refused below, by its vote.
+                        self.guard.admit(hello).await?;
+                    }
+                    self.snapshot(body, &mut connection, hello.from).await?
+                }
                 _ => return Err(wire::malformed("control")),
             };
             connection.writer.send(&answer).await?;

@@ -7,7 +7,7 @@ use raftmq_store::{FlushPolicy, StoreError};
 use tokio::{runtime::Handle, sync::oneshot};
 
 use super::{
-    ForwardHandler,
+    ForwardHandler, fence,
     log_store::{LogStore, SnapshotBoundary, storage_error},
     machine::{RaftMachine, RaftMachineParts, SnapshotTarget},
     peer::Local,
@@ -184,6 +184,7 @@ pub(super) async fn start_raft(
 ) -> Result<Raft<TypeConfig, RaftMachine>, io::Error> {
     let (id, network) = (transport.local.id, transport.clone());
     store.pace = transport.patience.pace.clone();
+    transport.local.members.fence.close();
     let raft = runtime
         .spawn(Raft::new(id, config, network, store, machine))
         .await;
@@ -197,9 +198,15 @@ pub(super) async fn start_raft(
     Ok(raft)
 }
 
+/// Compares the addresses in the membership with the configured ones, and with where this node really is.
+pub(super) fn check_addresses(runtime: &Handle, transport: &Transport, config: &RaftConfig) {
+    warn_of_moved(&transport.local, &config.peers);
+    fence::start(runtime, &transport.net, &transport.local, config);
+}
+
 /// Warns of members that `dLegerPeers` has at another address than the group. Once a group exists, its
 /// own list counts, and the new address is not used.
-pub(super) fn warn_of_moved(local: &Local, peers: &[RaftPeer]) {
+fn warn_of_moved(local: &Local, peers: &[RaftPeer]) {
     if let [own] = peers
         && own.id == local.id
     {

@@ -329,6 +329,9 @@ fn not_ready_reason(
     leaderless: Duration,
     local: &Local,
 ) -> Option<String> {
+    if let Some(reason) = (local.members.fence.reason()).or_else(|| local.members.rejoining()) {
+        return Some(reason);
+    }
     if metrics.membership_config.log_id().is_none() {
         let sought = local.members.search();
         return Some(sought.unwrap_or_else(|| "waits to be formed into its group".into()));
