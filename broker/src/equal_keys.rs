@@ -3,7 +3,7 @@
 //! out. The names of the group (`brokerClusterName`, `dLegerGroup`) are checked on every connection between
 //! members.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use tokio::time::{Instant, sleep};
@@ -17,6 +17,57 @@ use crate::{
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Back-off before a leader that did not answer is asked again.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// The same while the registration of this broker depends on the answer.
+const NAME_PAUSE: Duration = Duration::from_millis(50);
+
+/// How the `brokerName` of this broker compares to that of its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BrokerName {
+    Shared,
+    Different,
+}
+
+/// Waits until there is a leader, which may be this node, to which its `brokerName` compares as `wanted`.
+pub(crate) async fn until_name_is(node: &Node, wanted: BrokerName) {
+    let mut role = node.consensus.role();
+    loop {
+        role.borrow_and_update();
+        let found = async {
+            if compare_name(node).await != Some(wanted) {
+                pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            changed = role.changed() => if changed.is_err() { pending().await },
+            () = found => return,
+        }
+    }
+}
+
+/// Returns `None` while there is no leader.
+async fn compare_name(node: &Node) -> Option<BrokerName> {
+    // A slave finds its master by this name, and serves without it too.
+    if node.is_serving() || !node.config().enable_dledger_commit_log {
+        return Some(BrokerName::Shared);
+    }
+    while node.consensus.role_now().leader.is_some() {
+        if let Some(theirs) = keys_of_leader(node).await {
+            let own = Properties::parse(&node.config().summary(), "this broker").ok()?;
+            let both = [(String::new(), own), (String::new(), theirs)];
+            let differs = differences(&both)
+                .iter()
+                .any(|found| found.key == "brokerName");
+            return Some(if differs {
+                BrokerName::Different
+            } else {
+                BrokerName::Shared
+            });
+        }
+        sleep(NAME_PAUSE).await;
+    }
+    None
+}
 
 /// Asks each new leader once, for as long as the process runs.
 pub(crate) async fn run(node: Arc<Node>) {

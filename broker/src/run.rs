@@ -50,7 +50,7 @@ use crate::{
     disk_guard::RoomLimits,
     disk_space,
     host::{Host, blocking},
-    http::{self, AdminOps},
+    http::{self, AdminOps, StartupServer},
     long_poll::LongPoll,
     machine::Machine,
     metrics::Metrics,
@@ -117,6 +117,8 @@ pub async fn run_broker_on(
     let raft_listener = bind_raft(&config, &net).await?;
     let client_ports = ClosedPorts::bind(&config, &net).await?;
     let http = HttpPort::bind(&config, &net).await?;
+    let (http_address, http) = (http.address(), http.serve_startup(&metrics));
+    let report = |step| http.iter().for_each(|http| http.report(step));
     let stop = shutdown.clone();
     let start = repair_at_start::open(&config, &disk, &net, raft_listener, &metrics, stop);
     let Some((opened, raft_listener)) = start.await? else {
@@ -138,7 +140,7 @@ pub async fn run_broker_on(
         incarnation: opened.incarnation,
         formation: opened.formation,
         note_formation: store::note_formation(&config, &disk),
-        addresses: addresses(&config, http.address()),
+        addresses: addresses(&config, http_address),
         net: Arc::clone(&net),
         listener: raft_listener,
         machine: Arc::clone(&machine),
@@ -150,11 +152,13 @@ pub async fn run_broker_on(
         room: RoomLimits::of_segment(config.log.segment_bytes),
         metrics: Arc::clone(&metrics),
     });
+    report("applying the log and looking for the group");
     // With an empty data folder this first looks for an existing group, for up to a minute.
     let consensus = waiting.unless_stopped(consensus).await;
     let Some(consensus) = consensus.transpose().map_err(RunError::Raft)? else {
         return Ok(());
     };
+    report("checking that no other broker is the master");
     if !role::check(&mut config, &part, &consensus, &waiting).await? {
         return Ok(());
     }
@@ -180,7 +184,7 @@ async fn serve_until(
     net: Arc<dyn Net>,
     disk: Arc<dyn Disk>,
     client_ports: ClosedPorts,
-    http: HttpPort,
+    http: Option<StartupServer>,
     mut shutdown: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
     // A snapshot is enough: no key that is used below can change.
@@ -189,7 +193,7 @@ async fn serve_until(
     // Ports close only after the leadership has moved and the name servers have been told.
     let (close_ports, ports_closing) = watch::channel(false);
     let mut servers: JoinSet<Result<(), RunError>> = JoinSet::new();
-    if let Some(listener) = http.listener() {
+    if let Some(listener) = http.map(StartupServer::finish) {
         let (broker, closing) = (Arc::clone(&broker), ports_closing.clone());
         servers.spawn(serve_http(listener, broker, closing));
     }
@@ -199,7 +203,11 @@ async fn serve_until(
     }
     role::keep(&mut servers, &broker);
     let (unregister, unregistering) = watch::channel(false);
-    let registrar = register(&broker, &net, &unregistering);
+    let registrar = tokio::spawn(register(
+        Arc::clone(&broker),
+        Arc::clone(&net),
+        unregistering.clone(),
+    ));
     let (leave_clients, clients_leaving) = watch::channel(false);
     let (served, leaving) = (Arc::clone(&broker), clients_leaving.clone());
     let further = tokio::spawn(serve_further_ports(served, Arc::clone(&net), leaving));
@@ -227,10 +235,9 @@ async fn serve_until(
     hand_over(&broker, &clock).await;
     unregister.send_replace(true);
     let unregistered = async {
-        registrar.stopped().await;
-        if let Some(send_only) = send_only {
+        for registrar in [Some(registrar), send_only].into_iter().flatten() {
             // The broker is stopping, so a failure no longer matters.
-            let _ = send_only.await;
+            let _ = registrar.await;
         }
     };
     clock

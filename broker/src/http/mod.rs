@@ -9,6 +9,7 @@ mod drain;
 mod listener;
 mod promotion;
 mod service;
+mod startup;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -32,6 +33,7 @@ use serde::Serialize;
 use tokio::sync::{oneshot, watch};
 
 pub use self::admin::{AdminError, AdminOps, DrainStatus, LogEnd, Promotion};
+pub(crate) use self::startup::StartupServer;
 
 use self::listener::HttpListener;
 use self::service::AdminService;

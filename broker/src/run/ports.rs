@@ -9,6 +9,8 @@ use tokio::time::{Instant, sleep};
 use super::RunError;
 use crate::{
     config::{BrokerConfig, RaftPeer},
+    http::StartupServer,
+    metrics::Metrics,
     net::{Accepted, Listener, Net},
 };
 
@@ -208,9 +210,10 @@ impl HttpPort {
         self.0.as_ref().map(|(_, address)| *address)
     }
 
-    /// Returns the listener of the port.
-    pub(super) fn listener(self) -> Option<Box<dyn Listener>> {
-        self.0.map(|(listener, _)| listener)
+    /// Starts answering probes.
+    pub(super) fn serve_startup(self, metrics: &Arc<Metrics>) -> Option<StartupServer> {
+        let (listener, address) = self.0?;
+        Some(StartupServer::start(listener, address, metrics))
     }
 }
 

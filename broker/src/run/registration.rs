@@ -22,6 +22,7 @@ use tokio::{sync::watch, time::timeout};
 use crate::{
     broker::Broker,
     config::BrokerConfig,
+    equal_keys::{BrokerName, until_name_is},
     handler::topic,
     limits::NAMESRV_TOPICS_PAUSE,
     namesrv::{
@@ -41,21 +42,31 @@ enum Appearance {
     SendOnly,
 }
 
-/// Keeps the broker registered as a member of its group.
-pub(super) fn register(
-    broker: &Arc<Broker>,
-    net: &Arc<dyn Net>,
-    stopping: &watch::Receiver<bool>,
-) -> Registrar {
-    let (input, _) = input(broker, Appearance::Member, Arc::clone(&broker.told));
-    start(
-        &broker.config(),
-        broker,
-        net,
-        &input,
-        stopping,
-        &broker.told,
-    )
+/// Keeps the broker registered as a member of its group, until `stopping` turns true. A follower whose `brokerName` is
+/// not its leader's stays out of the routes: consumers would get each message once under each name.
+pub(super) async fn register(
+    broker: Arc<Broker>,
+    net: Arc<dyn Net>,
+    mut stopping: watch::Receiver<bool>,
+) {
+    let (input, _) = input(&broker, Appearance::Member, Arc::clone(&broker.told));
+    let config = Arc::clone(&broker.config());
+    loop {
+        tokio::select! {
+            biased;
+            _ = stopping.wait_for(|stop| *stop) => return,
+            () = until_name_is(&broker.node, BrokerName::Shared) => {}
+        }
+        let (withdraw, withdrawing) = watch::channel(false);
+        let registrar = start(&config, &broker, &net, &input, &withdrawing, &broker.told);
+        tokio::select! {
+            biased;
+            _ = stopping.wait_for(|stop| *stop) => {}
+            () = until_name_is(&broker.node, BrokerName::Different) => {}
+        }
+        withdraw.send_replace(true);
+        registrar.stopped().await;
+    }
 }
 
 /// Keeps the broker registered under a send-only broker name while it is a follower, until `stopping` turns

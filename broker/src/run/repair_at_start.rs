@@ -43,7 +43,13 @@ pub(super) async fn open(
     metrics: &Arc<Metrics>,
     mut shutdown: watch::Receiver<bool>,
 ) -> Result<Option<(Opened, Box<dyn Listener>)>, RunError> {
-    let error = match open_once(config, disk).await {
+    let opened = tokio::select! {
+        biased;
+        // Opening the folder is safe against a crash, so it may be abandoned.
+        _ = shutdown.wait_for(|stop| *stop) => return Ok(None),
+        opened = open_once(config, disk) => opened,
+    };
+    let error = match opened {
         Ok(opened) => return Ok(Some((opened, listener))),
         Err(error) => error,
     };
