@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use crate::{
     clock::Clock, config::BrokerConfig, disk_guard::DiskGuard, disk_queue::DiskQueue,
-    live_config::LiveConfig, machine::Machine, metrics::Metrics, proposer::Proposer,
-    raft::Consensus,
+    live_config::LiveConfig, machine::Machine, metrics::Metrics, peer_logs::PeerLogs,
+    proposer::Proposer, raft::Consensus,
 };
 
 /// Shared by all code that reads or changes replicated data.
@@ -32,6 +32,8 @@ pub(crate) struct Node {
     pub disk: DiskGuard,
     /// Reads from disk, which must not run on worker threads.
     pub cold_reads: DiskQueue,
+    /// Which messages the other voters have purged.
+    pub peer_logs: PeerLogs,
     /// Prometheus metrics.
     pub metrics: Arc<Metrics>,
     started: Instant,
@@ -55,6 +57,7 @@ impl Node {
             machine,
             consensus,
             cold_reads: DiskQueue::for_cold_reads(),
+            peer_logs: PeerLogs::default(),
             started: Instant::now(),
             clock,
             metrics,

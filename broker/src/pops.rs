@@ -30,6 +30,7 @@ use crate::{
     handler::{Refusal, pop::ahead::Ahead, propose, send::reject, send_back::dead_letter},
     node::Node,
     pop_waits::PopWaits,
+    purged,
 };
 
 /// Messages and bytes read and stored in one batch.
@@ -140,6 +141,11 @@ async fn retry_all(node: &Arc<Node>, waits: &PopWaits, due: Vec<DuePop>) -> (usi
     }
     let all = by_queue.into_iter().map(|(queue, found)| async move {
         let count = found.len();
+        let missing = found.iter().filter(|(_, record)| record.is_none());
+        let below = missing.map(|(due, _)| due.queue_offset + 1).max();
+        if !purged::may_skip(node, &queue.topic, queue.queue_id, below.unwrap_or(0)).await {
+            return (count, true);
+        }
         let done = retry(node, waits, &queue, found).await;
         if let Err(refusal) = &done {
             let PopQueue { group, topic, .. } = &*queue;

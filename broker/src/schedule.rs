@@ -17,7 +17,7 @@ use raftmq_state::{Command, Reply, State};
 use raftmq_store::StoreError;
 use tokio::time::sleep;
 
-use crate::{node::Node, proposer::SubmitError, timers::DamagedPlaces};
+use crate::{node::Node, proposer::SubmitError, purged, timers::DamagedPlaces};
 
 /// Interval between checks. RocketMQ also checks every 100 ms.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -135,6 +135,9 @@ async fn deliver_due(node: &Arc<Node>, level: u32, damaged: &mut DamagedPlaces) 
             return false;
         }
     };
+    if due.lost > 0 && !purged::may_skip(node, SCHEDULE_TOPIC, level - 1, due.next).await {
+        return false;
+    }
     let command = Command::Deliver {
         level,
         expected: due.expected,

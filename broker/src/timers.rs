@@ -40,7 +40,7 @@ use tokio::time::sleep;
 
 pub(crate) use self::{damaged::DamagedPlaces, upcoming::Upcoming};
 use self::{rounds::Rounds, upcoming::Pending};
-use crate::{config::BrokerConfig, node::Node};
+use crate::{config::BrokerConfig, node::Node, purged};
 
 /// Folder of the due index below the store's.
 const FOLDER: &str = "timer";
@@ -83,6 +83,8 @@ struct Due {
     queue: Option<u32>,
     /// First queue offset that is not indexed yet.
     next: u64,
+    /// Messages below this queue offset may have been purged before they were indexed.
+    unseen: u64,
     /// Address of the newest indexed message.
     newest: u64,
     /// Number of messages when the index was last complete.
@@ -109,6 +111,8 @@ struct Look {
     delivered: TimerPlace,
     /// Address of the newest indexed message.
     seen: u64,
+    /// See [`Due::unseen`].
+    unseen: u64,
 }
 
 /// Outcome of a delivery.
@@ -133,6 +137,7 @@ pub(crate) async fn run(node: Arc<Node>, upcoming: Arc<Upcoming>, disk: Arc<dyn 
         index: None,
         queue: None,
         next: 0,
+        unseen: 0,
         newest: 0,
         damaged: DamagedPlaces::default(),
         rounds: Rounds::default(),
@@ -162,7 +167,14 @@ pub(crate) async fn run(node: Arc<Node>, upcoming: Arc<Upcoming>, disk: Arc<dyn 
                 }
                 Delivered::Failed => RETRY_PAUSE,
             },
-            Ok(Found::Nothing(next_ms)) => until(&node, next_ms),
+            Ok(Found::Nothing(next_ms)) => {
+                // Messages that this node has never seen may be due. If another one has them, it takes over.
+                let unseen = due.try_lock().map_or(0, |due| due.unseen);
+                if serving {
+                    purged::may_skip(&node, TIMER_TOPIC, 0, unseen).await;
+                }
+                until(&node, next_ms)
+            }
             Err(error) => {
                 tracing::error!(%error, "failed to look for due timer messages");
                 CHECK_INTERVAL
@@ -225,6 +237,7 @@ impl Due {
             self.index = Some(begun?);
             self.queue = queue;
             self.next = 0;
+            self.unseen = 0;
             self.newest = 0;
         }
         let (Some(index), Some(queue)) = (&mut self.index, queue) else {
@@ -232,7 +245,9 @@ impl Due {
         };
         index.remove_through((delivered.due_ms, delivered.physical_offset))?;
         let (min, max) = node.machine.index().bounds(queue);
-        self.next = self.next.max(min);
+        if self.next < min {
+            (self.next, self.unseen) = (min, min);
+        }
         if self.next < max {
             let units = node.machine.index().read(queue, self.next, TAKE_UNITS)?;
             let taken: Vec<TimerUnit> = units
@@ -275,6 +290,7 @@ impl Due {
             waiting,
             delivered,
             seen: self.newest,
+            unseen: self.unseen,
         }))
     }
 
@@ -351,6 +367,11 @@ async fn deliver(node: &Arc<Node>, look: Look) -> Delivered {
     let Some(last) = look.waiting.last().map(|last| last.unit) else {
         return Delivered::Done;
     };
+    let lacks_one = look.waiting.iter().any(|due| due.record.is_none());
+    let below = if lacks_one { u64::MAX } else { look.unseen };
+    if !purged::may_skip(node, TIMER_TOPIC, 0, below).await {
+        return Delivered::Failed;
+    }
     let next = TimerPlace {
         due_ms: last.due_ms,
         physical_offset: last.physical_offset,

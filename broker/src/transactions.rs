@@ -33,6 +33,7 @@ use crate::{
         transaction::{end_command, keeps_given_up, read_half, real},
     },
     node::Node,
+    purged,
     session::{Client, Sessions},
 };
 
@@ -114,7 +115,11 @@ async fn round(node: &Arc<Node>, sessions: &Sessions, turn: &mut usize) {
                 }
                 // All producers still have earlier checks to read. The next round asks them.
                 Ok(Some(_)) => {}
-                Ok(None) => give_up(node, &pending, None).await,
+                Ok(None) => {
+                    if purged::may_skip(node, TRANSACTION_HALF_TOPIC, 0, pending.0 + 1).await {
+                        give_up(node, &pending, None).await;
+                    }
+                }
                 Err(error) => {
                     tracing::error!(offset = pending.1.physical_offset, %error, "failed to read a half message");
                 }

@@ -39,6 +39,7 @@ use crate::{
     framing::intake::REQUEST_COST_BYTES,
     long_poll::TagFilter,
     offset_commits::Commit,
+    purged,
 };
 
 /// Longest time a pull is parked. Clients ask for 15 to 20 s; a silent connection is closed after 120 s.
@@ -183,7 +184,21 @@ async fn find(
         found.read(broker).await?;
         leave_popped(pull, &mut found);
     }
+    if found.skips_purged() {
+        Box::pin(stay_unless_gone(broker, pull, &mut found)).await;
+    }
     Ok(Step::Found(found))
+}
+
+/// Keeps a consumer at its offset while another voter may have the messages that were purged here.
+async fn stay_unless_gone(broker: &Broker, pull: &Pull<'_>, found: &mut Found) {
+    let queue_id = u32::try_from(pull.queue_id).unwrap_or(0);
+    if !broker.is_serving() || !purged::consumer_may_skip(&broker.node, pull.topic, queue_id).await
+    {
+        sleep(NO_LEADER_PAUSE).await;
+        found.status = Status::MessageWasRemoving;
+        found.next = u64::try_from(pull.offset).unwrap_or(0);
+    }
 }
 
 impl<'a> Pull<'a> {

@@ -18,6 +18,7 @@ use crate::{
     framing::intake::REQUEST_COST_BYTES,
     ha::{hand_over, join, turn},
     handler::{self, Refusal, Request, Room},
+    purged,
     raft::{ForwardHandler, ForwardOutcome},
 };
 
@@ -33,6 +34,7 @@ async fn answer_replica(broker: &Arc<Broker>, command: &RemotingCommand) -> Opti
         handler::PUSH_REPLY => handler::push_for_leader(broker, command).await,
         handler::MEMBER_CONSUMERS => Some(handler::consumers_for_member(broker, command)),
         handler::MEMBER_RESET => Some(handler::reset_for_member(broker, command)),
+        RequestCode::GET_MIN_OFFSET => purged::answer(&broker.node, command).await,
         _ => return None,
     };
     Some(ForwardOutcome::Handled(answer.map(Box::new)))

@@ -32,6 +32,7 @@ use crate::{
     },
     long_poll::TagFilter,
     pop_waits::QueueGuard,
+    purged,
 };
 
 /// Number of unwanted messages from which the group's offset is moved past them even if none is
@@ -204,6 +205,12 @@ async fn choose<'a>(
         let room = timeout(ROOM_TIMEOUT, request.room(broker, bytes)).await;
         room.unwrap_or(Err(crate::budget::NoRoom::Busy))?;
         found.read(broker).await?;
+    }
+    // A new group that begins with the oldest message has a claim to the purged ones too.
+    let skips = found.skips_purged() || expected.is_none() && begin > 0 && begin == found.min;
+    let may_skip = || purged::consumer_may_skip(&broker.node, &source.topic, source.queue_id);
+    if skips && !Box::pin(may_skip()).await {
+        return Ok(());
     }
     if let Some(selector) = selector {
         found.keep_matching(selector, wanted);

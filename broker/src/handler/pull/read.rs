@@ -371,6 +371,14 @@ impl Found {
         }
     }
 
+    /// Whether `next` lies behind messages that this node has purged.
+    pub(in crate::handler) fn skips_purged(&self) -> bool {
+        matches!(
+            self.status,
+            Status::OffsetTooSmall | Status::MessageWasRemoving
+        )
+    }
+
     /// Total size of the chosen records.
     pub(in crate::handler) fn bytes(&self) -> usize {
         let sizes = self.chosen.iter().map(|(_, unit)| unit.size as usize);
