@@ -159,6 +159,7 @@ CHECKS = {
         name: cargo_test("raftmq-tests", "--test", name)
         for name in ("crash_points", "hand_over", "lost_ends", "master_slave")
     },
+    "mishaps": Command([*PROGRAM, "raftmq"], [sys.executable, "tests/e2e/mishaps.py"]),
     "repair": Command([*PROGRAM, "raftmq"], [sys.executable, "tests/e2e/repair.py"]),
     # Enough lives for a defect that shows itself often.
     "simulation": Lives(24, 200),
