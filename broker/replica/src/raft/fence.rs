@@ -10,7 +10,7 @@
 //! | nobody, and the configuration names another address | fenced |
 //! | nobody, and the configuration names the same | it takes part, since some networks do not route a machine's public address back to it |
 //!
-//! It keeps dialing until it has reached itself.
+//! It keeps dialing until it has reached itself. Fetching damaged ranges of its log is always allowed.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -142,4 +142,34 @@ fn elsewhere(id: u64, address: &str) -> String {
          broker. To continue a copied or moved group on its own, use `raftmq recover --only-survivor`; to move one \
          member, use `raftmq admin replace`"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{net::memory::MemoryNet, raft::peer};
+
+    #[tokio::test]
+    async fn a_fenced_node_can_repair_its_log_and_nothing_else() {
+        let (net, at) = (MemoryNet::default(), "127.0.0.1:2");
+        let mut listener = net.bind(at.parse().unwrap()).await.unwrap();
+        tokio::spawn(async move {
+            while let Ok(accepted) = listener.accept().await {
+                let _ = peer::accept(accepted.stream, &Local::of_test(2)).await;
+            }
+        });
+        let net: Arc<dyn Net> = Arc::new(net);
+        let local = Local::of_test(1);
+        local.members.fence.close();
+        for channel in [
+            Channel::Repair,
+            Channel::Control,
+            Channel::Append,
+            Channel::Heartbeat,
+            Channel::Forward,
+        ] {
+            let connected = peer::connect(&net, &local, 2, at, channel).await;
+            assert_eq!(connected.is_ok(), channel == Channel::Repair, "{channel:?}");
+        }
+    }
 }

@@ -366,7 +366,8 @@ async fn introduce(
     channel: Channel,
     expects: String,
 ) -> Result<(PeerConnection, HelloAnswer), io::Error> {
-    if local.members.fence.is_closed() {
+    // A repair only reads, and Raft may need one before it knows the address to check.
+    if channel != Channel::Repair && local.members.fence.is_closed() {
         return Err(io::Error::other(
             "this node has not been reached at its own address",
         ));
