@@ -2,8 +2,8 @@ apiVersion: v2
 name: raftmq-operator
 description: Operator of RaftCluster, RocketMQ-compatible brokers replicated by Raft
 type: application
-version: 0.1.0
-appVersion: 0.1.0
+version: 0.2.0
+appVersion: 0.2.0
 kubeVersion: ">=1.33.0-0"
 keywords: [rocketmq, message-broker, raft, operator]
 annotations:

@@ -14,6 +14,14 @@ use tokio::runtime::Builder;
 use tracing_subscriber::EnvFilter;
 
 fn main() -> ExitCode {
+    // Cargo ignores `panic = "abort"` for what it builds with tests, and tokio would catch a panic as the end of a task.
+    if cfg!(panic = "unwind") {
+        let report = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            report(panic);
+            std::process::abort();
+        }));
+    }
     let name = std::env::args_os().next();
     if name.is_some_and(|name| kubectl::is_plugin(&name)) {
         return plugin(PluginCli::parse().arguments);
