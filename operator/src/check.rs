@@ -22,8 +22,8 @@ use crate::cli::InstallationArgs;
 use crate::crd::{RaftCluster, RaftGroup, RaftTopic};
 use crate::streams::Scope;
 
-/// The rules that the chart gives the operators.
-const RULES: &str = include_str!("../../charts/raftmq-operator/files/rules.yaml");
+/// The rules that the chart gives the operators. The file is a link into the chart, which `cargo package` follows.
+const RULES: &str = include_str!("rules.yaml");
 
 /// Path of the OpenAPI schemas of our custom resources.
 const SCHEMAS: &str = "/openapi/v3/apis/raftmq.io/v1alpha1";

@@ -1,0 +1,1 @@
+../../charts/raftmq-operator/files/rules.yaml
