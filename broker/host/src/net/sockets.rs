@@ -29,6 +29,18 @@ use super::{ACCEPT_RETRY_MS, is_listener_broken};
 /// Most sockets in one message: a broker shares one, and one for each of its external listeners.
 const SOCKETS_MAX: usize = 32;
 
+cfg_select! {
+    // macOS has neither flag. Rust programs ignore SIGPIPE, and `take` sets close-on-exec in a second step.
+    target_vendor = "apple" => {
+        const SEND_FLAGS: SendFlags = SendFlags::empty();
+        const RECEIVE_FLAGS: RecvFlags = RecvFlags::empty();
+    }
+    _ => {
+        const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
+        const RECEIVE_FLAGS: RecvFlags = RecvFlags::CMSG_CLOEXEC;
+    }
+}
+
 /// A connection over which two processes pass each other sockets.
 #[derive(Debug)]
 pub struct SocketLink(UnixStream);
@@ -62,7 +74,7 @@ impl SocketLink {
                 return Err(io::ErrorKind::InvalidInput.into());
             }
             let parts = [IoSlice::new(&text)];
-            sendmsg(&self.0, &parts, &mut control, SendFlags::NOSIGNAL)?;
+            sendmsg(&self.0, &parts, &mut control, SEND_FLAGS)?;
             Ok(())
         };
         self.0.async_io(Interest::WRITABLE, send).await
@@ -77,13 +89,16 @@ impl SocketLink {
             // Each message has one byte, so two messages are never read as one.
             let mut text = [0_u8];
             let mut parts = [IoSliceMut::new(&mut text)];
-            let flags = RecvFlags::CMSG_CLOEXEC;
-            let received = recvmsg(&self.0, &mut parts, &mut control, flags)?.bytes;
+            let received = recvmsg(&self.0, &mut parts, &mut control, RECEIVE_FLAGS)?.bytes;
             let mut sockets = Vec::new();
             for message in control.drain() {
                 if let RecvAncillaryMessage::ScmRights(given) = message {
                     sockets.extend(given.map(TcpListener::from));
                 }
+            }
+            #[cfg(target_vendor = "apple")]
+            for socket in &sockets {
+                rustix::io::fcntl_setfd(socket, rustix::io::FdFlags::CLOEXEC)?;
             }
             if received == 0 {
                 return Ok(None);
