@@ -12,6 +12,7 @@ use super::print;
 use super::shutdown::shutdown_signal;
 use crate::RunError;
 use crate::config::{self, BrokerConfig, ConfigError, Warning};
+use crate::run::HTTP_PORT_DEFAULT;
 
 /// Environment variable for the name servers, the same as for RocketMQ's brokers.
 const NAMESRV_VARIABLE: &str = "NAMESRV_ADDR";
@@ -100,6 +101,7 @@ pub(crate) async fn run(args: BrokerArgs) -> Result<(), ServerError> {
     let variable = env::var(NAMESRV_VARIABLE).ok();
     config.namesrv_addrs = name_servers(args.namesrv, config.namesrv_addrs, variable);
     if args.print_config {
+        config.http_port.get_or_insert(HTTP_PORT_DEFAULT);
         return print(config.summary()).map_err(ServerError::Output);
     }
     if let Some(problem) = hidden(&config) {
