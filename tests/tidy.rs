@@ -26,13 +26,13 @@ use raftmq_tests::repository_root;
 use commands::check_commands;
 use errors::check_answers;
 use keys::check_keys;
-use links::check_links;
+use links::{check_links, check_references};
 use reasons::check_reasons;
-use source::{SourceFile, lines_naming_path, names_word, read_tree};
+use source::{SKIPPED, SourceFile, lines_naming_path, names_word, read_tree};
 use tables::{BANNED_WORDS, CRATES, SEAMS, Seam, check_tables};
 
 /// Names allowed at the top of the repository. Hidden files are settings of tools.
-const TOP_LEVEL: [&str; 25] = [
+const TOP_LEVEL: &[&str] = &[
     "Cargo.toml",
     "Cargo.lock",
     "LICENSE",
@@ -40,20 +40,19 @@ const TOP_LEVEL: [&str; 25] = [
     "CONTRIBUTING.md",
     "SECURITY.md",
     "rust-toolchain.toml",
+    "deny.toml",
+    "pyproject.toml",
     "README.md",
     "broker",
     "charts",
     "crds",
     "operator",
     "tests",
-    "target",
     ".cargo",
     ".ci",
     ".clippy.toml",
     ".config",
-    ".deny.toml",
     ".dockerignore",
-    ".git",
     ".gitattributes",
     ".github",
     ".gitignore",
@@ -253,14 +252,17 @@ fn check_modules(files: &[SourceFile]) -> Vec<String> {
     problems
 }
 
-/// Files that a README names in backticks exist, relative to its folder, to the `src` below it, or
-/// to the top of the repository.
+/// Source files that a page names in backticks exist. A path is relative to the folder that the page
+/// documents (`broker` for all of `broker/docs`), to the `src` below it, or to the top of the repository.
 fn check_code_maps(files: &[SourceFile]) -> Vec<String> {
     let mut problems = Vec::new();
     let known: BTreeSet<&str> = files.iter().map(|file| file.path.as_str()).collect();
-    for readme in files.iter().filter(|file| file.path.ends_with("README.md")) {
-        let folder = readme.path.trim_end_matches("README.md");
-        let named = readme.text.split('`').skip(1).step_by(2);
+    for page in files.iter().filter(|file| file.path.ends_with(".md")) {
+        let folder = match page.path.split_once("docs/") {
+            Some((documented, _)) => documented,
+            None => page.path.trim_end_matches(|char| char != '/'),
+        };
+        let named = page.text.split('`').skip(1).step_by(2);
         for name in named.filter(|name| looks_like_source(name)) {
             let places = [
                 format!("{folder}{name}"),
@@ -270,7 +272,7 @@ fn check_code_maps(files: &[SourceFile]) -> Vec<String> {
             if !places.iter().any(|place| known.contains(place.as_str())) {
                 problems.push(format!(
                     "{}: names `{name}`, which does not exist",
-                    readme.path
+                    page.path
                 ));
             }
         }
@@ -303,7 +305,7 @@ fn check_lint_files(files: &[SourceFile]) -> Vec<String> {
 fn check_top_level(names: &[String]) -> Vec<String> {
     let unknown = names
         .iter()
-        .filter(|name| !TOP_LEVEL.contains(&name.as_str()));
+        .filter(|name| !TOP_LEVEL.contains(&name.as_str()) && !SKIPPED.contains(&name.as_str()));
     unknown
         .map(|name| format!("{name}: does not belong to the top level"))
         .collect()
@@ -330,7 +332,7 @@ fn disk_consensus_and_kubernetes_are_named_in_their_place_only() {
 }
 
 #[test]
-fn files_are_short_opened_by_a_header_and_part_of_their_crate() {
+fn files_are_opened_by_a_header_and_part_of_their_crate() {
     let files = read_tree(repository_root());
     assert_none(&[check_files(&files), check_modules(&files)].concat());
 }
@@ -364,6 +366,11 @@ fn every_reason_of_a_condition_or_event_is_explained() {
 #[test]
 fn links_between_the_documents_lead_somewhere() {
     assert_none(&check_links(&read_tree(repository_root())));
+}
+
+#[test]
+fn pages_that_programs_and_alerts_name_exist() {
+    assert_none(&check_references(&read_tree(repository_root())));
 }
 
 #[test]

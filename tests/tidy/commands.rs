@@ -9,7 +9,7 @@ const PAGES: [&str; 2] = ["README.md", "broker/docs/"];
 /// script reads the commands from the page.
 type Run = (&'static str, &'static str, &'static str, &'static str);
 
-const RUN: [Run; 16] = [
+const RUN: &[Run] = &[
     (
         "README.md",
         "## Try it",
@@ -127,7 +127,7 @@ pub(crate) fn check_commands(files: &[SourceFile]) -> Vec<String> {
         let mut named = files.iter().filter(|file| file.path == path);
         named.any(|file| file.text.contains(text))
     };
-    for (page, heading, script, words) in RUN {
+    for &(page, heading, script, words) in RUN {
         if !has(page, heading) {
             problems.push(format!("{page}: has no '{heading}' any more"));
         }

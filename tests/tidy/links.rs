@@ -35,6 +35,35 @@ pub(crate) fn check_links(files: &[SourceFile]) -> Vec<String> {
     problems
 }
 
+/// Returns the missing pages and headings that code, alerts and scripts name by their full path.
+pub(crate) fn check_references(files: &[SourceFile]) -> Vec<String> {
+    let mut problems = Vec::new();
+    // The tests of these rules name missing pages on purpose.
+    let sources = files
+        .iter()
+        .filter(|file| !file.path.ends_with(".md") && !file.path.starts_with("tests/tidy"));
+    for source in sources {
+        for (path, anchor) in references(&source.text) {
+            match files.iter().find(|file| file.path == path) {
+                None => problems.push(format!("{}: {path} does not exist", source.path)),
+                Some(page) if anchor.is_empty() || anchors(&page.text).contains(anchor) => {}
+                Some(_) => problems.push(format!("{}: {path} has no #{anchor}", source.path)),
+            }
+        }
+    }
+    problems
+}
+
+/// Returns the path and the anchor of each page that a text names.
+fn references(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    const FOLDERS: [&str; 4] = ["broker/", "charts/", "operator/", "tests/"];
+    text.split(|char: char| !char.is_ascii_alphanumeric() && !"_-./#".contains(char))
+        .filter(|word| FOLDERS.iter().any(|folder| word.starts_with(folder)))
+        .map(|word| word.trim_end_matches('.'))
+        .map(|word| word.split_once('#').unwrap_or((word, "")))
+        .filter(|(path, _)| path.ends_with(".md"))
+}
+
 /// Returns the lines outside of code blocks.
 fn prose(text: &str) -> impl Iterator<Item = &str> {
     let mut is_code = false;
@@ -101,5 +130,23 @@ fn a_link_that_leads_nowhere_is_found() {
     }
     for bad in ["[b](b.md)\n", "[b](../b.md#none)\n", "[top](#here)\n"] {
         assert_eq!(problems(bad), 1, "{bad}");
+    }
+}
+
+#[test]
+fn a_reference_to_a_missing_page_or_heading_is_found() {
+    let page = SourceFile::planted("broker/docs/a.md", "# A\n## No leader\n");
+    for (text, expected) in [
+        ("runbook: broker/docs/a.md#no-leader", 0),
+        ("See broker/docs/a.md.", 0),
+        ("runbook: broker/docs/a.md#no-quorum", 1),
+        ("See broker/docs/b.md.", 1),
+    ] {
+        let source = SourceFile::planted("charts/alerts.yaml", text);
+        assert_eq!(
+            check_references(&[page.clone(), source]).len(),
+            expected,
+            "{text}"
+        );
     }
 }

@@ -105,6 +105,19 @@ fn a_readme_that_names_a_missing_file_is_found() {
 }
 
 #[test]
+fn a_page_names_files_relative_to_the_folder_that_it_documents() {
+    let source = SourceFile::planted("broker/src/a.rs", "//! Head.\n");
+    for (path, expected) in [("broker/docs/internals/a.md", 0), ("operator/docs/a.md", 1)] {
+        let page = SourceFile::planted(path, "`src/a.rs`");
+        assert_eq!(
+            check_code_maps(&[page, source.clone()]).len(),
+            expected,
+            "{path}"
+        );
+    }
+}
+
+#[test]
 fn an_incomplete_lint_file_and_a_stray_top_level_name_are_found() {
     let top = SourceFile::planted(".clippy.toml", "a = 1\nb = 2\n");
     let nested = SourceFile::planted("broker/state/.clippy.toml", "a = 1\n");

@@ -5,14 +5,24 @@ use std::fs;
 use std::path::Path;
 
 /// Folders without hand-written files. In a second work tree of git, `.git` is a file.
-const SKIPPED: [&str; 4] = [".git", "target", "node_modules", "corpus"];
+pub(crate) const SKIPPED: &[&str] = &[
+    ".git",
+    ".mypy_cache",
+    ".pytest_cache",
+    ".ruff_cache",
+    ".venv",
+    "__pycache__",
+    "corpus",
+    "node_modules",
+    "target",
+];
 
-/// A text file of the repository.
+/// A file of the repository.
 #[derive(Debug, Clone)]
 pub(crate) struct SourceFile {
     /// Path from the top of the repository, with `/`.
     pub(crate) path: String,
-    /// The whole text.
+    /// The whole text; empty for a binary file, such as a picture.
     pub(crate) text: String,
 }
 
@@ -68,7 +78,7 @@ impl SourceFile {
     }
 }
 
-/// Reads every text file below `root`, ordered by path.
+/// Reads every file below `root`, ordered by path.
 pub(crate) fn read_tree(root: &Path) -> Vec<SourceFile> {
     let mut files = Vec::new();
     read_folder(root, "", &mut files);
@@ -86,10 +96,9 @@ fn read_folder(folder: &Path, prefix: &str, files: &mut Vec<SourceFile>) {
         }
         if kind.is_dir() {
             read_folder(&entry.path(), &format!("{prefix}{name}/"), files);
-        } else if kind.is_file()
-            // Files that are not UTF-8 are images or recorded byte streams.
-            && let Ok(text) = fs::read_to_string(entry.path())
-        {
+        } else if kind.is_file() {
+            let bytes = fs::read(entry.path()).expect("a file of the repository can be read");
+            let text = String::from_utf8(bytes).unwrap_or_default();
             files.push(SourceFile {
                 path: format!("{prefix}{name}"),
                 text,
