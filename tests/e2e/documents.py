@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """documents.py: runs the commands of those documents that no other script covers, word for word.
 
-README.md, "Try it": a message is sent and read, the leader is killed and comes back. broker/docs/command-line.md: its
+README.md: a message is sent and read, the leader is killed and comes back. broker/docs/command-line.md: its
 examples. broker/docs/migration.md: topics, groups and producers move from one broker name to another.
 tests/tidy/commands.rs lists which script runs the commands of which section.
 """
@@ -55,11 +55,12 @@ def home(act):
 
 
 def try_it(checks):
-    """Runs the commands of README.md, "Try it"."""
+    """Runs the commands of README.md that use a local cluster."""
 
     def act(cluster):
         outputs = {}
-        for command in lasting(pages.commands(pages.section(README, "## Try it"))):
+        text = pages.section(README, "## Try it") + pages.section(README, "## Look around")
+        for command in lasting(pages.commands(text)):
             leader = cluster.await_leader()
             if command == "kill -9 PID":
                 os.kill(cluster.nodes()[leader]["pid"], signal.SIGKILL)

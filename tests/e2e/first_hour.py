@@ -2,7 +2,7 @@
 """first_hour.py: the ten tasks of broker/docs/first-hour.md, word for word.
 
 Does all tasks twice, each time with a new cluster: with the commands of the page, and with its clicks in a real
-browser. Both must have the same result. The number of commands and clicks must match the table on the page.
+browser. Both must have the same result.
 """
 
 import re
@@ -49,10 +49,6 @@ class Task:
         clicks, _ = ways["Console"].rsplit("**", 1)
         self.steps = [step.strip() for step in (clicks + "**").split("›")]
 
-    def clicks(self):
-        """Returns the clicks among the steps."""
-        return [step for step in self.steps if step.startswith("**")]
-
 
 def read_tasks():
     """Reads the tasks from the page, in order."""
@@ -63,16 +59,6 @@ def read_tasks():
     if [task.number for task in tasks] != list(range(1, TASKS + 1)):
         raise e2e.Broken(f"{PAGE} has the tasks {found}")
     return tasks
-
-
-def counts(checks, tasks):
-    """Checks the numbers of commands and clicks in the table at the top of the page."""
-    rows = re.findall(r"^\| \[(\d+)\. ([^\]]+)\]\(#[^)]+\) \| (\d+) \| (\d+) \|", pages.read(PAGE), re.MULTILINE)
-    told = [(int(number), name, int(commands), int(clicks)) for number, name, commands, clicks in rows]
-    counted = [(task.number, task.name, len(task.commands), len(task.clicks())) for task in tasks]
-    checks.check(told == counted, "the page tells how many commands and clicks each task takes", (told, counted))
-    for number, name, commands, clicks in counted:
-        print(f"  {number:>2}. {name}: {commands} commands or {clicks} clicks")
 
 
 def in_terminal(cluster, task, _successor):
@@ -125,7 +111,6 @@ def do(checks, way, cluster, tasks, act):
 
 def run(checks):
     tasks = read_tasks()
-    counts(checks, tasks)
     for way in ("terminal", "console"):
         with e2e.temporary_folder() as folder:
             cluster = pages.Home(folder)

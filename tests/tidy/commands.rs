@@ -18,6 +18,12 @@ const RUN: &[Run] = &[
     ),
     (
         "README.md",
+        "## Look around",
+        "tests/e2e/documents.py",
+        "## Look around",
+    ),
+    (
+        "README.md",
         "## Run it",
         "tests/kube/install.py",
         "\"--install\"",
@@ -72,19 +78,19 @@ const RUN: &[Run] = &[
         "metrics.dashboards.enabled=true",
     ),
     (
-        "broker/docs/operations.md",
+        "broker/docs/master-slave.md",
         "## The master of a slave is lost",
         "tests/e2e/promote.py",
         "admin(\"promote\"",
     ),
     (
-        "broker/docs/operations.md",
+        "broker/docs/master-slave.md",
         "## Master and slaves become a Raft group, and back",
         "tests/e2e/promote.py",
         "\"change-voters\"",
     ),
     (
-        "broker/docs/operations.md",
+        "broker/docs/recovery.md",
         "## Most disks are lost",
         "tests/e2e/recover.py",
         "## Most disks are lost",
