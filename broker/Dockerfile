@@ -1,6 +1,6 @@
 # The broker: the `raftmq` binary on a small base image. Runs as user 65532 and supports a read-only root file system.
 #
-#   docker build -f broker/Dockerfile -t raftmq:0.1.0 .
+#   docker build -f broker/Dockerfile -t "raftmq:$(.release/version)" .
 #
 # Mount a volume at /var/lib/raftmq, or at storePathRootDir if that is set. The broker writes nowhere else.
 #
@@ -8,7 +8,7 @@
 # the top of the build context:
 #
 #   strip --strip-debug -o CONTEXT/raftmq target/release/raftmq
-#   docker build -f broker/Dockerfile --build-arg BINARY=prebuilt -t raftmq:0.1.0 CONTEXT
+#   docker build -f broker/Dockerfile --build-arg BINARY=prebuilt -t "raftmq:$(.release/version)" CONTEXT
 ARG BINARY=build
 
 FROM rust:1.95-bookworm AS build

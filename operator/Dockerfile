@@ -1,13 +1,13 @@
 # The operator: the `raftmq-operator` binary on a small base image. Runs as user 65532 and supports a read-only root
 # file system.
 #
-#   docker build -f operator/Dockerfile -t raftmq-operator:0.1.0 .
+#   docker build -f operator/Dockerfile -t "raftmq-operator:$(.release/version)" .
 #
 # To use a binary built elsewhere, against the same or an older C library than that of the base image, put it at
 # the top of the build context:
 #
 #   strip --strip-debug -o CONTEXT/raftmq-operator target/release/raftmq-operator
-#   docker build -f operator/Dockerfile --build-arg BINARY=prebuilt -t raftmq-operator:0.1.0 CONTEXT
+#   docker build -f operator/Dockerfile --build-arg BINARY=prebuilt -t "raftmq-operator:$(.release/version)" CONTEXT
 ARG BINARY=build
 
 FROM rust:1.95-bookworm AS build
