@@ -1,0 +1,42 @@
+"""The crates build from their packages alone, and `raftmq` type-checks for macOS."""
+
+import json
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+pytestmark = [pytest.mark.packages, pytest.mark.timeout(3600)]
+
+REPOSITORY = Path(__file__).resolve().parents[2]
+# Nothing that is compiled here is run.
+UNOPTIMISED = {"CARGO_PROFILE_DEV_OPT_LEVEL": "0", "CARGO_PROFILE_DEV_DEBUG": "false", "CARGO_INCREMENTAL": "0"}
+MACOS = "aarch64-apple-darwin"
+# A compiler needs the standard library of its own version, so both come from conda-forge.
+MACOS_RUST = "1.96.0"
+
+
+def test_each_crate_builds_from_its_package(tmp_path):
+    command = ["cargo", "package", "--workspace", "--locked", "--allow-dirty", "--target-dir", tmp_path]
+    command += ["--exclude", "raftmq-tests", "--exclude", "raftmq-simulated-disk"]
+    subprocess.run(command, cwd=REPOSITORY, env=os.environ | UNOPTIMISED, check=True)
+
+    metadata = subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=REPOSITORY)
+    public = [crate for crate in json.loads(metadata)["packages"] if crate["publish"] is None]
+    packaged = {path.stem for path in tmp_path.glob("package/*.crate")}
+    assert packaged == {f"{crate['name']}-{crate['version']}" for crate in public}
+
+
+def test_raftmq_type_checks_for_macos(tmp_path):
+    rust = tmp_path / "rust"
+    create = ["micromamba", "create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix", rust]
+    subprocess.run([*create, f"rust={MACOS_RUST}", f"rust-std-{MACOS}={MACOS_RUST}"], check=True)
+    # Compiling jemalloc needs Apple's SDK. A check links nothing, so an empty library will do.
+    jemalloc = tmp_path / "libjemalloc.a"
+    jemalloc.write_text("!<arch>\n")
+    environment = {"PATH": f"{rust}/bin:{os.environ['PATH']}", "JEMALLOC_OVERRIDE": str(jemalloc)}
+
+    command = ["cargo", "check", "--locked", "--package", "raftmq", "--target", MACOS, "--target-dir", tmp_path / "out"]
+    checked = subprocess.run(command, cwd=REPOSITORY, env=os.environ | UNOPTIMISED | environment, check=False)
+    assert checked.returncode == 0
