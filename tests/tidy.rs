@@ -40,7 +40,6 @@ const TOP_LEVEL: &[&str] = &[
     "CONTRIBUTING.md",
     "SECURITY.md",
     "rust-toolchain.toml",
-    "deny.toml",
     "pyproject.toml",
     "README.md",
     "broker",
@@ -52,10 +51,12 @@ const TOP_LEVEL: &[&str] = &[
     ".ci",
     ".clippy.toml",
     ".config",
+    ".deny.toml",
     ".dockerignore",
     ".gitattributes",
     ".github",
     ".gitignore",
+    ".release",
     ".rustfmt.toml",
 ];
 

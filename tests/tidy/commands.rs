@@ -11,6 +11,12 @@ type Run = (&'static str, &'static str, &'static str, &'static str);
 
 const RUN: &[Run] = &[
     (
+        "broker/docs/install.md",
+        "",
+        "tests/packages/installing.py",
+        "broker/docs/install.md",
+    ),
+    (
         "README.md",
         "## Try it",
         "tests/e2e/documents.py",
