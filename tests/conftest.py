@@ -1,0 +1,27 @@
+"""Loads the fixtures, and makes sure that every test belongs to a stage of tests/run."""
+
+import pathlib
+import signal
+import sys
+
+import pytest
+
+TESTS = pathlib.Path(__file__).resolve().parent
+
+# At the end of the path, so that `import grpc` finds grpcio and not e2e/grpc.py.
+sys.path += [str(TESTS / "e2e"), str(TESTS / "kube")]
+
+pytest_plugins = ["support.admin", "support.browser", "support.clusters", "support.report"]
+
+
+def pytest_configure() -> None:
+    # Fixtures must stop their servers when a stage is ended, too.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    stages = {line.split(":")[0] for line in config.getini("markers") if ": stage " in line}
+    for item in items:
+        if stages.isdisjoint(marker.name for marker in item.iter_markers()):
+            raise pytest.UsageError(f"no stage runs {item.nodeid}: mark it with one of {', '.join(sorted(stages))}")

@@ -1,0 +1,127 @@
+"""The scripts of this folder, by stage. Each has few rounds here; its header says how to run more."""
+
+import os
+import pathlib
+import shlex
+
+import pytest
+
+from support.scripts import run_script
+
+HERE = pathlib.Path(__file__).resolve().parent
+
+# Timeouts of a script in the gate and in other stages, which take the place of pytest's. Unit: seconds.
+SHORT, LONG = 900, 3600
+pytestmark = pytest.mark.timeout(0)
+
+
+def alone(script):
+    return pytest.param(script, marks=pytest.mark.alone)
+
+
+# Long scripts come first, so that none is left to run by itself at the end.
+E2E = [
+    "console.py",
+    "greedy.py slow_readers half_frames parked_pulls unread_reports",
+    "mishaps.py",
+    "history.py",
+    "full_disk.py",
+    "pops.py",
+    "repair.py",
+    "master_slave.py",
+    "greedy.py bursts large_senders refusals repeated_commits",
+    "command_line.py",
+    "monitoring.py",
+    "drain.py",
+    "recover.py",
+    "purge.py",
+    "garbage.py",
+    "timers.py",
+    "transactions.py",
+    "promote.py",
+    "form_group.py",
+    "cancelled.py",
+    "power_cut.py 3",
+    "failover.py 5",
+    "quorum.py",
+    "selected.py 2",
+    "crash_all.py 3",
+    "keys.py",
+    "tools.py",
+    "listeners.py",
+    "delay_levels.py",
+    # These count elections, failed attempts or unsynced messages, to which the load of other tests would add.
+    alone("stalls.py"),
+    alone("transfer.py 3"),
+    alone("topics.py"),
+    alone("power_cut.py 2 --async"),
+]
+
+COMPAT = [
+    "java_differential.py",
+    "java_failover.py 1 --through-followers 1 --spread 0",
+    "clients.py",
+    "java_mixed.py",
+    "command_line.py --java",
+    "classic.py",
+]
+
+RELEASE = [
+    alone("calm.py --minutes 3 --kills 3"),
+    alone("many.py --timers 200000 --pops 20000 --queues 20000"),
+    alone("restart_time.py 1"),
+    # Some examples need RocketMQ's default port, which the documents use too.
+    alone("java_examples.py"),
+    "java_promote.py",
+    "java_tools.py",
+    "java_master_slave.py",
+    "alerts.py --faster 10",
+    "first_hour.py",
+    "documents.py",
+    "backup.py",
+    "console_clicks.py",
+]
+
+# Benchmarks, and every script that calls `Checks.speed`.
+BENCH = [
+    "bench.py",
+    "greedy.py",
+    "stalls.py",
+    "topics.py",
+    "garbage.py",
+    "console.py",
+    "restart_time.py 1",
+    "java_failover.py 1 --through-followers 3 --spread 0",
+    "compare.py",
+]
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("script", E2E)
+def test_e2e(script):
+    run_script(HERE, script, SHORT)
+
+
+@pytest.mark.compat
+@pytest.mark.parametrize("script", COMPAT)
+def test_compat(script):
+    run_script(HERE, script, SHORT)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("script", RELEASE)
+def test_release(script):
+    run_script(HERE, script, LONG)
+
+
+@pytest.mark.bench
+@pytest.mark.parametrize("script", BENCH)
+def test_bench(script, monkeypatch):
+    monkeypatch.setenv("RAFTMQ_CHECK_SPEED", "1")
+    run_script(HERE, script, LONG)
+
+
+@pytest.mark.upgrade
+@pytest.mark.parametrize("variable", ["RAFTMQ_RELEASED_BINARY", "RAFTMQ_EARLIER_BINARY"])
+def test_upgrade(variable):
+    run_script(HERE, f"upgrade.py {shlex.quote(os.environ[variable])} 2", SHORT)

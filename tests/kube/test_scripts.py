@@ -1,0 +1,87 @@
+"""The scripts of this folder, by stage. Each has few rounds here; its header says how to run more."""
+
+import os
+import pathlib
+
+import pytest
+
+from support.scripts import run_script
+
+HERE = pathlib.Path(__file__).resolve().parent
+
+# Timeout of a script, which takes the place of pytest's. Unit: seconds.
+TIMEOUT = 1800
+pytestmark = pytest.mark.timeout(0)
+
+BED = [
+    pytest.param("invalid.py", marks=pytest.mark.operator),
+    pytest.param("changes.py", marks=pytest.mark.operator),
+    pytest.param("lifecycle.py", marks=pytest.mark.operator),
+    "truth.py",
+    "plugin.py",
+    "modes.py",
+    "slaves.py",
+    "groups.py",
+    "topics.py",
+    "listeners.py",
+    "watched.py",
+    "failover.py --rounds 5",
+    "identity.py",
+    "copies.py",
+    "operator_down.py",
+    "crossing.py",
+    "faults.py",
+    "many.py 200",
+]
+
+NODE = [
+    "failover.py --java --kinds delete,kill --rounds 3",
+    "outside.py --kills 3",
+    "changes.py --java",
+    "stuck.py",
+    "operator_down.py",
+    "identity.py",
+    "crossing.py",
+    "lifecycle.py",
+    "invalid.py",
+    "plugin.py",
+]
+
+HARNESS = [
+    pytest.param("timeline_test.py", marks=pytest.mark.bed),
+    pytest.param("node_test.py --bed", marks=pytest.mark.bed),
+]
+if not os.environ.get("RAFTMQ_KUBECONFIG"):
+    HARNESS.append(pytest.param("node_test.py", marks=pytest.mark.kube))
+
+
+@pytest.fixture(scope="module")
+def node_with_chart(kube_node):
+    """Installs and removes the chart with the script that tests both."""
+    run_script(HERE, "install.py", TIMEOUT, kube_node)
+    yield kube_node
+    run_script(HERE, "install.py --remove", TIMEOUT, kube_node)
+
+
+@pytest.mark.parametrize("script", HARNESS)
+def test_harness(script):
+    run_script(HERE, script, TIMEOUT)
+
+
+@pytest.mark.bed
+@pytest.mark.parametrize("script", BED)
+def test_bed(script, kube_bed):
+    run_script(HERE, script, TIMEOUT, kube_bed)
+
+
+@pytest.mark.kube
+@pytest.mark.parametrize("script", NODE)
+def test_node(script, node_with_chart):
+    run_script(HERE, script, TIMEOUT, node_with_chart)
+
+
+@pytest.mark.upgrade
+@pytest.mark.parametrize("variable", ["RAFTMQ_RELEASED_BINARY", "RAFTMQ_EARLIER_BINARY"])
+def test_upgrade(variable, kube_bed, monkeypatch):
+    monkeypatch.setenv("RAFTMQ_EARLIER_BINARY", os.environ[variable])
+    run_script(HERE, "upgrade.py", TIMEOUT, kube_bed)
