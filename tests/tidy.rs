@@ -57,6 +57,7 @@ const TOP_LEVEL: &[&str] = &[
     ".github",
     ".gitignore",
     ".release",
+    ".ruff.toml",
     ".rustfmt.toml",
 ];
 

@@ -130,7 +130,6 @@ check setConsumeMode "^set consume mode to $a success" setConsumeMode -b "$addr"
 once "updateBrokerConfig" "update broker config success" updateBrokerConfig -b "$addr" -k maxMessageSize -v 1048576
 check "getBrokerConfig after it" "^maxMessageSize +. +1048576" getBrokerConfig -b "$addr"
 once "updateBrokerConfig back" "update broker config success" updateBrokerConfig -b "$addr" -k maxMessageSize -v 4194304
-# The client scenarios that run later need these settings.
 once "updateBrokerConfig of filters" "update broker config success" updateBrokerConfig -b "$addr" -k enablePropertyFilter -v true
 once "updateBrokerConfig of recalls" "update broker config success" updateBrokerConfig -b "$addr" -k recallMessageEnable -v true
 admin updateBrokerConfig -b "$addr" -k listenPort -v 1

@@ -4,6 +4,7 @@
 `go-2.1.2` and `go-newest` are two versions of the Go client (`tests/compat/go`), `cpp` is the C++ client
 by its Python wrapper (`tests/compat/cpp`). Each is fetched and built once, in the cache. Without NAME
 all run, one after the other. With `--through-followers` brokers have sendThroughFollowers=true.
+`--prepare` only fetches and builds the clients.
 """
 
 import hashlib
@@ -110,6 +111,8 @@ def run(checks):
     cache().mkdir(parents=True, exist_ok=True)
     commands = {name: [go_program(name)] for name in names if name in GO_VERSIONS}
     python = cpp_python() if "cpp" in names else None
+    if "--prepare" in sys.argv:
+        return
     with e2e.running_cluster() as cluster:
         if through_followers:
             java_failover.send_through_followers(cluster)

@@ -63,7 +63,8 @@ COMPAT = [
     "clients.py",
     "java_mixed.py",
     "command_line.py --java",
-    "classic.py",
+    # It takes the documented ports, which `raftmq local` would choose too.
+    alone("classic.py"),
 ]
 
 RELEASE = [
