@@ -1,0 +1,180 @@
+"""The servers whose data is recorded: a name server, a Raft group of three, and a master with its slave.
+
+Members store their addresses, so these are fixed, on a loopback address that nothing else uses. libfaketime sets the
+servers' wall clock, so that retention, timers and locks behave the same in any year.
+"""
+
+import contextlib
+import fcntl
+import functools
+import json
+import os
+import shlex
+import signal
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass
+from http.client import HTTPConnection, HTTPResponse
+from pathlib import Path
+from typing import Any
+
+import cluster as e2e
+import remoting
+
+HOST = "127.86.68.5"
+NAME_SERVER = f"{HOST}:8690"
+
+# In libfaketime's notation, a clock with "@" runs and one without stands still.
+PREPARATION = "@2026-01-01 11:00:00"
+FIRST_RUN = "@2026-01-01 12:00:00"
+SECOND_RUN = "@2026-01-01 12:00:30"
+# The queue locks of both runs, which last 60 s, are still held.
+JUST_AFTER = "2026-01-01 12:00:59"
+NEXT_DAY = "@2026-01-02 12:00:00"
+
+
+@dataclass(frozen=True)
+class Broker:
+    name: str
+    group: str
+    port: int
+    keys: str
+
+    @property
+    def address(self) -> str:
+        return f"{HOST}:{self.port}"
+
+    @property
+    def http(self) -> str:
+        return f"{HOST}:{self.port + 2}"
+
+
+RAFT = f"enableDLegerCommitLog=true dLegerPeers=n0-{HOST}:8611;n1-{HOST}:8621;n2-{HOST}:8631"
+BROKERS = [
+    Broker("n0", "raft", 8610, f"{RAFT} dLegerSelfId=n0"),
+    Broker("n1", "raft", 8620, f"{RAFT} dLegerSelfId=n1"),
+    Broker("n2", "raft", 8630, f"{RAFT} dLegerSelfId=n2"),
+    Broker("master", "pair", 8640, "brokerId=0 brokerRole=ASYNC_MASTER"),
+    Broker("slave", "pair", 8650, "brokerId=1 brokerRole=SLAVE slaveReadEnable=true"),
+]
+GROUPS = ["raft", "pair"]
+SHARED_KEYS = f"""
+    bindAddress={HOST} namesrvAddr={NAME_SERVER} mappedFileSizeCommitLog=1048576 commitLogPreallocateBytes=65536
+    cleanFileForciblyEnable=false recallMessageEnable=true transactionTimeOut=3600000 transactionCheckInterval=1000
+    consoleWriteEnable=true
+"""
+
+
+def request(address: str, path: str, method: str = "GET") -> tuple[HTTPResponse, str]:
+    with contextlib.closing(HTTPConnection(address, timeout=e2e.LEADER_TIMEOUT)) as connection:
+        connection.request(method, path)
+        response = connection.getresponse()
+        return response, response.read().decode()
+
+
+def answers(address: str, path: str) -> bool:
+    try:
+        return request(address, path)[0].status == 200
+    except OSError:
+        return False
+
+
+@functools.cache
+def clock_environment(clock: str) -> dict[str, str]:
+    # The program faketime would not pass signals on, so it is only asked for its library.
+    library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
+    return {"LD_PRELOAD": library, "FAKETIME": clock, "FAKETIME_DONT_FAKE_MONOTONIC": "1", "TZ": "UTC"}
+
+
+class Deployment:
+    """Keeps its data in `folder`/data, and configuration and logs in `folder`."""
+
+    def __init__(self, program: str, folder: Path) -> None:
+        self.program = program
+        self.folder = folder
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+
+    @contextlib.contextmanager
+    def running(self, clock: str) -> Iterator[None]:
+        """Starts the servers and waits until they serve. In the end it kills those that still run."""
+        with Path(tempfile.gettempdir(), f"raftmq-test-promises-{os.getuid()}").open("w") as ports:
+            fcntl.flock(ports, fcntl.LOCK_EX)
+            try:
+                port = remoting.split(NAME_SERVER)[1]
+                self.start(
+                    "namesrv", "namesrv", f"bindAddress={HOST} listenPort={port} kvConfigPath=data/kv.json", clock
+                )
+                for broker in BROKERS:
+                    own = f"brokerName={broker.group} listenPort={broker.port} httpPort={broker.port + 2}"
+                    keys = f"{SHARED_KEYS} {own} storePathRootDir=data/{broker.name} {broker.keys}"
+                    self.start(broker.name, "broker", keys, clock)
+                self.settle()
+                yield
+            finally:
+                self.stop(signal.SIGKILL)
+
+    def start(self, name: str, command: str, keys: str, clock: str) -> None:
+        (self.folder / f"{name}.conf").write_text("\n".join(keys.split()))
+        with (self.folder / f"{name}.log").open("ab") as log:
+            self.processes[name] = subprocess.Popen(
+                [self.program, command, "-c", f"{name}.conf"],
+                cwd=self.folder,
+                env=clock_environment(clock),
+                stdout=log,
+                stderr=log,
+                preexec_fn=e2e.end_with_parent,
+            )
+
+    def stop(self, how: signal.Signals) -> None:
+        for process in self.processes.values():
+            process.send_signal(how)
+        for process in self.processes.values():
+            process.wait(e2e.STOP_TIMEOUT)
+            # A killed process leaves these behind, and libfaketime would fail in the next one with the same id.
+            for name in ("faketime_shm", "sem.faketime_sem"):
+                Path(f"/dev/shm/{name}_{process.pid}").unlink(missing_ok=True)
+
+    def settle(self) -> None:
+        """Waits until every broker is ready, is registered and has applied the whole log of its group."""
+        e2e.await_that(f"the servers in {self.folder}", e2e.START_TIMEOUT, self.is_settled)
+
+    def is_settled(self) -> bool:
+        for name, process in self.processes.items():
+            if process.poll() is not None:
+                raise e2e.Broken(f"{name} ended:\n{(self.folder / f'{name}.log').read_text()[-2000:]}")
+        if not all(answers(broker.http, "/readyz") for broker in BROKERS):
+            return False
+        for group in GROUPS:
+            states = [json.loads(request(broker.http, "/status")[1]) for broker in BROKERS if broker.group == group]
+            indexes = {state[index] for state in states for index in ("lastIndex", "appliedIndex")}
+            registered = self.registered(group)
+            if len(indexes) > 1 or len(registered) < len(states) or "0" not in registered:
+                return False
+        return True
+
+    def registered(self, group: str) -> dict[str, str]:
+        """Returns the addresses of a group by broker id. Each broker name has a topic of the same name."""
+        try:
+            _, route = remoting.ask(NAME_SERVER, remoting.GET_ROUTE, {"topic": group, "acceptStandardJsonOnly": "true"})
+        except (OSError, remoting.Failed):
+            return {}
+        return dict(json.loads(route)["brokerDatas"][0]["brokerAddrs"])
+
+    def leader(self, group: str) -> str:
+        return str(e2e.await_that("a leader", e2e.LEADER_TIMEOUT, lambda: self.registered(group).get("0")))
+
+    def run(self, command: str, check: bool = True) -> str:
+        """Returns the output of `raftmq COMMAND`."""
+        return subprocess.run(
+            [self.program, *shlex.split(command)],
+            cwd=self.folder,
+            env={"HOME": str(self.folder), "RAFTMQ_NAMESRV": NAME_SERVER},
+            stdout=subprocess.PIPE,
+            text=True,
+            check=check,
+        ).stdout
+
+    def lines(self, command: str) -> list[Any]:
+        """Returns the values of a command that prints one in each line."""
+        return [json.loads(line) for line in self.run(f"{command} --output json").splitlines()]

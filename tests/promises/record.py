@@ -1,0 +1,61 @@
+"""Records the data and the interface of a release in a new folder of `recorded`.
+
+tests/python tests/promises/record.py target/release/raftmq target/release/raftmq-operator
+"""
+
+import argparse
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterable
+from pathlib import Path
+
+sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in ("", "e2e")]
+
+import cluster as e2e
+from promises import RECORDED
+from promises.contents import contents, restored
+from promises.deployment import JUST_AFTER, Deployment
+from promises.interface import OBSERVERS, Version
+from promises.workload import store_everything
+
+
+def write_lines(path: Path, lines: Iterable[str]) -> None:
+    path.write_text("".join(f"{line}\n" for line in sorted(set(lines))))
+
+
+def record(program: str, operator: str, source: Path, scratch: Path) -> Path:
+    recording = scratch / "recording"
+    recording.mkdir()
+    store_everything(Deployment(program, scratch))
+    pack = ["tar", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mtime=2026-01-01 12:00Z"]
+    subprocess.run([*pack, "-cJf", recording / "data.tar.xz", "-C", scratch, "data"], check=True)
+
+    def copy() -> Deployment:
+        return restored(recording, program, Path(tempfile.mkdtemp(dir=scratch)))
+
+    deployment = copy()
+    with deployment.running(JUST_AFTER):
+        write_lines(recording / "contents.txt", contents(deployment))
+    for observe in OBSERVERS:
+        write_lines(recording / f"{observe.__name__}.txt", observe(Version(copy(), operator, source)))
+    return recording
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("raftmq", type=Path)
+    parser.add_argument("operator", type=Path)
+    parser.add_argument("--source", type=Path, default=e2e.REPOSITORY, help="the checkout of the programs")
+    arguments = parser.parse_args()
+    program, operator = str(arguments.raftmq.resolve()), str(arguments.operator.resolve())
+    folder = RECORDED / subprocess.check_output([program, "--version"], text=True).split()[1]
+    if folder.exists():
+        parser.error(f"{folder} exists, and a recording never changes")
+    with tempfile.TemporaryDirectory() as scratch:
+        shutil.copytree(record(program, operator, arguments.source, Path(scratch)), folder)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,111 @@
+"""The requests with which the interface is observed. Recorded lines quote them, so add new ones and change none."""
+
+from promises.deployment import NAME_SERVER
+
+HIDDEN_ALIASES = ["consume orders --count 1", "topic list --output text"]
+
+OFFLINE_COMMANDS = [
+    "log dump data/n0",
+    "log export data/n0",
+    f"context set test --namesrv {NAME_SERVER}",
+    "context use test",
+    "context list",
+    "context remove test",
+]
+# The unique key of the message "plain".
+KEY = "00000000000000000000000089A21ACA"
+ONLINE_COMMANDS = [
+    "topic list",
+    "topic show raft_logged",
+    "topic create new",
+    "topic update raft_logged --queues 5",
+    "topic delete raft_logged",
+    "topic stats",
+    "topic stats raft_logged",
+    "group list",
+    "group show raft_checkpointed",
+    "group create new",
+    "group update raft_logged --retries 1",
+    "group delete raft_logged",
+    "group lag",
+    "group lag raft_logged",
+    "group reset raft_logged raft_logged --to earliest",
+    "group clone-offsets raft_logged new",
+    "group mode raft_logged raft_logged pull",
+    "message find raft_logged --key first",
+    f"message show raft_logged {KEY}",
+    f"message resend raft_logged {KEY}",
+    "produce raft_logged --body text",
+    "consume raft_logged",
+    "cluster list",
+    "cluster status raft",
+    "cluster replicas raft",
+    "cluster producers",
+    "cluster config raft",
+    "cluster namesrv-config",
+    "top",
+    "doctor -c n0.conf",
+    f"bench produce -n {NAME_SERVER} -t raft_logged -m 4",
+    f"bench consume -n {NAME_SERVER} -t raft_logged -m 1",
+    f"bench pop -n {NAME_SERVER} -t raft_logged -m 1",
+    "cluster copy raft pair",
+]
+# Fields whose keys are data.
+MAPS = {"properties", "attributes", "failures"}
+
+HEARTBEAT = {
+    "clientID": "client",
+    "producerDataSet": [{"groupName": "producers"}],
+    "consumerDataSet": [
+        {
+            "groupName": "raft_checkpointed",
+            "consumeType": "CONSUME_PASSIVELY",
+            "messageModel": "CLUSTERING",
+            "consumeFromWhere": "CONSUME_FROM_FIRST_OFFSET",
+            "subscriptionDataSet": [{"topic": "raft_checkpointed", "subString": "*", "expressionType": "TAG"}],
+        }
+    ],
+}
+
+OPERATOR_PATHS = ["/metrics", "/livez", "/readyz"]
+BROKER_PATHS = [
+    *OPERATOR_PATHS,
+    "/status",
+    "/",
+    "/members",
+    "/members/change",
+    "/members/look",
+    "/members/add",
+    "/topics",
+    "/topic",
+    "/topic/put",
+    "/topic/delete",
+    "/topic/send",
+    "/groups",
+    "/group",
+    "/group/reset",
+    "/group/put",
+    "/group/delete",
+    "/messages",
+    "/message",
+    "/message/body",
+    "/message/resend",
+    "/trace",
+    "/dead-letters",
+    "/dead-letters/resend",
+    "/waiting",
+    "/name-servers",
+    "/name-servers/put",
+    "/name-servers/delete",
+    "/configuration",
+    "/monitoring",
+    "/live",
+    "/frame",
+    "/assets/console.css",
+]
+
+KUBECONFIG = """
+clusters: [{name: test, cluster: {server: "http://%s:%d"}}]
+contexts: [{name: test, context: {cluster: test}}]
+current-context: test
+"""

@@ -1,0 +1,206 @@
+"""Stores every kind of message and state. The body of a message is the name of its kind."""
+
+import enum
+import functools
+import itertools
+import json
+import re
+import signal
+import struct
+import time
+import zlib
+from collections.abc import Callable
+from typing import Any
+
+import cluster as e2e
+import remoting
+from promises.deployment import BROKERS, FIRST_RUN, GROUPS, PREPARATION, SECOND_RUN, Deployment, request
+
+# The workload runs twice, with a topic and a consumer group of each name. The state of the first run is read from
+# checkpoints, and that of the second one from the log.
+RUNS = ["checkpointed", "logged"]
+HOUR_MS = 3_600_000
+COMPRESSED, PREPARED, COMMIT, ROLL_BACK = 1, 4, 8, 12
+
+
+class Code(enum.IntEnum):
+    UPDATE_CONFIG = 25
+    SEND_BACK = 36
+    END_TRANSACTION = 37
+    LOCK = 41
+    UNLOCK = 42
+    DELAY_OFFSETS = 45
+    GROUPS = 201
+    RECALL = 370
+    REQUEST_MODES = 402
+    POP = 200050
+    ACK = 200051
+    CHANGE_INVISIBLE = 200053
+
+
+class Client:
+    """Talks to the leader of a broker name about the topics and consumer groups of one run."""
+
+    def __init__(self, deployment: Deployment, group: str, run: str) -> None:
+        self.deployment = deployment
+        self.group = group
+        self.name = f"{group}_{run}"
+
+    def ask(self, code: int, body: bytes = b"", **fields: object) -> tuple[dict[str, str], bytes]:
+        fields = {"topic": self.name, "consumerGroup": self.name, "producerGroup": self.name, **fields}
+        header, answer = remoting.ask(self.deployment.leader(self.group), code, fields, body, e2e.LEADER_TIMEOUT)
+        return header.get("extFields", {}), answer
+
+    def run(self, command: str) -> None:
+        self.deployment.run(f"{command} --broker {self.group}")
+
+    def bodies(self, topic: str = "") -> list[str]:
+        return sorted(message["body"] or "" for message in self.deployment.lines(f"consume {topic or self.name}"))
+
+    def properties(self, kind: str, more: dict[str, object]) -> str:
+        key = f"{zlib.crc32(f'{self.name} {kind}'.encode()):032X}"
+        return "".join(f"{name}\x01{value}\x02" for name, value in {"UNIQ_KEY": key, **more}.items())
+
+    def send(self, kind: str, more: dict[str, object] | None = None, body: bytes = b"", **other: Any) -> dict[str, str]:
+        fields = remoting.send_fields(self.name, self.properties(kind, more or {}), bornTimestamp=1767268800000)
+        return self.ask(remoting.SEND_MESSAGE, body or kind.encode(), **{**fields, **other})[0]
+
+    def end_transaction(self, queue_offset: object, log_offset: object, outcome: int) -> None:
+        self.ask(
+            Code.END_TRANSACTION,
+            tranStateTableOffset=queue_offset,
+            commitLogOffset=log_offset,
+            commitOrRollback=outcome,
+        )
+
+    def lock(self, code: Code, client: str, queues: list[int]) -> bytes:
+        wanted = [{"topic": self.name, "brokerName": self.group, "queueId": queue} for queue in queues]
+        return self.ask(code, json.dumps({"consumerGroup": self.name, "clientId": client, "mqSet": wanted}).encode())[1]
+
+    def pop(self, queue: int, invisible_ms: int, order: str = "false") -> tuple[dict[str, str], bytes]:
+        fields: dict[str, Any] = {"maxMsgNums": 32, "pollTime": 0, "bornTime": int(time.time() * 1000), "initMode": 0}
+        return self.ask(Code.POP, queueId=queue, invisibleTime=invisible_ms, order=order, **fields)
+
+    def await_topic(self, topic: str) -> None:
+        e2e.await_that(topic, e2e.LEADER_TIMEOUT, lambda: self.deployment.registered(topic))
+
+
+def log_offset(sent: dict[str, str]) -> int:
+    return int(remoting.read_id(sent["msgId"])[1])
+
+
+def store_metadata(client: Client) -> None:
+    name = client.name
+    for each in (name, f"{name}_deleted"):
+        client.run(f"topic create {each} --queues 2 --type mixed")
+        client.await_topic(each)
+        client.run(f"group create {each} --retries 3")
+        client.deployment.run(f"group mode {each} {each} pop")
+    client.run(f"topic update {name} --queues 4")
+    client.deployment.run(f"group update {name} --retries 5")
+    client.send("deleted", topic=f"{name}_deleted")
+    client.deployment.run(f"group delete {name}_deleted --yes")
+    client.deployment.run(f"topic delete {name}_deleted --yes")
+    client.lock(Code.LOCK, "holder", [0, 1])
+    client.lock(Code.UNLOCK, "holder", [1])
+    client.deployment.run(f"cluster kv put promises {name} kept")
+
+
+def store_messages(client: Client) -> None:
+    client.send("plain", {"TAGS": "tag", "KEYS": "first second", "colour": "grün"}, flag=7)
+    client.send("binary", body=bytes(range(256)))
+    client.send("compressed", body=zlib.compress(b"compressed"), sysFlag=COMPRESSED)
+    batch = b""
+    for kind in ("batch 1", "batch 2"):
+        body, properties = kind.encode(), client.properties(kind, {}).encode()
+        batch += struct.pack(">5I", 22 + len(body) + len(properties), 0, 0, 0, len(body))
+        batch += body + struct.pack(">H", len(properties)) + properties
+    client.send("batch", body=batch, batch="true")
+    for kind, level in (("retry delivered", 1), ("retry waiting", 18), ("dead letter", -1)):
+        client.ask(Code.SEND_BACK, group=client.name, offset=log_offset(client.send(kind)), delayLevel=level)
+    client.ask(remoting.UPDATE_CONSUMER_OFFSET, queueId=0, commitOffset=3)
+
+
+def store_timers(client: Client) -> None:
+    client.send("delay delivered", {"DELAY": 1})
+    client.send("delay waiting", {"DELAY": 18})
+    client.send("timer delivered", {"TIMER_DELAY_MS": 500})
+    client.send("timer waiting", {"TIMER_DELAY_MS": 2 * HOUR_MS})
+    client.ask(Code.RECALL, recallHandle=client.send("timer recalled", {"TIMER_DELAY_MS": HOUR_MS})["recallHandle"])
+    delivered = {"delay delivered", "timer delivered"}
+    e2e.await_that("due messages", e2e.LEADER_TIMEOUT, lambda: delivered <= set(client.bodies()))
+
+
+def store_transactions(client: Client) -> None:
+    def prepare(kind: str) -> dict[str, str]:
+        return client.send(kind, {"TRAN_MSG": "true", "PGROUP": client.name}, sysFlag=PREPARED)
+
+    for kind, outcome in (("transaction committed", COMMIT), ("transaction rolled back", ROLL_BACK)):
+        half = prepare(kind)
+        client.end_transaction(half["queueOffset"], log_offset(half), outcome)
+    prepare("transaction open")
+
+    def given_up() -> int:
+        return int(client.ask(remoting.GET_MAX_OFFSET, topic="TRANS_CHECK_MAX_TIME_TOPIC", queueId=0)[0]["offset"])
+
+    before = given_up()
+    client.ask(Code.UPDATE_CONFIG, b"transactionCheckMax=1")
+    soon: dict[str, object] = {"TRAN_MSG": "true", "PGROUP": client.name, "CHECK_IMMUNITY_TIME_IN_SECONDS": 1}
+    client.send("transaction given up", soon, sysFlag=PREPARED)
+    e2e.await_that("a transaction to be given up", e2e.LEADER_TIMEOUT, lambda: given_up() > before)
+
+
+def store_pops(client: Client) -> None:
+    for kind in ("pop acknowledged", "pop invisible", "pop retried"):
+        client.send(kind, queueId=1)
+    client.send("pop ordered", queueId=2)
+    client.pop(2, HOUR_MS, order="true")
+    popped, _ = client.pop(1, HOUR_MS)
+    handle = f"0 {popped['popTime']} {HOUR_MS} {popped['reviveQid']} 0 {client.group} 1"
+    client.ask(Code.ACK, queueId=1, offset=0, extraInfo=f"{handle} 0")
+    client.ask(Code.CHANGE_INVISIBLE, queueId=1, offset=2, extraInfo=f"{handle} 2", invisibleTime=100)
+    client.await_topic(f"%RETRY%{client.name}_{client.name}")
+
+
+def fill_segments(client: Client) -> None:
+    """Brokers write a checkpoint at the end of each segment."""
+    for number in range(3):
+        client.send(f"large {number}", body=b"large " * 100_000)
+
+
+def purge_segments(client: Client) -> None:
+    def purge(address: str) -> bool:
+        remoting.ask(address, remoting.DELETE_EXPIRED_COMMITLOG)
+        return bool(remoting.queue_bounds(address, client.name, 0)[0])
+
+    for address in client.deployment.registered(client.group).values():
+        remoting.ask(address, Code.UPDATE_CONFIG, body=b"fileReservedTime=0")
+        e2e.await_that("a purge", e2e.CATCH_UP_TIMEOUT, functools.partial(purge, address))
+
+
+def store_everything(deployment: Deployment) -> None:
+    """Leaves logs whose beginning was purged, of servers that were killed."""
+
+    def statuses(field: str) -> list[int]:
+        return [json.loads(request(broker.http, "/status")[1])[field] for broker in BROKERS]
+
+    def store(run: str, *steps: Callable[[Client], None]) -> None:
+        for group, step in itertools.product(GROUPS, steps):
+            step(Client(deployment, group, run))
+        time.sleep(e2e.STATUS_AGE_MAX)
+        deployment.settle()
+
+    every_kind = (store_metadata, store_messages, store_pops, store_timers, store_transactions)
+    with deployment.running(PREPARATION):
+        e2e.await_that("the feature level", e2e.START_TIMEOUT, lambda: min(statuses("featureLevel")) >= 3)
+        store("large", fill_segments, purge_segments)
+    with deployment.running(FIRST_RUN):
+        store("checkpointed", *every_kind)
+        ends = statuses("lastIndex")
+        store("large", fill_segments)
+        deployment.stop(signal.SIGTERM)
+    with deployment.running(SECOND_RUN):
+        store("logged", *every_kind)
+    for broker, end in zip(BROKERS, ends, strict=True):
+        (start,) = re.findall(r"a start begins at entry (\d+)", deployment.run(f"log verify data/{broker.name}"))
+        assert int(start) >= end, f"no checkpoint of {broker.name} covers the first run"
