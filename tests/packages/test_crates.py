@@ -1,15 +1,14 @@
-"""The crates build from their packages alone, and `raftmq` type-checks for macOS."""
+"""The crates install from Git, build from their packages alone, and type-check for macOS."""
 
 import json
 import os
 import subprocess
-from pathlib import Path
 
-import pytest
+from cluster import REPOSITORY
+from packages.installing import MARKS, delivered_after_restart, documented
 
-pytestmark = [pytest.mark.packages, pytest.mark.timeout(3600)]
+pytestmark = MARKS
 
-REPOSITORY = Path(__file__).resolve().parents[2]
 # Nothing that is compiled here is run.
 UNOPTIMISED = {"CARGO_PROFILE_DEV_OPT_LEVEL": "0", "CARGO_PROFILE_DEV_DEBUG": "false", "CARGO_INCREMENTAL": "0"}
 MACOS = "aarch64-apple-darwin"
@@ -40,3 +39,9 @@ def test_raftmq_type_checks_for_macos(tmp_path):
     command = ["cargo", "check", "--locked", "--package", "raftmq", "--target", MACOS, "--target-dir", tmp_path / "out"]
     checked = subprocess.run(command, cwd=REPOSITORY, env=os.environ | UNOPTIMISED | environment, check=False)
     assert checked.returncode == 0
+
+
+def test_cargo_installs_the_last_commit_from_a_git_url(tmp_path):
+    command = documented("## Cargo").replace("URL", REPOSITORY.as_uri())
+    subprocess.run(["sh", "-c", command], cwd=tmp_path, env=os.environ | {"CARGO_INSTALL_ROOT": tmp_path}, check=True)
+    assert delivered_after_restart(tmp_path / "bin/raftmq", tmp_path, "from git") == "from git"
