@@ -37,6 +37,9 @@ POLL = 0.02
 # A broker refreshes the indexes in its status every 200 ms. Unit: seconds.
 STATUS_AGE_MAX = 0.25
 
+# Speed depends on the machine and its other work, so only the stage bench checks it.
+CHECKS_SPEED = os.environ.get("RAFTMQ_CHECK_SPEED") == "1"
+
 
 class Broken(Exception):
     """An error that ends the script."""
@@ -59,6 +62,13 @@ class Checks:
             Checks.any_failed = True
             print(f"FAIL {name}: {detail}")
         return ok
+
+    def speed(self, ok, name, detail=""):
+        """Records a check of speed if RAFTMQ_CHECK_SPEED=1; otherwise only prints its result."""
+        if CHECKS_SPEED:
+            self.check(ok, name, detail)
+        else:
+            print(f"speed goal {'met' if ok else 'missed'}: {name} {detail}")
 
 
 def built(name):

@@ -415,6 +415,7 @@ def run(checks):
             for system in systems:
                 system.stop()
         report(comparison_run)
+        checks.check(comparison_run.results or comparison_run.idles, "the comparison has figures")
         if options.beside:
             judge(checks, comparison_run.results)
 

@@ -57,7 +57,7 @@ ANSWER_TIMEOUT = 20
 PAGE_MAX = 150_000
 # Limit of the first paint over the loopback interface, in ms. Other work shares the cores, so the best of several tries
 # counts. Where even an empty page is slow, three times its paint time is accepted.
-PAINT_MAX, PAINT_FACTOR, PAINT_TRIES = 200, 3, 10
+PAINT_MAX, PAINT_FACTOR, PAINT_TRIES = 200, 3, 10 if e2e.CHECKS_SPEED else 1
 EMPTY_PAGE = "data:text/html,<p>empty</p>"
 # Numbers of topics and groups for the cost of pages, and the processor time that a page may then cost a broker. Unit of
 # the latter: ms.
@@ -206,6 +206,16 @@ class Consumer(threading.Thread):
         frame = remoting.encode(remoting.HEART_BEAT, {}, json.dumps(body).encode(), version=V5_5_0)
         self.connection.socket.sendall(frame)
         self.start()
+        threading.Thread(target=self.repeat, args=(frame,), daemon=True).start()
+
+    def repeat(self, heartbeat):
+        """Sends a heartbeat every 30 s, as stock clients do: a broker drops a client that is silent for two minutes."""
+        while self.is_alive():
+            self.join(30)
+            try:
+                self.connection.socket.sendall(heartbeat)
+            except OSError:
+                return
 
     def run(self):
         try:
@@ -555,12 +565,12 @@ def walk_in_browser(checks, visitor, shots):
             squeezed = page.run(SQUEEZED)
             checks.check(not squeezed, f"{path} can be read on a phone", squeezed)
             page.look(1280, 800, "light")
-            if paints[-1][0] >= PAINT_MAX:
+            if e2e.CHECKS_SPEED and paints[-1][0] >= PAINT_MAX:
                 # The machine may be busier now than at the beginning.
                 empty = max(empty, paint(page, EMPTY_PAGE))
         slowest = max(paints)
         is_soon = slowest[0] < max(PAINT_MAX, PAINT_FACTOR * empty)
-        checks.check(is_soon, f"painted after {slowest[0]:.0f} ms at most, an empty page after {empty:.0f}", slowest)
+        checks.speed(is_soon, f"painted after {slowest[0]:.0f} ms at most, an empty page after {empty:.0f}", slowest)
         page.open(address + "/topics")
         page.run("const q = document.querySelector('[type=search]'); q.value = 'nobody'; "
                  "q.dispatchEvent(new Event('input', { bubbles: true }))")
@@ -698,7 +708,8 @@ def failover(checks, group):
                     led = time.monotonic() - begin
         bad = [answer for answer in answers if answer[1] != 200]
         checks.check(not bad, f"{len(answers)} pages during the failover, all of them there", bad[:5])
-        checks.check(led and led < LEADERLESS_MAX, f"the next leader is shown after {led or 99:.1f} s")
+        checks.check(led, "the next leader is shown")
+        checks.speed(led and led < LEADERLESS_MAX, f"the next leader is shown after {led or 99:.1f} s")
         e2e.await_that("the open page to follow", 10, lambda: before != page.run(title) != "E2eBroker has no leader")
         checks.check(True, f"an open page goes from '{before}' to '{page.run(title)}'")
         group.kill(group.await_leader(besides=(leader,)))
@@ -769,7 +780,8 @@ def look_at_all(checks, group, shots):
         walk_in_browser(checks, visitor, shots)
         changes(checks, group, visitor)
         members(checks, group, visitor)
-    costs(checks, group, *MANY)
+    if e2e.CHECKS_SPEED:
+        costs(checks, group, *MANY)
     checks.check(all(consumer.is_alive() for consumer in consumers), "no consumer was disturbed")
     crowd(checks, group)
     failover(checks, group)

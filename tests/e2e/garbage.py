@@ -255,7 +255,8 @@ def attacks(checks, cluster):
     prober.stop()
     gap = prober.gap(begin, end)
     print(f"attacked for {end - begin:.1f} s, longest gap of the other client {1000 * gap:.0f} ms")
-    checks.check(gap < GAP_MAX, "the other client goes on", f"gap {gap:.1f} s")
+    checks.check(gap < (end - begin) / 2, "the other client goes on", f"gap {gap:.1f} s")
+    checks.speed(gap < GAP_MAX, f"the other client waits less than {GAP_MAX} s", f"gap {gap:.1f} s")
     checks.check(not prober.failed, "no send of the other client failed", prober.failed[:2])
     now = cluster.status(leader)
     checks.check(

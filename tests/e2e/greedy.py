@@ -4,8 +4,8 @@
 One broker with a memory budget serves a well-behaved producer beside the greedy clients. These are slow readers, half
 frames, long polls and reports for clients that do not read, connections that come and go, refused connections, and
 offsets that are committed again and again. Memory must stay within the budget plus a margin and be released afterwards,
-and the log must grow by nothing but messages. No send of the producer may fail, and its p99 must be at most five times
-what it is without the others, or 100 ms.
+and the log must grow by nothing but messages. No send of the producer may fail. With RAFTMQ_CHECK_SPEED=1 its p99
+must be at most five times what it is without the others, or 100 ms.
 
 --beside runs another program first and prints its figures beside ours, without checking them. --full uses the original
 load of each case, which needs 8 GiB of memory and some minutes.
@@ -57,6 +57,8 @@ class Numbers:
     """The size of each load."""
 
     def __init__(self, is_full):
+        # Whether the figures must be exact, or only within their limits.
+        self.is_measured = is_full or e2e.CHECKS_SPEED
         self.seconds = 15 if is_full else 5
         self.readers = 60 if is_full else 20
         self.reader_pulls = 200 if is_full else 100
@@ -387,7 +389,7 @@ def measure(case, numbers, settings):
         address, pid = node["address"], node["pid"]
         remoting.create_topic(address, "other", 1)
         attack = case(address, numbers, stack)
-        figures.p99_alone, failed = Other(address, 3).report()
+        figures.p99_alone, failed = Other(address, 3 if numbers.is_measured else 1).report()
         if failed:
             raise e2e.Broken(f"{failed} sends failed without anybody beside them")
         figures.before = e2e.memory_bytes(pid)
@@ -401,10 +403,13 @@ def measure(case, numbers, settings):
         figures.p99, figures.failed = other.report()
         figures.peak = peak.stop()
         figures.cpu = usage.cpu_seconds(pid) - cpu_before
+        if numbers.is_measured:
+            time.sleep(SETTLE)
         figures.after = settled_memory(pid, figures.before + KEPT_MAX)
         figures.stored = stored_bytes(cluster) - stored_before
-        # Measure again, because other work on the machine comes and goes.
-        figures.p99_alone = max(figures.p99_alone, Other(address, 3).report()[0])
+        if numbers.is_measured:
+            # Measure again, because other work on the machine comes and goes.
+            figures.p99_alone = max(figures.p99_alone, Other(address, 3).report()[0])
         figures.log = log_bytes(cluster) - log_before
     return figures
 
@@ -412,9 +417,8 @@ def measure(case, numbers, settings):
 def settled_memory(pid, limit):
     """Returns the memory of a process once it is below `limit`, or has had enough time for that. Unit: bytes."""
     end = time.monotonic() + SETTLE_MAX
-    time.sleep(SETTLE)
     while (memory := e2e.memory_bytes(pid)) > limit and time.monotonic() < end:
-        time.sleep(2)
+        time.sleep(0.2)
     return memory
 
 
@@ -433,7 +437,7 @@ def judge(checks, name, figures, numbers):
     checks.check(grown <= kept, f"{name}: memory comes back", f"{grown >> 20} of {kept >> 20} MiB are kept")
     checks.check(figures.failed == 0, f"{name}: no send of the other client fails", f"{figures.failed} failed")
     p99_max = figures.p99_max()
-    checks.check(figures.p99 <= p99_max, f"{name}: p99 of the other client", f"{figures.p99:.1f} of {p99_max:.1f} ms")
+    checks.speed(figures.p99 <= p99_max, f"{name}: p99 of the other client", f"{figures.p99:.1f} of {p99_max:.1f} ms")
     checks.check(figures.log <= LOG_MAX, f"{name}: the log stays small", f"{figures.log >> 10} KiB")
     if name == repeated_commits.__name__:
         checks.check(figures.stored <= STORED_MAX, f"{name}: nothing is stored", f"{figures.stored >> 10} KiB")
@@ -456,10 +460,6 @@ def run(checks):
             with e2e.other_binary(beside):
                 print(f"{name:13} beside: {measure(CASES[name], numbers, {}).line()}", flush=True)
         figures = measure(CASES[name], numbers, {"memoryBudgetBytes": BUDGET})
-        if figures.p99 > figures.p99_max():
-            # Other work may have disturbed the measurement; a defect of the broker shows again.
-            print(f"{name:13} once more:  {figures.line()}", flush=True)
-            figures = measure(CASES[name], numbers, {"memoryBudgetBytes": BUDGET})
         print(f"{name:13} ours:   {figures.line()}", flush=True)
         judge(checks, name, figures, numbers)
 

@@ -131,7 +131,7 @@ def run(checks):
             send_through_followers(cluster)
             run_scenarios(checks, label, cluster)
             gaps = kill_leaders(checks, label, cluster, arguments.through_followers, arguments.spread)
-        checks.check(max(gaps) < THROUGH_FOLLOWERS_GAP, f"{label}: a Java producer goes on at once", gaps)
+        checks.speed(max(gaps) < THROUGH_FOLLOWERS_GAP, f"{label}: a Java producer goes on at once", gaps)
     if arguments.dledger > 0:
         with e2e.temporary_folder() as folder:
             cluster = java.DLedgerCluster(folder)

@@ -75,7 +75,8 @@ def measure(checks, group, number, length):
     what = f"restart {number} with {length / 1e9:.2f} GB of log: first send {sent:.2f} s, first pull {shown}"
     slowest = max([sent, *pulls.values()])
     complete = len(pulls) == len(group.all_nodes)
-    checks.check(complete and slowest < LIMIT, what, f"meant to be below {LIMIT} s")
+    checks.check(complete, f"restart {number}: every broker serves its old messages", shown)
+    checks.speed(slowest < LIMIT, what, f"meant to be below {LIMIT} s")
     for name in group.all_nodes:
         print(f"  {name}: {opened(group, name)}")
 

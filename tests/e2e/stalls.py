@@ -2,11 +2,13 @@
 """stalls.py [ROUNDS]: leaders that are alive but do not work: paused (SIGSTOP), on a disk whose syncs take 5 s, or cut
 off by a partition in one or both directions.
 
-Each time the group must accept messages again within 2 s, the old leader must return as a follower, and the term may
+Each time the group must accept messages again, the old leader must return as a follower, and the term may
 rise only a little: no storm of elections. Meanwhile a leader with a stalled disk must forward the sends of its own
 clients. Then a leader is paused while the third node is dead, so that it cannot be replaced: requests forwarded by its
 follower must still be answered in time, and the leader must not execute them after it resumes. At the end no
 acknowledged message may be lost. Runs in its own network namespace; needs root.
+
+The time limits are checked only with RAFTMQ_CHECK_SPEED=1.
 """
 
 import concurrent.futures
@@ -78,6 +80,8 @@ def one_round(checks, group, probers, fault, name, gaps):
     mend = fault(group, leader)
     try:
         e2e.await_that(f"{name}: messages to be taken", 30, lambda: all(sent_since(other, begin) for other in others))
+        if fault is faults.stalled:
+            e2e.await_that(f"{name}: that leader to forward", 30, lambda: sent_since(probers[leader], begin))
         # Keep the fault for its full duration: its effects may be delayed.
         time.sleep(max(0.0, begin + FAULT - time.monotonic()))
         gap = max(other.gap(begin, time.monotonic()) for other in others)
@@ -90,9 +94,9 @@ def one_round(checks, group, probers, fault, name, gaps):
     after = group.status(group.await_leader())["term"]
     print(f"{name}: {leader} to {new}, senders at the others paused for {1000 * gap:.0f} ms, {after - term} terms")
     gaps.append(gap)
-    checks.check(gap < WRITABLE_MAX, f"{name}: writable within {WRITABLE_MAX} s", f"{gap:.2f} s")
+    checks.speed(gap < WRITABLE_MAX, f"{name}: writable within {WRITABLE_MAX} s", f"{gap:.2f} s")
     if fault is faults.stalled:
-        checks.check(own_gap < WRITABLE_MAX, f"{name}: so is who is connected to that leader", f"{own_gap:.2f} s")
+        checks.speed(own_gap < WRITABLE_MAX, f"{name}: so is who is connected to that leader", f"{own_gap:.2f} s")
     checks.check(new not in (None, leader), f"{name}: another node leads", new)
     checks.check(after - term <= TERMS_MAX, f"{name}: no storm of elections", f"{after - term} terms")
     checks.check(not group.deaths, f"{name}: no broker ended", group.deaths)
@@ -122,7 +126,7 @@ def nobody_can_replace_it(checks, group):
     longest = max(seconds for seconds, _ in answers)
     codes = {code for _, code in answers}
     print(f"sends without a quorum: answered within {longest:.2f} s, with {sorted(codes)}")
-    checks.check(longest < ANSWER_MAX, f"sends without a quorum: answered within {ANSWER_MAX} s", f"{longest:.2f} s")
+    checks.speed(longest < ANSWER_MAX, f"sends without a quorum: answered within {ANSWER_MAX} s", f"{longest:.2f} s")
     unknown_or_not_done = {remoting.SYSTEM_ERROR, remoting.SERVICE_NOT_AVAILABLE}
     checks.check(codes <= unknown_or_not_done, "sends without a quorum: none is acknowledged", codes)
     time.sleep(CALM)
