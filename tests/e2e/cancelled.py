@@ -58,9 +58,10 @@ def one_call(checks, cluster, probers, name, call, writable):
             checks.check(False, f"{name}: it ran when its caller went away")
         except (socket.timeout, TimeoutError):
             checks.check(True, f"{name}: it ran when its caller went away")
-        except remoting.Failed as failure:
-            # An immediate refusal is fine too.
-            print(f"{name}: {failure}")
+        except grpc.Refused as refused:
+            # The leader may know already that the follower cannot take part.
+            code = refused.status()
+            checks.check(code == grpc.FAILED_PRECONDITION, f"{name}: it is refused at once", f"status {code}")
         if writable:
             await_sends(f"{name}: sends while the follower is paused", probers)
         time.sleep(PAUSE)

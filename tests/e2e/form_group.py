@@ -80,13 +80,14 @@ def group_is_formed(checks, group, voters):
     """Checks that wrong calls are refused, a correct one forms the group, and repeating it changes nothing."""
     members, (incarnation, *others) = members_of(voters)
     first = voters[0]
-    for name, arguments in [
-        ("another node's incarnation", (others[0], members)),
-        ("members without the called node", (incarnation, members[1:])),
-        ("a member without an incarnation", (incarnation, members[:1] + [grpc.member(2, voters[1].raft, "")])),
+    unnamed = grpc.member(2, voters[1].raft, "")
+    for name, arguments, expected in [
+        ("another node's incarnation", (others[0], members), grpc.FAILED_PRECONDITION),
+        ("members without the called node", (incarnation, members[1:]), grpc.FAILED_PRECONDITION),
+        ("a member without an incarnation", (incarnation, [members[0], unnamed]), grpc.INVALID_ARGUMENT),
     ]:
-        refused = is_refused(lambda: grpc.form_group(first.http, *arguments))
-        checks.check(refused, f"FormGroup with {name} is refused", "it was answered")
+        code = status_of(lambda: grpc.form_group(first.http, *arguments))
+        checks.check(code == expected, f"FormGroup with {name} is refused", f"status {code}")
     checks.check(first.status()["term"] == 0, "a refused call changes nothing")
     already = grpc.form_group(first.http, incarnation, members)
     first.end(signal.SIGKILL)
@@ -110,13 +111,13 @@ def group_is_formed(checks, group, voters):
         )
 
 
-def is_refused(call):
-    """Returns whether a call is refused."""
+def status_of(call):
+    """Returns the gRPC status code of a call."""
     try:
         call()
-    except remoting.Failed:
-        return True
-    return False
+    except grpc.Refused as refused:
+        return refused.status()
+    return 0
 
 
 def send(client, topic, key):
@@ -326,8 +327,8 @@ def replaced(checks, group, lost, good, fresh, acks):
     e2e.await_that("the new node to answer", e2e.START_TIMEOUT, fresh.status)
     incarnation = fresh.status()["incarnation"]
     leader = group.await_leader()
-    same_id = is_refused(lambda: grpc.add_learner(leader.http, lost.node_id, lost.raft, lost.status()["incarnation"]))
-    checks.check(same_id, "the old id cannot be given to another disk", "it was answered")
+    code = status_of(lambda: grpc.add_learner(leader.http, lost.node_id, lost.raft, lost.status()["incarnation"]))
+    checks.check(code == grpc.FAILED_PRECONDITION, "the old id cannot be given to another disk", f"status {code}")
     for _ in range(2):
         grpc.add_learner(leader.http, fresh.node_id, fresh.raft, incarnation)
     by_hand(checks, leader, [broker.node_id for broker in [*good, lost]], [broker.node_id for broker in [*good, fresh]], fresh)

@@ -1,7 +1,7 @@
 """Calls the admin service of a node with a minimal HTTP/2 and gRPC client, so that the scripts need only Python.
 
-It supports calls with small answers. Trailers are compressed and not decoded: a refused call looks like one without an
-answer.
+It supports calls with small answers. Only the status of a refusal needs a package, which tests/python has. Tests
+written for pytest use grpcio instead, through the fixture `admin`.
 """
 
 import socket
@@ -18,6 +18,23 @@ SERVICE = "/raftmq.admin.v1.Admin/"
 # Field numbers of NodeStatus.
 ROLE, TERM, LEADER_ID = 4, 5, 6
 ROLE_LEADER = 1
+
+INVALID_ARGUMENT, FAILED_PRECONDITION = 3, 9
+
+
+class Refused(remoting.Failed):
+    """A call that ended without an answer."""
+
+    def __init__(self, method, header_blocks):
+        super().__init__(f"{method}: refused")
+        self.header_blocks = header_blocks
+
+    def status(self):
+        """Returns the gRPC status code."""
+        import hpack
+
+        decoder = hpack.Decoder()
+        return int(dict(field for block in self.header_blocks for field in decoder.decode(block))["grpc-status"])
 
 
 def frame(kind, flags, stream, payload):
@@ -113,7 +130,7 @@ def call(address, method, message, timeout=15):
             + frame(HEADERS, END_HEADERS, 1, block)
             + frame(DATA, END_STREAM, 1, body)
         )
-        received = b""
+        received, header_blocks, is_answered = b"", [], False
         while True:
             head = exactly(stream, 9)
             length = int.from_bytes(head[:3], "big")
@@ -125,21 +142,24 @@ def call(address, method, message, timeout=15):
                 stream.sendall(frame(PING, ACK, 0, payload))
             elif kind in (RESET, GOAWAY):
                 raise remoting.Failed(f"{path}: the call was refused")
+            elif kind == HEADERS:
+                header_blocks.append(payload)
             elif kind == DATA and number == 1:
                 received += payload
                 while len(received) >= 5 and len(received) >= 5 + int.from_bytes(received[1:5], "big"):
                     length = int.from_bytes(received[1:5], "big")
+                    is_answered = True
                     yield received[5 : 5 + length]
                     received = received[5 + length :]
             if number == 1 and flags & END_STREAM:
+                if not is_answered:
+                    raise Refused(method, header_blocks)
                 return
 
 
 def answer(address, method, message, timeout=15):
-    """Makes a call and returns the first message of the answer; raises Failed if it was refused."""
-    for found in call(address, method, message, timeout):
-        return found
-    raise remoting.Failed(f"{method}: refused")
+    """Makes a call and returns the first message of the answer; raises Refused if it was refused."""
+    return next(call(address, method, message, timeout))
 
 
 def transfer_leader(address, to=0):
