@@ -158,8 +158,9 @@ def one_round(rounds, group, timeline, traffic, given):
     pod = group.pod_at(address)
     uid = group.pods()[pod]["metadata"]["uid"]
     traffic.await_acks(5, since=time.time())
-    with dark(address) if rounds.kind == "power" else contextlib.nullcontext():
-        begin = end_leader(rounds.kind, group, pod, address, timeline)
+    with dark(address) if rounds.kind == "power" else contextlib.nullcontext() as cut_at:
+        ended_at = end_leader(rounds.kind, group, pod, address, timeline)
+        begin = cut_at or ended_at
         term, address = timeline.await_switch(term)
         traffic.await_acks(5, since=time.time())
         if given.java:
@@ -180,10 +181,12 @@ def one_round(rounds, group, timeline, traffic, given):
 
 @contextlib.contextmanager
 def dark(address):
-    """Drops all packets to and from this address, like a power failure of its machine."""
+    """Drops all packets to and from this address, like a power failure of its machine. Yields the time just
+    before, so that figures include the start of nft and are never too low."""
+    at = time.time()
     subprocess.run(["nft", "-f", "-"], input=DARK.format(address), text=True, check=True)
     try:
-        yield
+        yield at
     finally:
         subprocess.run(["nft", "delete", "table", "ip", "raftmq_dark"], check=True)
 
