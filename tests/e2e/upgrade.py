@@ -6,6 +6,8 @@ one again, which raises the level. Nothing acknowledged may be lost, and each se
 need the new level must be refused with a reason before it is raised, and succeed afterwards. At the end a broker of the
 old release returns to a group that has raised its level: it must stop with an explanation, and the others must
 continue.
+
+If OLD has the newest feature level already, nothing is held or refused, and every roll back must work.
 """
 
 import pathlib
@@ -60,34 +62,24 @@ def run(checks):
         group = Mixed(folder, str(old))
         try:
             group.start()
-            rolls(checks, group, rounds)
-            left_behind(checks, group)
+            # Programs of the first level do not report it.
+            if group.status(group.await_leader()).get("featureLevelMax") == NEW_LEVEL:
+                under_load(checks, group, rolls_at_one_level, rounds)
+            else:
+                under_load(checks, group, rolls, rounds)
+                left_behind(checks, group)
         finally:
             group.stop()
 
 
-def rolls(checks, group, rounds):
+def under_load(checks, group, all_rolls, rounds):
     """Runs all rolls under one continuous load."""
     remoting.create_topic(group.nodes()[group.await_leader()]["address"], TRANSACTIONS, 2)
     load = e2e.Load(group, "rolled", **LOAD)
     prober = remoting.Prober(group.addresses(), "probed")
     with e2e.loads(load):
         prober.start()
-        for number in range(rounds):
-            roll(group, load, set())
-            checks.check(group.levels() == {OLD_LEVEL}, f"roll {number + 1}: all are new, the level is held", group.levels())
-            check_refused(checks, group)
-            roll(group, load, set(group.all_nodes))
-            checks.check(True, f"roll {number + 1}: all are of the old release again")
-        group.is_held = False
-        some = list(group.all_nodes)
-        roll(group, load, set(some[2:]))
-        checks.check(
-            group.levels() == {OLD_LEVEL}, "while one member is of the old release the level stays", group.levels()
-        )
-        roll(group, load, set())
-        e2e.await_that("the level to be raised", 30, lambda: group.levels() == {NEW_LEVEL})
-        checks.check(True, f"the last of the old release has gone: the level is {NEW_LEVEL}")
+        all_rolls(checks, group, load, rounds)
         check_transaction(checks, group)
         check_pop(checks, group)
         prober.stop()
@@ -98,6 +90,36 @@ def rolls(checks, group, rounds):
     print(e2e.gap_line("longest pause of a sender", [max(b - a for a, b in zip(prober.times, prober.times[1:]))]))
     print(f"{report['messages']} sent, failures {report['failures']}")
     checks.check(not prober.failed, "no send fails at all replicas", e2e.summary(prober.failed))
+
+
+def rolls(checks, group, load, rounds):
+    """Rolls forward and back while the level is held, then forward to the new level."""
+    for number in range(rounds):
+        roll(group, load, set())
+        checks.check(group.levels() == {OLD_LEVEL}, f"roll {number + 1}: all are new, the level is held", group.levels())
+        check_refused(checks, group)
+        roll(group, load, set(group.all_nodes))
+        checks.check(True, f"roll {number + 1}: all are of the old release again")
+    group.is_held = False
+    some = list(group.all_nodes)
+    roll(group, load, set(some[2:]))
+    checks.check(
+        group.levels() == {OLD_LEVEL}, "while one member is of the old release the level stays", group.levels()
+    )
+    roll(group, load, set())
+    e2e.await_that("the level to be raised", 30, lambda: group.levels() == {NEW_LEVEL})
+    checks.check(True, f"the last of the old release has gone: the level is {NEW_LEVEL}")
+
+
+def rolls_at_one_level(checks, group, load, rounds):
+    """Rolls forward and back between two programs of the same level, and ends with the new one."""
+    group.is_held = False
+    for number, are_old in enumerate([set(), set(group.all_nodes)] * rounds + [set()]):
+        roll(group, load, are_old)
+        program = group.old if are_old else e2e.binary()
+        version = subprocess.check_output([program, "--version"], text=True).split()[1]
+        found = {(status["version"], status["featureLevel"]) for status in map(group.status, group.all_nodes)}
+        checks.check(found == {(version, NEW_LEVEL)}, f"roll {number + 1}: all run {version}", found)
 
 
 def roll(group, load, are_old):

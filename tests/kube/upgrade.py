@@ -6,7 +6,8 @@ and the group is raised to the new feature level. After that the earlier release
 to it must stop at its first broker while the others keep serving, and setting the image again must repair it. No
 acknowledged message may be lost. `--small` uses a small client instead of the Java ones.
 
-RAFTMQ_EARLIER_BINARY names the broker of the earlier release, of feature level 1. Runs only in the bed.
+RAFTMQ_EARLIER_BINARY names the broker of the earlier release. If that has the newest feature level already, the last
+roll back must succeed instead. Runs only in the bed.
 """
 
 import os
@@ -45,6 +46,7 @@ def run(checks):
 
 def rolls(checks, cluster, traffic):
     """Runs all rolls, one after another."""
+    has_same_level = levels(cluster, "featureLevelMax") == {LEVEL}
     set_image(cluster, None)
     e2e.await_that("the first broker of this release", ROLL_TIMEOUT, lambda: new_ones(cluster))
     seen = len(new_ones(cluster))
@@ -55,6 +57,10 @@ def rolls(checks, cluster, traffic):
     checks.check(len(new_ones(cluster)) == 3, "all brokers are of this release", images(cluster))
     e2e.await_that("the new feature level", 30, lambda: levels(cluster) == {LEVEL})
     checks.check(True, f"the group has feature level {LEVEL}")
+    if has_same_level:
+        rolled(cluster, traffic, "back after a complete roll", EARLIER)
+        checks.check(set(images(cluster).values()) == {EARLIER}, "all brokers are rolled back", images(cluster))
+        return
     set_image(cluster, EARLIER)
 
     def is_stopped():
@@ -102,11 +108,11 @@ def new_ones(cluster):
     return [name for name, image in images(cluster).items() if image != EARLIER and name in pods and mq.is_ready(pods[name])]
 
 
-def levels(cluster):
+def levels(cluster, field="featureLevel"):
     """Returns the feature levels that the brokers report."""
     group = cluster.group()
     statuses = [group.broker_status(pod) for pod in group.pods()]
-    return {(status or {}).get("featureLevel") for status in statuses}
+    return {(status or {}).get(field) for status in statuses}
 
 
 if __name__ == "__main__":
