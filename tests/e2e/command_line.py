@@ -234,11 +234,13 @@ class Round:
         self.equal(len(self.cli.messages(TOPIC, "--from", "1h")), MESSAGES, "consume --from a time ago")
         (at,) = self.cli.messages(TOPIC, "--queue", 2, "--offset", 0, "--max", 1)
         self.equal(at["body"], "first", "consume --offset")
-        self.cli.call("produce", OTHER, "--body", "late", "--delay", "2s", "--tag", "late")
         begin = time.monotonic()
+        self.cli.call("produce", OTHER, "--body", "late", "--delay", "2s", "--tag", "late")
         late = self.cli.call("consume", OTHER, "--follow", "--max", 1, "--tag", "late")
         self.equal(late, "late\n", "consume --follow")
-        self.check(time.monotonic() - begin < KNOWN_SOON, "a delayed message comes when it is due")
+        waited = time.monotonic() - begin
+        # RocketMQ rounds the time down to a second.
+        self.check(1 <= waited < KNOWN_SOON, "a delayed message comes when it is due", waited)
 
     def lag(self, group=GROUP):
         """Returns how many messages of the topic the group has not consumed."""

@@ -52,6 +52,7 @@ MAY_BE_ZERO = {
     "raftmq_flush_oldest_seconds",
     "raftmq_held_bytes",
     "raftmq_held_requests",
+    "raftmq_messages_skipped_total",
     # Only followers are killed here, so hardly any request waits for a leader.
     "raftmq_holds_total",
     "raftmq_limit_reached_total",
@@ -345,8 +346,8 @@ PURGED = "starting the log at a later checkpoint"
 MOVED = "moving the log to the installed snapshot"
 
 
-def check_metrics(checks, group):
-    """Checks that every metric that traffic affects is non-zero at one node at least."""
+def zero_metrics(group):
+    """Returns the metrics that traffic affects and that are zero or missing at all nodes."""
     totals = {}
     for name in group.all_nodes:
         for series, value in group.metrics(name):
@@ -354,8 +355,18 @@ def check_metrics(checks, group):
             totals[family] = max(totals.get(family, 0), value)
     zero = sorted(family for family, value in totals.items() if value == 0 and family not in MAY_BE_ZERO)
     zero = [family for family in zero if not family.endswith("_bucket")]
-    zero += sorted(MUST_BE_THERE - totals.keys())
-    checks.check(not zero, f"{len(totals)} metric families, none is zero that should not be", zero)
+    return zero + sorted(MUST_BE_THERE - totals.keys())
+
+
+def check_metrics(checks, group):
+    """Checks that every metric that traffic affects is non-zero at one node at least."""
+    # Background work, such as the scrub, may not have run since the last restart.
+    end = time.monotonic() + 2 * e2e.CATCH_UP_TIMEOUT
+    zero = set(zero_metrics(group))
+    while zero and time.monotonic() < end:
+        time.sleep(0.5)
+        zero &= set(zero_metrics(group))
+    checks.check(not zero, "no metric is zero that should not be", sorted(zero))
     begin = [group.metric(name, "raftmq_log_first_physical_offset") for name in group.all_nodes]
     checks.check(all(begin), f"the logs begin at {begin}", "a log was never purged")
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""recover.py [--kills N]: two of three disks are lost, and broker/docs/operations.md is followed word for word.
+"""recover.py [--kills N]: two of three disks are lost, and broker/docs/recovery.md is followed word for word.
 
 The brokers are those of broker/docs/running.md; the commands are taken from the runbook, with only ports and folders
 changed. While messages are sent, n1 dies; the others continue, then die too and lose their disks. Afterwards everything
@@ -24,7 +24,7 @@ import classic
 import cluster as e2e
 import remoting
 
-PAGE = e2e.REPOSITORY / "broker" / "docs" / "operations.md"
+PAGE = e2e.REPOSITORY / "broker" / "docs" / "recovery.md"
 SECTION = "## Most disks are lost"
 
 TOPIC = "recovered"
