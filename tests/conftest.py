@@ -21,6 +21,8 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    # The scripts take longest, so they start first.
+    items.sort(key=lambda item: item.path != TESTS / "e2e/test_scripts.py")
     stages = {line.split(":")[0] for line in config.getini("markers") if ": stage " in line}
     for item in items:
         if stages.isdisjoint(marker.name for marker in item.iter_markers()):

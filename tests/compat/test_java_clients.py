@@ -19,6 +19,12 @@ EVERYTHING = "compat.Compat all more"
 SHORT = "compat.Compat sync-send batch-send view-message push-clustering push-orderly lite-pull orderly-dlq transaction"
 
 
+@pytest.fixture(autouse=True)
+def quick_jvm(monkeypatch):
+    """These JVMs end before their optimising compiler pays off."""
+    monkeypatch.setenv("COMPAT_JAVA_OPTS", "-XX:TieredStopAtLevel=1", prepend=" ")
+
+
 @pytest.mark.parametrize(
     ("client", "suite"),
     [

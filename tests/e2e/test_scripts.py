@@ -33,7 +33,7 @@ E2E = [
     "command_line.py",
     "monitoring.py",
     "drain.py",
-    "recover.py",
+    "recover.py --kills 8",
     "purge.py",
     "garbage.py",
     "timers.py",
@@ -80,6 +80,7 @@ RELEASE = [
     "first_hour.py",
     "documents.py",
     "backup.py",
+    "recover.py",
     "console_clicks.py",
 ]
 
