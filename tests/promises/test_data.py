@@ -12,7 +12,7 @@ from promises.contents import contents, restored, table
 from promises.deployment import BROKERS, GROUPS, JUST_AFTER, NEXT_DAY
 from promises.workload import COMMIT, HOUR_MS, RUNS, Client, Code
 
-pytestmark = [pytest.mark.e2e, pytest.mark.parametrize("release", releases())]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("promises"), pytest.mark.parametrize("release", releases())]
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from promises.contents import restored
 from promises.deployment import Deployment
 from promises.interface import OBSERVERS, Version
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("promises")]
 
 
 @pytest.mark.parametrize("release", releases())
