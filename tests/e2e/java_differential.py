@@ -9,6 +9,7 @@ are listed in EXPECTED with their reasons.
 
 import argparse
 import collections
+import concurrent.futures
 import dataclasses
 import json
 import pathlib
@@ -87,14 +88,14 @@ EXPECTED = [
     (".*", "body (none|null)", ".*", "a body is needed"),
     ("(check|heartbeat|create).*", ".*(codeSet|tagsSet).*", ".*", "a set of numbers or tags is a list of them"),
     ("create groups?", ".*groupRetryPolicy.*", ".*", "a group without a retry policy has the default"),
-    ("heartbeat.*", ".*", r'.*IS_SUPPORT_HEART_BEAT_V2: Java "true", ours "false"', "see broker/README.md"),
+    ("heartbeat.*", ".*", r'.*IS_SUPPORT_HEART_BEAT_V2: Java "true", ours "false"', "see broker/docs/internals/limits.md"),
     (
         "query offset.*",
         ".*",
         r"answer\.0\.code: Java 22, ours 0",
         "in an empty queue: as RocketMQ until 5.0, so that the first message is for a new group too",
     ),
-    ("heartbeat", "heartbeatFingerprint bool", ".*", "see broker/README.md"),
+    ("heartbeat", "heartbeatFingerprint bool", ".*", "see broker/docs/internals/limits.md"),
     ("heartbeat", ".*", r'.*: Java "absent", ours ""', "a text that is missing is empty"),
     ("heartbeat", ".*subVersion.*", ".*", "a version that is missing or a list is 0 or its element"),
     ("create topics", ".*topicFilterType.*", r"answer\.1\..*", "an unknown filter type is the default"),
@@ -436,12 +437,16 @@ def outcome(side, case, request, number):
     return answers
 
 
-def answers_to(sides, case, request, number):
+def answers_to(sides, case, variant, request, number):
     """Returns the answers of both sides. The Java broker makes a stored message visible shortly after its answer, so
-    follow-up requests are repeated for a while if the answers differ."""
-    theirs, ours = (outcome(side, case, request, number) for side in sides)
+    follow-up requests are repeated for a while if the answers differ in a way that is not intended."""
+    # At the same time, because many variants wait for a message that never comes.
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        theirs, ours = pool.map(lambda side: outcome(side, case, request, number), sides)
     until = time.monotonic() + SETTLE
-    while theirs[0] == ours[0] and theirs != ours and time.monotonic() < until:
+    while theirs[0] == ours[0] and time.monotonic() < until:
+        if all(expected(case.name, variant, difference) for difference in differences(theirs, ours)):
+            break
         time.sleep(POLL)
         theirs, ours = (
             [first, *(side.answer(one, number) for one in case.after)]
@@ -482,7 +487,7 @@ def compare(checks, sides, only):
             if only and not re.search(only, f"{case.name}: {variant}"):
                 continue
             number, sent = number + 1, sent + 1
-            theirs, ours = answers_to(sides, case, request, number)
+            theirs, ours = answers_to(sides, case, variant, request, number)
             silent += "nothing" in theirs[0] and "nothing" in ours[0]
             if theirs == ours:
                 continue
@@ -502,7 +507,7 @@ def compare(checks, sides, only):
     for reason, count in meant.items():
         print(f"{count} differ as meant: {reason}")
     print(f"{number} requests to each")
-    if not only:
+    if not only or number > 1000:
         # Two sides that do not answer would be equal, too.
         checks.check(2 * silent < number, "most requests are answered", f"{silent} of {number} are not, by neither")
 
@@ -523,6 +528,9 @@ class Servers:
         self.processes.append(name_server.process)
         java_broker = f"127.0.0.1:{first + 3}"
         settings = ["enablePropertyFilter=true", "recallMessageEnable=true"]
+        # With the defaults, one thread of the Java broker spins after the first transaction, and another scans the
+        # whole timer wheel every second.
+        settings += ["transactionOpBatchInterval=3600000", "transactionOpMsgMaxSize=1", "timerFlushIntervalMs=30000"]
         arguments = ["broker", self.folder / "java-broker", first + 3, name_server.address, *settings]
         self.processes.append(java.program(self.folder, "java-broker", *arguments))
         ours, our_name_server = f"127.0.0.1:{first + 8}", f"127.0.0.1:{first + 9}"

@@ -58,11 +58,13 @@ E2E = [
 ]
 
 COMPAT = [
-    "java_differential.py",
-    "java_failover.py 1 --through-followers 1 --spread 0",
-    "clients.py",
+    "java_differential.py --only '^(?!commit a transaction)'",
+    # Most variants of this case wait to see that nothing is committed.
+    "java_differential.py --only '^commit a transaction'",
     "java_mixed.py",
+    "java_failover.py 1 --through-followers 1 --spread 0",
     "command_line.py --java",
+    "clients.py",
     # It takes the documented ports, which `raftmq local` would choose too.
     alone("classic.py"),
 ]
