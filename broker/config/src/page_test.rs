@@ -13,9 +13,8 @@ use crate::HostInfo;
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
 /// Precedes the tables of a name server.
 const NAMESRV_HEADING: &str = "\n## Name servers\n";
-/// Headers of tables that are generated as a whole.
+/// Header of the tables that are generated as a whole.
 const REFUSED_HEAD: &str = "| Refused | Why |";
-const NO_EFFECT_HEAD: &str = "| Why | Keys without effect |";
 
 /// Returns placeholders for values that depend on the machine.
 fn host_info() -> HostInfo {
@@ -41,7 +40,6 @@ fn updated_part<C: Clone>(text: &str, table: &Table<C>, config: &mut C) -> Strin
     while let Some(line) = old.next() {
         let rows = match line {
             REFUSED_HEAD => refused_rows(table),
-            NO_EFFECT_HEAD => no_effect_rows(table),
             _ => {
                 let row = match key_of(line) {
                     Some(key) => table.honoured(key).map(|row| row_of(row, config, line)),
@@ -100,20 +98,6 @@ fn refused_rows<C>(table: &Table<C>) -> Vec<String> {
     let rows = table.refused.iter();
     rows.map(|row| format!("| `{}={}` | {} |", row.name, row.value, row.why))
         .collect()
-}
-
-fn no_effect_rows<C>(table: &Table<C>) -> Vec<String> {
-    let honoured = |name: &&str| table.honoured(name).is_some();
-    let groups = table.no_effect.iter().copied().flatten();
-    let rows = groups.filter_map(|group| {
-        let names = group
-            .names
-            .split_whitespace()
-            .filter(|name| !honoured(name));
-        let names: Vec<String> = names.map(|name| format!("`{name}`")).collect();
-        (!names.is_empty()).then(|| format!("| {} | {} |", group.why, names.join(", ")))
-    });
-    rows.collect()
 }
 
 #[test]

@@ -25,19 +25,24 @@ pub(crate) struct ConfigArgs {
         short,
         long = "configFile",
         visible_alias = "config",
-        value_name = "FILE",
-        required = true
+        value_name = "FILE"
     )]
     config: Vec<PathBuf>,
     /// One key of the configuration, which overrides the files. May be given several times.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// Refuse unknown keys and unusable values in the files, instead of ignoring the harmless ones with a warning.
+    #[arg(long)]
+    strict: bool,
 }
 
 impl ConfigArgs {
     /// Loads the configuration, with warnings about it.
     pub(super) fn load(&self) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
-        BrokerConfig::load(&self.config, &self.set)
+        match self.strict {
+            true => BrokerConfig::load(&self.config, &self.set),
+            false => BrokerConfig::load_lenient(&self.config, &self.set),
+        }
     }
 
     /// Like [`Self::load`], for a broker that applies later changes to its files.
@@ -60,12 +65,29 @@ pub(crate) struct BrokerArgs {
     )]
     namesrv: Option<String>,
     /// Watch the files, and apply changed keys that can change while the broker runs. Use this only for files
-    /// that are replaced as a whole, such as those that Kubernetes mounts into a pod.
+    /// that are replaced as a whole, such as those that Kubernetes mounts into a pod. Implies --strict.
     #[arg(long, env = "RAFTMQ_FOLLOW_FILES")]
     follow_files: bool,
     /// Print the configuration with its defaults and stop.
-    #[arg(short, long = "printConfigItem")]
+    #[arg(
+        short,
+        long = "printConfigItem",
+        short_alias = 'm',
+        alias = "printImportantConfig"
+    )]
     print_config: bool,
+    /// Guides append these to the command line of mqbroker, which ignores them.
+    #[arg(hide = true, value_name = "KEY=VALUE", value_parser = ignored_key)]
+    ignored: Vec<String>,
+}
+
+/// Returns the key of an argument that can be ignored without harm.
+fn ignored_key(argument: &str) -> Result<String, &'static str> {
+    match argument.split_once('=') {
+        None => Err("name a configuration file with -c"),
+        Some((key, _)) if config::is_critical(key) => Err("put --set in front of it"),
+        Some((key, _)) => Ok(key.to_owned()),
+    }
 }
 
 /// Why a server command ended with an error.
@@ -97,6 +119,17 @@ pub(crate) async fn run(args: BrokerArgs) -> Result<(), ServerError> {
     }
     for warning in &warnings {
         tracing::warn!("{warning}");
+    }
+    for key in &args.ignored {
+        let text =
+            format!("the argument {key} has no effect, as in RocketMQ; put --set in front of it");
+        if args.config.strict || args.follow_files {
+            return Err(ConfigError {
+                problems: vec![text],
+            }
+            .into());
+        }
+        tracing::warn!("{text}");
     }
     let variable = env::var(NAMESRV_VARIABLE).ok();
     config.namesrv_addrs = name_servers(args.namesrv, config.namesrv_addrs, variable);

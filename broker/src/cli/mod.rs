@@ -304,7 +304,8 @@ mod tests {
             !unknown.contains(&error.kind())
         };
         for line in [
-            "raftmq broker",
+            "raftmq broker broker.conf",
+            "raftmq broker aclEnable=true",
             "raftmq bench produce",
             "raftmq bench produce -n 127.0.0.1:1 -b 127.0.0.1:2",
             "raftmq bench produce -b 127.0.0.1:1 --rate 0",

@@ -20,6 +20,12 @@ pub(crate) struct NamesrvArgs {
         value_name = "FILE"
     )]
     config: Option<PathBuf>,
+    /// Refuse unknown keys and unusable values in the file, instead of ignoring the harmless ones with a warning.
+    #[arg(long)]
+    strict: bool,
+    /// Guides pass this to mqnamesrv, which ignores it.
+    #[arg(short, long = "namesrvAddr", hide = true, conflicts_with = "strict")]
+    namesrv: Option<String>,
     /// Print the configuration with its defaults and stop.
     #[arg(short, long = "printConfigItem")]
     print_config: bool,
@@ -27,11 +33,17 @@ pub(crate) struct NamesrvArgs {
 
 pub(crate) async fn run(args: NamesrvArgs) -> Result<(), ServerError> {
     let (config, warnings) = match &args.config {
-        Some(path) => NamesrvConfig::load(path)?,
+        Some(path) if args.strict => NamesrvConfig::load(path)?,
+        Some(path) => NamesrvConfig::load_lenient(path)?,
         None => NamesrvConfig::parse("", "defaults")?,
     };
     for warning in &warnings {
         tracing::warn!("{warning}");
+    }
+    if args.namesrv.is_some() {
+        tracing::warn!(
+            "-n has no effect, as in RocketMQ; set bindAddress and listenPort in a file"
+        );
     }
     if args.print_config {
         return print(config.summary()).map_err(ServerError::Output);

@@ -10,7 +10,7 @@ use super::CommandLine;
 const PAGE: &str = include_str!("../../docs/command-line.md");
 
 /// Other documents that mention commands.
-const OTHER_PAGES: [&str; 16] = [
+const OTHER_PAGES: &[&str] = &[
     include_str!("../../../README.md"),
     include_str!("../../../CHANGELOG.md"),
     include_str!("../../../tests/README.md"),
@@ -22,11 +22,23 @@ const OTHER_PAGES: [&str; 16] = [
     include_str!("../../docs/errors.md"),
     include_str!("../../docs/first-hour.md"),
     include_str!("../../docs/guarantees.md"),
+    include_str!("../../docs/internals/failover.md"),
+    include_str!("../../docs/internals/http.md"),
+    include_str!("../../docs/internals/repair.md"),
     include_str!("../../docs/migration.md"),
     include_str!("../../docs/monitoring.md"),
     include_str!("../../docs/operations.md"),
     include_str!("../../docs/running.md"),
     include_str!("../../docs/sizing.md"),
+    include_str!("../../docs/console.md"),
+    include_str!("../../docs/disks.md"),
+    include_str!("../../docs/install.md"),
+    include_str!("../../docs/master-slave.md"),
+    include_str!("../../docs/networking.md"),
+    include_str!("../../docs/performance.md"),
+    include_str!("../../docs/recovery.md"),
+    include_str!("../../docs/server-commands.md"),
+    include_str!("../../docs/upgrade.md"),
 ];
 
 /// Subcommands that RocketMQ 5.5.0 registers with `mqadmin`.
@@ -85,7 +97,7 @@ fn commands_and_options_of_the_pages_exist() {
         .filter_map(|call| problem(&definition, call))
         .collect();
     assert!(problems.is_empty(), "{problems:#?}");
-    let others = OTHER_PAGES.into_iter().flat_map(calls);
+    let others = OTHER_PAGES.iter().copied().flat_map(calls);
     let problems: Vec<String> = others
         .filter_map(|call| command_of(&definition, call).err())
         .collect();

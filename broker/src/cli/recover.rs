@@ -33,7 +33,7 @@ pub(crate) struct RecoverArgs {
     compare: Vec<PathBuf>,
     /// Make this broker the only member of its group. Without this option, the command only shows what
     /// the log has.
-    #[arg(long)]
+    #[arg(long, requires = "config")]
     only_survivor: bool,
     /// Do not ask, and accept that acknowledged messages may be lost.
     #[arg(long, requires = "only_survivor")]
