@@ -83,6 +83,8 @@ pub struct NodeView {
     pub last_index: u64,
     /// Term of that entry. Logs are compared by this term first, then by length.
     pub last_term: u64,
+    /// Index of the newest entry that was deleted; 0 when the log is complete.
+    pub purged_index: u64,
     /// End of the log. Unit: physical offset; 0 when not reported.
     pub log_end: u64,
     /// Store time of the newest applied message. Unit: ms since 1970; 0 when there is none or it is not reported.
@@ -126,6 +128,7 @@ impl NodeView {
         let level = Self {
             last_index: other.last_index,
             last_term: other.last_term,
+            purged_index: other.purged_index,
             log_end: other.log_end,
             newest_message_ms: other.newest_message_ms,
             ..self.clone()
@@ -153,6 +156,7 @@ impl From<admin::NodeStatus> for NodeView {
             term: status.term,
             last_index: status.last_index.unwrap_or(0),
             last_term: status.last_term,
+            purged_index: status.purged_index.unwrap_or(0),
             log_end: status.log_end,
             newest_message_ms: status.newest_message_ms,
             members: members

@@ -92,7 +92,7 @@ impl Advisor<'_> {
         if has_lost_most_disks(group) {
             return Some(format!(
                 "decide what to save: most disks of group {} are lost. See \"Most disks are lost\" in \
-                 operator/docs/clusters.md",
+                 operator/docs/recovery.md",
                 group.name
             ));
         }
@@ -116,6 +116,7 @@ impl Advisor<'_> {
                  says what may be lost"
                     .to_owned(),
             ),
+            "VolumesCopied" => Some("make this copy independent: VolumesCopied above has the command".to_owned()),
             "QuorumLost" => Some(
                 "bring the lost volumes back, or continue with what is left: QuorumLost above has \
                  the command, and says what may be lost"

@@ -25,7 +25,8 @@ pub(super) fn unavailable(formed: Formed<'_>, status: &GroupStatus) -> Option<Fi
     let Some(leader) = &status.leader else {
         let lost = recovery::all_lost(group, status.bootstrap.as_ref(), seats);
         let finding = lost.or_else(|| match formed.cluster.spec.mode {
-            Mode::Raft => recovery::quorum_lost(group, seats),
+            Mode::Raft => recovery::volumes_copied(group, seats)
+                .or_else(|| recovery::quorum_lost(group, seats)),
             Mode::MasterSlave => slaves::master_down(formed),
         });
         return Some(finding.unwrap_or_else(|| no_leader(group, seats)));
@@ -139,7 +140,8 @@ pub(super) fn trouble(
     status: &GroupStatus,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    findings.extend(strangers(group, seats));
+    let copied = recovery::volumes_copied(group, seats).filter(|_| status.leader.is_none());
+    findings.extend(copied.or_else(|| strangers(group, seats)));
     let Some(bootstrap) = &status.bootstrap else {
         return findings;
     };

@@ -110,10 +110,9 @@ impl Formed<'_> {
             is_other && seat.is_well()
         });
         let others: Vec<&Seat> = others.collect();
-        let last_index = |seat: &Seat| seat.view.as_ref().map(|view| view.last_index);
         let to = others
             .iter()
-            .max_by_key(|seat| (seat.is_wanted, last_index(seat)))?;
+            .max_by_key(|seat| (seat.is_wanted, seat.log_extent()))?;
         let step = self.ask(lead, Change::Transfer(to.node_id));
         // The voter with the longest log may be unable to lead, as with a full disk. The leader knows which ones can.
         let has_failed = self.failures.iter().any(|failure| failure.is_of(&step));

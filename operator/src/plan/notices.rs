@@ -9,7 +9,7 @@ use super::drain;
 use super::findings::NOT_READY;
 use super::hibernation::{HIBERNATED, HIBERNATING};
 use super::live::REFUSED;
-use super::recovery::{NOT_ACCEPTED, QUORUM_LOST, RECOVERING};
+use super::recovery::{NOT_ACCEPTED, QUORUM_LOST, RECOVERING, VOLUMES_COPIED};
 use super::removal::REMOVING;
 use super::roll::{RESIZING, ROLLING, STOPPED};
 use super::slaves::{MASTER_DOWN, PROMOTING};
@@ -29,7 +29,7 @@ const LIFECYCLE: [&str; 9] = [
 ];
 
 /// Reasons of condition Available that need a decision.
-const DECISIONS: [&str; 3] = [LATER_LEADER_AWAY, MASTER_DOWN, QUORUM_LOST];
+const DECISIONS: [&str; 4] = [LATER_LEADER_AWAY, MASTER_DOWN, QUORUM_LOST, VOLUMES_COPIED];
 
 /// An Event to publish.
 #[derive(Debug, Clone, PartialEq, Eq)]

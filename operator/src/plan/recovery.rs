@@ -1,5 +1,5 @@
 //! Recovery of a group that has lost its quorum for good: one broker continues alone after a person has accepted the
-//! loss of messages. Pure.
+//! loss of messages. A copy of another cluster's volumes becomes independent in the same way. Pure.
 //!
 //! ```text
 //!  1 the status says which broker has most, and what to confirm     2 a person confirms it at the pod
@@ -7,8 +7,8 @@
 //!  5 it leads: the others get new node ids and volumes, and join as new members do
 //! ```
 //! Invariants, whatever the observed state:
-//! - F1: no broker continues alone without a person's consent that names the end of its log, nor while enough voters
-//!   run to elect a leader.
+//! - F1: no broker continues alone without a person's consent that names the end of its log or its copied folder, nor
+//!   while enough voters run to elect a leader.
 //! - F2: the volumes of the others are not given up before that broker leads.
 //! - F3: a group that has lost everything is not formed again without a person's consent, nor while one of its brokers
 //!   may still have a log.
@@ -28,6 +28,8 @@ use super::seats::{Seat, newest_leader};
 
 /// Reason when too many disks are lost for a leader to be elected.
 pub(super) const QUORUM_LOST: &str = "QuorumLost";
+/// Reason when the volumes come from a cluster at other addresses.
+pub(super) const VOLUMES_COPIED: &str = "VolumesCopied";
 /// Reason when a requested operation may lose messages and that was not accepted.
 pub(super) const NOT_ACCEPTED: &str = "LossNotAccepted";
 /// Reason while a broker becomes the only member of its group.
@@ -58,7 +60,7 @@ impl<'a> SurvivingLogs<'a> {
         let has_log =
             |seat: &Seat, view: &NodeView| view.initialized && !seat.disk_lost && !seat.is_former();
         let logs = views().filter(|(seat, view)| has_log(seat, view));
-        let (seat, view) = logs.max_by_key(|(_, view)| place(view))?;
+        let (seat, view) = logs.max_by_key(|(seat, view)| (place(view), seat.log_extent()))?;
         let (mut voters, mut present, mut lost) = (0, 0, Vec::new());
         for voter in view.members.iter().filter(|member| member.votes) {
             voters += 1;
@@ -81,7 +83,16 @@ impl<'a> SurvivingLogs<'a> {
 
     /// Whether enough voters are running to elect a leader.
     fn can_elect(&self) -> bool {
-        self.present > self.voters / 2
+        self.present > self.voters / 2 && self.origin().is_none()
+    }
+
+    /// Returns the address that the log has for its own broker, if that is not where it runs. Such brokers stay away
+    /// from the group in their logs. A single voter records its new address by itself.
+    fn origin(&self) -> Option<&str> {
+        let (view, mut members) = (self.view, self.view.members.iter());
+        let own = members.find(|member| member.id == view.node_id)?;
+        let is_elsewhere = service_of(&own.address)? != service_of(&view.raft_address)?;
+        (is_elsewhere && self.voters > 1).then_some(&own.address)
     }
 
     /// Whether too few voters are left to elect a leader, even if all those that are down come back.
@@ -136,6 +147,11 @@ pub(super) fn place(view: &NodeView) -> (u64, u64) {
     (view.last_term, view.last_index)
 }
 
+/// Returns the Service and the namespace in the address of a pod.
+fn service_of(raft_address: &str) -> Option<&str> {
+    Some(raft_address.split_once('.')?.1)
+}
+
 fn has_disk_of(view: &NodeView, member: &Member) -> bool {
     member.incarnation.is_empty() || member.incarnation == view.incarnation
 }
@@ -144,6 +160,36 @@ fn has_disk_of(view: &NodeView, member: &Member) -> bool {
 /// does not report where its log ends.
 pub(super) fn consent(view: &NodeView) -> Option<String> {
     (view.log_end > 0).then(|| format!("lose-after-{}", view.log_end))
+}
+
+/// Returns the text by which a person makes a copy independent. It names the folder, and so holds only once.
+fn consent_to_copy(view: &NodeView) -> String {
+    format!("copy-{}", view.incarnation)
+}
+
+/// Reports that a group runs on copies of another group's volumes, and the step that makes it independent.
+pub(super) fn volumes_copied(group: &GroupId, seats: &[Seat]) -> Option<Finding> {
+    let remains = SurvivingLogs::of(seats)?;
+    let (origin, pod) = (remains.origin()?, &remains.seat.pod);
+    let step = match seats.iter().find(|seat| seat.view.is_none()) {
+        Some(silent) => format!(
+            "The next step is named once {} runs, which may have most of the log",
+            silent.pod
+        ),
+        None => format!(
+            "To make it independent with the log of {pod}, which is the most complete, and new volumes for the others: \
+             `kubectl -n {} annotate --overwrite pod {pod} {ANNOTATION_RECOVER}={}`",
+            group.namespace,
+            consent_to_copy(remains.view)
+        ),
+    };
+    Some(Finding {
+        reason: VOLUMES_COPIED,
+        message: format!(
+            "group {} has copied volumes, and stays away from their cluster at {origin}. {step}",
+            group.group
+        ),
+    })
 }
 
 /// Reports that a group can no longer elect a leader, and the options.
@@ -222,7 +268,8 @@ fn chosen(world: &GroupWorld, seats: &[Seat]) -> Option<Recovery> {
         let view = seat.view.as_deref().filter(|_| is_there)?;
         let accepted = world.pods.get(&seat.pod)?.recover.as_ref()?;
         let has_most = view.initialized && place(view) == place(remains.view);
-        let is_accepted = consent(view).as_ref() == Some(accepted);
+        let is_accepted = consent(view).as_ref() == Some(accepted)
+            || remains.origin().is_some() && *accepted == consent_to_copy(view);
         (has_most && is_accepted).then(|| Recovery {
             pod: seat.pod.clone(),
             incarnation: view.incarnation.clone(),

@@ -1,5 +1,6 @@
 //! Assigns seats: pods, their node ids, and the reports of their brokers. Pure.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -42,6 +43,12 @@ impl Seat {
             .as_ref()
             .filter(|_| !self.disk_lost && !self.is_former());
         view.is_some_and(|view| view.ready)
+    }
+
+    /// Orders healthy members by their logs: what was purged never comes back, while the end catches up.
+    pub(super) fn log_extent(&self) -> Option<(Reverse<u64>, u64)> {
+        let view = self.view.as_ref()?;
+        Some((Reverse(view.purged_index), view.last_index))
     }
 
     /// Whether its broker is a healthy member of the group.

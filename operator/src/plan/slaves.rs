@@ -79,9 +79,8 @@ fn successor<'a>(formed: Formed<'a>, master: &str) -> Option<&'a Seat> {
         let is_other = seat.pod != master && pod.is_some_and(|pod| !pod.replace);
         is_other && seat.is_well() && is_kept(formed, seat)
     };
-    let last_index = |seat: &Seat| seat.view.as_ref().map(|view| view.last_index);
     let slaves = formed.seats.iter().filter(may);
-    slaves.max_by_key(|seat| (seat.is_wanted, last_index(seat)))
+    slaves.max_by_key(|seat| (seat.is_wanted, seat.log_extent()))
 }
 
 /// Returns the step that makes the broker of a seat the master. With `accepted_end`, this works without an answer from

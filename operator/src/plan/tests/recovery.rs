@@ -162,3 +162,37 @@ fn the_longest_log_is_that_of_the_later_term() {
                  newest of 2023-11-14T22:13:20Z";
     assert!(message.contains(words), "{message}");
 }
+
+#[test]
+fn copied_volumes_wait_for_the_one_step_that_the_status_names() {
+    let at = |id: u64, namespace: &str| {
+        format!(
+            "orders-broker-a-{}.orders-broker-a-peers.{namespace}.svc:40911",
+            id - 1
+        )
+    };
+    let views = [1, 2, 3].map(|id| {
+        let mut view = formed(id, Role::Follower);
+        (view.ready, view.raft_address) = (false, at(id, "mq"));
+        view.purged_index = if id == 2 { 0 } else { 3 };
+        for member in &mut view.members {
+            member.address = at(member.id, "production");
+        }
+        view
+    });
+    let early = pass(&settled(), &world(&views[..2]));
+    assert!(!condition(&early.status, "Available").2.contains("annotate"));
+    let mut world = world(&views);
+    let plan = pass(&settled(), &world);
+    let (_, reason, message) = condition(&plan.status, "Available");
+    assert_eq!(reason, "VolumesCopied");
+    assert!(
+        message.contains("pod orders-broker-a-1 raftmq.io/recover=copy-i2`"),
+        "{message}"
+    );
+    assert_eq!(plan.status.groups[0].recovery, None);
+    let pods = &mut world.groups.get_mut("broker-a").unwrap().pods;
+    pods.get_mut(&pod(1)).unwrap().recover = Some("copy-i2".to_owned());
+    let plan = pass(&plan.status, &world);
+    assert_eq!(plan.status.groups[0].recovery.as_ref().unwrap().pod, pod(1));
+}

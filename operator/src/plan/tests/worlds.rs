@@ -29,6 +29,7 @@ pub(super) fn fresh(node_id: u64) -> NodeView {
         last_index: 0,
         last_term: 0,
         log_end: 0,
+        purged_index: 0,
         newest_message_ms: 0,
         members: vec![],
         incarnation: format!("i{node_id}"),
