@@ -49,7 +49,6 @@ impl Bed {
         let (id, properties) = (self.sent, properties.to_owned());
         let (mut client, broker) = self.client();
         let send = async move {
-            // A new group raises its feature level after a moment.
             while !matches!(
                 client.send_as(&broker, 0, id, &properties).await,
                 Outcome::Done(_)

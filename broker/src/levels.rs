@@ -3,6 +3,8 @@
 //! Members report the level that they support when the leader connects to them, and count only while they are
 //! connected. A member that disconnects before the raise and comes back as an older release stops with an
 //! error that names the level. To keep a downgrade possible, set `raftFeatureLevelMax`.
+//!
+//! A new group has nothing to go back to. It starts at the level of the members that run, before it is ready.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::{handler, node::Node};
 
-/// Interval between checks while members may support a higher level. A new group gets its level within one.
+/// Interval between checks while members may support a higher level.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval while there is nothing to raise, and back-off after a failure.
 const REST_INTERVAL: Duration = Duration::from_secs(2);
@@ -34,18 +36,32 @@ pub(crate) async fn run(node: Arc<Node>) {
         let Some(next) = next_level(level, wanted, common) else {
             continue;
         };
-        let raised = handler::propose(&node, Command::RaiseLevel { level: next }).await;
-        match raised {
-            Ok(_) => tracing::info!(level = next, "feature level raised"),
-            // The outcome may be unknown. The next check finds out.
-            Err(refusal) => {
-                tracing::warn!(
-                    level = next,
-                    remark = refusal.remark,
-                    "failed to raise the feature level"
-                );
-                sleep(REST_INTERVAL).await;
-            }
+        raise(&node, next).await;
+    }
+}
+
+/// Gives a new group its first level. Returns when that is done, or this node no longer leads.
+pub(crate) async fn set_initial(node: &Node) {
+    while node.is_serving() && node.machine.is_new() {
+        let wanted = node.config().raft.feature_level_max;
+        match next_level(LEVEL_MIN, wanted, Some(node.consensus.connected_level())) {
+            Some(level) => raise(node, level).await,
+            None => return,
+        }
+    }
+}
+
+async fn raise(node: &Node, level: u8) {
+    match handler::propose(node, Command::RaiseLevel { level }).await {
+        Ok(_) => tracing::info!(level, "feature level raised"),
+        // The outcome may be unknown. The next check finds out.
+        Err(refusal) => {
+            tracing::warn!(
+                level,
+                remark = refusal.remark,
+                "failed to raise the feature level"
+            );
+            sleep(REST_INTERVAL).await;
         }
     }
 }

@@ -1,6 +1,6 @@
 //! RaftMQ's broker process: a RocketMQ-compatible broker whose Raft log is the commit log.
 //!
-//! `broker/README.md` is the architecture page: code map, flows, invariants, decisions.
+//! `broker/README.md` gives an overview of the architecture; `broker/docs/internals` has the details.
 
 mod broker;
 pub mod cli;
@@ -37,6 +37,7 @@ mod selectors;
 mod server;
 mod session;
 mod stats;
+mod successor;
 mod timers;
 mod transactions;
 

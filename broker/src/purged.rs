@@ -28,6 +28,22 @@ pub(crate) async fn consumer_may_skip(node: &Arc<Node>, topic: &str, queue_id: u
         || may_skip(node, topic, queue_id, u64::MAX).await
 }
 
+/// Returns whether an offset that a search by time has found is the first of its queue only in this leader's log.
+/// A consumer that began there would skip messages.
+pub(crate) async fn cuts_search_short(
+    node: &Arc<Node>,
+    topic: &str,
+    queue_id: u32,
+    found: u64,
+) -> bool {
+    found > 0
+        && node.machine.log().purged_id().is_some()
+        && min_offset(node, topic, queue_id)
+            .await
+            .is_none_or(|min| found <= min)
+        && !consumer_may_skip(node, topic, queue_id).await
+}
+
 /// Returns whether this leader may give up the messages of a queue that it has purged below the offset `below`.
 /// Otherwise the caller tries again later; a voter that has some of them is asked to take over.
 pub(crate) async fn may_skip(node: &Arc<Node>, topic: &str, queue_id: u32, below: u64) -> bool {
@@ -111,13 +127,18 @@ fn hand_over(node: &Node, voter: u64) {
     let Ok(turn) = Arc::clone(&node.peer_logs.leaving).try_lock_owned() else {
         return;
     };
+    if !node.is_serving() {
+        return;
+    }
     let consensus = Arc::clone(&node.consensus);
     tokio::spawn(async move {
         tracing::warn!(
             voter,
             "another node has messages that are needed and were purged here; handing over to it"
         );
-        if let Err(error) = consensus.transfer_leader(Some(voter)).await {
+        if let Err(error) = consensus.transfer_leader(Some(voter)).await
+            && consensus.role_now().serving
+        {
             tracing::warn!(%error, "failed to hand over; these messages wait");
             sleep(HAND_OVER_PAUSE).await;
         }

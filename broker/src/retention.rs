@@ -26,7 +26,8 @@ use tokio::{
 };
 
 use crate::{
-    checkpoint::RollPoint, host::blocking, machine::Machine, node::Node, schedule, timers::Upcoming,
+    checkpoint::RollPoint, host::blocking, machine::Machine, node::Node, schedule, successor,
+    timers::Upcoming,
 };
 
 /// Interval between cleanups. RocketMQ's `cleanResourceInterval`, 10 s.
@@ -247,7 +248,7 @@ async fn leave_damaged_index(node: &Node, left: &mut Option<Instant>) {
         return;
     }
     *left = Some(Instant::now());
-    match consensus.transfer_leader(None).await {
+    match successor::hand_over(node).await {
         Ok(leader) => tracing::warn!(
             leader,
             "the consume queue is damaged; another node leads now"

@@ -60,6 +60,7 @@ use crate::{
     raft::{Consensus, ConsensusParts},
     server::{self, ForwardedRequests, serve_further_ports},
     status::NodeAddresses,
+    successor,
 };
 
 /// Timeout for committing gathered consumer offsets; without a quorum this would never finish.
@@ -289,7 +290,7 @@ async fn hand_over(broker: &Broker, clock: &StopClock) {
         .await;
     let voters = consensus.status().borrow().voters.len();
     if broker.is_serving() && voters > 1 {
-        let transfer = consensus.transfer_leader(None);
+        let transfer = successor::hand_over(&broker.node);
         match clock
             .step("transfer the leadership", HAND_OVER_TIMEOUT, transfer)
             .await

@@ -117,6 +117,7 @@ async fn round(node: &Arc<Node>, sessions: &Sessions, turn: &mut usize) {
                 Ok(Some(_)) => {}
                 Ok(None) => {
                     if purged::may_skip(node, TRANSACTION_HALF_TOPIC, 0, pending.0 + 1).await {
+                        node.metrics.log.messages_skipped_total.inc();
                         give_up(node, &pending, None).await;
                     }
                 }

@@ -1,19 +1,19 @@
 #!/usr/bin/env python3
-"""mishaps.py [CASE...]: copied folders, uneven purging, small volumes, differing names and slow starts lose nothing."""
+"""mishaps.py [CASE...]: uneven purging, small volumes, differing names and slow starts lose nothing."""
 
 import contextlib
 import http.client
 import json
 import os
-import shutil
 import signal
 import sys
 import time
 
+import grpc
+
 import cluster as e2e
 import configured
 import disks
-import grpc
 import remoting
 
 SEND, UPDATE_CONFIG, CLUSTER_INFO, POP = 10, 25, 106, 200050
@@ -32,41 +32,6 @@ def send(at, topic, body=b"x", **properties):
 def end_of(group, topic):
     with contextlib.suppress(remoting.Failed):
         return remoting.queue_bounds(address(group), topic, 0)[1]
-
-
-def copied_group(checks):
-    with configured.running_brokers(SMALL) as original, e2e.temporary_folder() as folder:
-        remoting.create_topic(address(original), "T", 1)
-        for _ in range(20):
-            send(address(original), "T")
-        original.await_all_equal()
-        original.stop()
-        copy = configured.Brokers(folder, SMALL)
-        shutil.copytree(original.data, copy.data, dirs_exist_ok=True)
-        # Alone, this broker would give its vote to any copy that asks.
-        original.restart("n1")
-        term = e2e.await_that("the original", 30, lambda: original.status("n1"))["term"]
-        try:
-            for name in copy.all_nodes:
-                copy.restart(name)
-            for name in copy.all_nodes:
-                e2e.await_that(name, 30, lambda name=name: copy.status(name))
-            time.sleep(4)
-            checks.check(original.status("n1")["term"] == term, "copies start no election in the original group")
-            reasons = [copy.status(name)["notReadyReason"] or "" for name in copy.all_nodes]
-            checks.check(all("raftmq recover" in text for text in reasons), "copies name the next step", reasons)
-            original.restart("n2")
-            original.restart("n3")
-            original.await_ready()
-            copy.stop()
-            file = str(copy.folder / "n1.conf")
-            configured.run_tool(e2e.binary(), "recover", "--only-survivor", "--accept-loss", "-c", file)
-            copy.restart("n1")
-            send(address(copy), "T")
-            ends = end_of(original, "T"), end_of(copy, "T")
-            checks.check(ends == (20, 21), "a recovered copy has all messages and is independent", ends)
-        finally:
-            copy.stop()
 
 
 def lead(group, name):
@@ -100,7 +65,8 @@ def short_leader(checks, prepare=None):
 def purge_and_lead(group, short):
     """Fills the disk of one node until it deletes unexpired messages, and makes it the leader."""
     filler = group.data / short / "filler"
-    remoting.ask(address(group, short), UPDATE_CONFIG, {}, b"diskMaxUsedSpaceRatio=50\ndiskSpaceCleanForciblyRatio=50\n")
+    ratios = b"diskMaxUsedSpaceRatio=50\ndiskSpaceCleanForciblyRatio=50\n"
+    remoting.ask(address(group, short), UPDATE_CONFIG, {}, ratios)
     filler.write_bytes(bytes(40 << 20))
     e2e.await_that("a purge", 30, lambda: remoting.queue_bounds(address(group, short), "T", 0)[0] > 0)
     filler.unlink()
@@ -153,8 +119,15 @@ def small_volume(checks):
     with configured.running_brokers(settings, volumes(256), count=1) as group:
         at = address(group)
         remoting.create_topic(at, "T", 1)
+        remoting.create_group(at, "e2e_pull")
+        remoting.commit_offset(at, "e2e_pull", "T", 0, 0)
         for _ in range(300):
             e2e.await_that("room for a message", 30, lambda: accepts(at))
+        first = remoting.queue_bounds(at, "T", 0)[0]
+        with contextlib.closing(remoting.Connection(at)) as connection:
+            remoting.pull(connection, "T", 0, 0)
+        skipped = group.metric("n1", "raftmq_messages_skipped_total")
+        checks.check(0 < first <= skipped < 300, "messages that a group misses are counted", (first, skipped))
         checks.check(end_of(group, "T") == 300, "a volume smaller than a segment takes more than its size")
 
 
@@ -219,7 +192,6 @@ def slow_start(checks):
 
 
 CASES = [
-    copied_group,
     short_log_pull,
     short_log_pop,
     short_log_delays,

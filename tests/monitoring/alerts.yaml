@@ -123,6 +123,33 @@ tests:
               description: Messages there cannot be read from this broker.
               runbook: broker/docs/monitoring.md#raftmqrepairfailed
 
+  - name: messages that were skipped, timers and retries that were lost; an old loss is no alert
+    interval: 30s
+    input_series:
+      - {series: 'raftmq_messages_skipped_total{instance="1"}', values: '0x4 7x10'}
+      - {series: 'raftmq_timers_lost_total{instance="2"}', values: '0x4 1x10'}
+      - {series: 'raftmq_pops_lost_total{instance="3"}', values: '0x4 1x10'}
+      - {series: 'raftmq_messages_skipped_total{instance="4"}', values: '7x14'}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: RaftmqMessagesLost
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 1}
+            exp_annotations:
+              summary: 1 has skipped messages that it no longer has
+              description: They were deleted or damaged before they were delivered.
+              runbook: broker/docs/monitoring.md#raftmqmessageslost
+          - exp_labels: {severity: critical, instance: 2}
+            exp_annotations:
+              summary: 2 has skipped messages that it no longer has
+              description: They were deleted or damaged before they were delivered.
+              runbook: broker/docs/monitoring.md#raftmqmessageslost
+          - exp_labels: {severity: critical, instance: 3}
+            exp_annotations:
+              summary: 3 has skipped messages that it no longer has
+              description: They were deleted or damaged before they were delivered.
+              runbook: broker/docs/monitoring.md#raftmqmessageslost
+
   - name: disks. One fills at 5 % an hour, one as fast but far from full, one moves up and down at two thirds
     interval: 5m
     input_series:

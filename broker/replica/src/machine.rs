@@ -13,7 +13,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use raftmq_state::{ApplyError, EntryPosition, Output, Reply, State};
+use raftmq_remoting::name::SCHEDULE_TOPIC;
+use raftmq_state::{ApplyError, EntryPosition, Output, Reply, State, level::LEVEL_MIN};
 use raftmq_store::{
     CommitLog, StoreError,
     index::{IndexUnit, QueueIndex},
@@ -215,6 +216,12 @@ impl Machine {
     #[must_use]
     pub fn level(&self) -> u8 {
         self.level.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether no leader has set up the group yet. The first one raises the feature level, if it may, and then
+    /// creates the system topics.
+    pub fn is_new(&self) -> bool {
+        self.level() == LEVEL_MIN && self.state().topic(SCHEDULE_TOPIC).is_none()
     }
 
     /// Reads the bytes of one stored message record, as committed: offset fields are still zero.

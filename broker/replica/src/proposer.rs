@@ -37,7 +37,7 @@ const ENTRY_BYTES: usize = 256 << 10;
 /// Maximum number of commands in one entry; bounds how long one apply holds the state lock.
 const ENTRY_COMMANDS_MAX: u32 = 4096;
 /// Maximum number of entries in flight. With real processes, four gave a quarter more throughput than
-/// two (`broker/README.md`, Measured); more was not measured.
+/// two; more was not measured.
 const IN_FLIGHT_MAX: usize = 4;
 /// Maximum size of all waiting commands. Beyond it, clients are told that the broker is busy. A single
 /// command may be this large, and an entry that the log rejects would end Raft.

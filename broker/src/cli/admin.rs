@@ -30,7 +30,7 @@ const NEAR_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum AdminCommand {
     /// Show what a broker knows about its group.
     Status(StatusArgs),
-    /// Add a new broker: it receives the log, and votes once it has it.
+    /// Add a new or moved broker: it receives the log, and votes once it has it.
     Add(AddArgs),
     /// Replace a lost broker with a new one.
     Replace(ReplaceArgs),

@@ -27,7 +27,7 @@ pub(crate) struct AddArgs {
     #[command(flatten)]
     pub(super) group: GroupArgs,
     /// HTTP port of the new broker. It runs with raftFormGroup=admin, an empty data folder and a node
-    /// id that the group has never had.
+    /// id that the group has never had. Or that of a voter that has moved to another address with its data.
     #[arg(value_name = "HOST:PORT")]
     pub(super) node: String,
 }
@@ -61,7 +61,21 @@ pub(super) async fn run(
         return Err(AdminClientError::Refused("replace", reason));
     }
     let id = new.node_id;
-    if !voters(&status).contains(&id) {
+    let has_moved = has_moved(&status, &new)?;
+    if has_moved {
+        // As a learner it proves that it has the log, in case its folder is an older copy.
+        let request = ChangeMembershipRequest {
+            voters: voters(&status)
+                .into_iter()
+                .filter(|voter| *voter != id)
+                .collect(),
+            expected_voters: voters(&status).into_iter().collect(),
+            force: false,
+        };
+        let changed = client.change_membership(request).await;
+        changed.map_err(|error| refused("remove its old address", &error))?;
+    }
+    if has_moved || !voters(&status).contains(&id) {
         add_learner(&mut client, new).await?;
         await_log(address, id).await?;
     }
@@ -86,6 +100,27 @@ pub(super) async fn run(
 
 fn voters(status: &NodeStatus) -> BTreeSet<u64> {
     status.voters.iter().map(|member| member.id).collect()
+}
+
+/// Returns whether a broker is a voter that the group looks for at another address.
+///
+/// # Errors
+/// When that voter answers there.
+fn has_moved(status: &NodeStatus, new: &NodeStatus) -> Result<bool, AdminClientError> {
+    let id = new.node_id;
+    let address = new.addresses.as_ref().map(|addresses| &addresses.raft);
+    let voter = status.voters.iter().find(|voter| voter.id == id);
+    let Some(voter) = voter.filter(|voter| !new.ready && Some(&voter.address) != address) else {
+        return Ok(false);
+    };
+    if status.peers.iter().any(|peer| peer.id == id && peer.silent) {
+        return Ok(true);
+    }
+    let reason = format!(
+        "node {id} still answers at {}, so this broker is a copy. To move the node, stop it there first",
+        voter.address
+    );
+    Err(AdminClientError::Refused("add", reason))
 }
 
 /// Returns why a broker must not join the group. One with the node id of another voter would be mistaken for it.

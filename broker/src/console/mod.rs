@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use raftmq_console::{Access, MemberChange, Question, Recipient, Report, Settings};
-use raftmq_remoting::{RemotingCommand, RequestCode, body};
+use raftmq_remoting::{RemotingCommand, body};
 use raftmq_store::{StoreError, timer::TimerUnit};
 use tokio::{
     sync::watch,
@@ -31,11 +31,9 @@ use crate::{
     raft::ForwardError,
     server::{call, call_leader},
     status::{RaftRole, RaftStatus},
+    successor::MEMBER_REPORT,
 };
 
-/// Request code by which a console queries a member through its Raft port. Not one of RocketMQ's;
-/// clients that send it get no response.
-pub(crate) const MEMBER_REPORT: RequestCode = RequestCode(0x5252);
 /// Timeout for a response of the leader that a page needs.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for a member's report; the console gives up sooner.

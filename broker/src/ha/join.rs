@@ -176,7 +176,8 @@ fn judge(status: &RaftStatus, newcomer: &Newcomer) -> Result<Step, String> {
                 .iter()
                 .any(|peer| peer.id == id && peer.answers)
         };
-        if !is_itself && answers(other.id) {
+        // If it has this very disk, the newcomer is a copy. A slave that has moved stops answering within seconds.
+        if answers(other.id) {
             return Err(format!(
                 "{shared} is in use by another slave, which is running: node {} at {}",
                 other.id, other.address
@@ -252,7 +253,9 @@ mod tests {
 
     #[test]
     fn a_slave_that_comes_back_is_found_where_it_is_now() {
-        let status = status(&[10_005, 20_005]);
+        let copy = judge(&status(&[10_005]), &newcomer(10_005, "disk-10005", "c:1"));
+        assert!(copy.unwrap_err().contains("node id 10005 is in use"));
+        let status = status(&[20_005]);
         let again = judge(&status, &newcomer(10_005, "disk-10005", "a:1"));
         assert_eq!(again, Ok(Step::default()));
         let moved = judge(&status, &newcomer(10_005, "disk-10005", "c:1"));
@@ -262,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_former_master_is_the_slave_that_the_group_knows() {
-        let mut status = status(&[10_005, 20_005]);
+        let mut status = status(&[20_005]);
         status.learners[0].incarnation.clear();
         let judge = |address: &str| judge(&status, &newcomer(10_005, "disk", address));
         assert_eq!(judge("a:1"), Ok(Step::default()));

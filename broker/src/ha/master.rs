@@ -1,4 +1,4 @@
-//! Tasks of the master in master-slave mode. It tells its slaves its address, and becomes a slave itself if
+//! Tasks of the master in master-slave mode. It becomes a slave itself if
 //! another broker was promoted in its place. It checks for that before it serves, and a `SYNC_MASTER` also
 //! before it counts silent slaves as in sync again.
 
@@ -47,7 +47,6 @@ pub(crate) async fn run(broker: Arc<Broker>) -> Result<(), RunError> {
             sleep(CHECK_INTERVAL).await;
             continue;
         }
-        tell_address(&broker).await;
         let config = Arc::clone(&broker.config());
         let (consensus, net) = (broker.consensus(), &broker.part.net);
         looks = looks.wrapping_add(1);
@@ -102,26 +101,6 @@ fn tell(found: &Place, is_in_doubt: bool, name: &str, reasons: &mut Reasons) {
              sync again only when this is ruled out"
         ),
         _ => {}
-    }
-}
-
-/// Writes this broker's address into the log if it has changed, as it does when a container moves. Slaves
-/// find it there.
-async fn tell_address(broker: &Broker) {
-    let address = broker.config().ha_address();
-    let is_told = {
-        let status = broker.consensus().status();
-        let status = status.borrow();
-        let own = status
-            .voters
-            .iter()
-            .find(|voter| voter.id == status.node_id);
-        // A group with several voters keeps their addresses.
-        status.voters.len() > 1 || own.is_none_or(|own| own.address == address)
-    };
-    let changes = broker.consensus().changes();
-    if !is_told && let Err(error) = changes.move_to(address).await {
-        tracing::warn!(%error, "failed to tell the slaves the new address of their master");
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) mod join;
 pub(crate) mod master;
 pub(crate) mod part;
 pub(crate) mod promote;
+pub(crate) mod relocation;
 mod silence;
 pub(crate) mod slave;
 pub(crate) mod turn;

@@ -23,7 +23,7 @@ use super::{
 use crate::{
     broker::Broker,
     http::{AdminError, Promotion},
-    raft::ChangeError,
+    raft::{ChangeError, Location},
     run::{Claim, RunError, check_promotion},
     status::{RaftRole, RaftStatus},
 };
@@ -164,6 +164,10 @@ fn candidates(broker: &Broker) -> Vec<String> {
 /// When no possible leader answers.
 async fn ask(broker: &Broker, is_question: bool, limit: Duration) -> Result<HandedOver, String> {
     let consensus = broker.consensus();
+    if consensus.location().await != Location::Confirmed {
+        // If this broker is a copy, the master would hand over to the original.
+        return Err("its master has not reached this broker at its present address".to_owned());
+    }
     let successor = Successor {
         node_id: broker.config().raft.self_id,
         is_question,

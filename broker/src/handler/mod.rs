@@ -318,12 +318,7 @@ async fn route(broker: &Arc<Broker>, request: &Request) -> Handled {
         RequestCode::UNLOCK_BATCH_MQ => apart(lock::unlock(broker, request)).await,
         RequestCode::QUERY_CONSUMER_OFFSET => apart(offset::query(broker, request)).await,
         RequestCode::UPDATE_CONSUMER_OFFSET => apart(offset::update(broker, request)).await,
-        RequestCode::SEARCH_OFFSET_BY_TIMESTAMP => {
-            away(broker, request, |broker, request| {
-                offset::search(broker, request)
-            })
-            .await
-        }
+        RequestCode::SEARCH_OFFSET_BY_TIMESTAMP => apart(offset::search(broker, request)).await,
         RequestCode::GET_MAX_OFFSET => apart(offset::max(broker, request)).await,
         RequestCode::GET_MIN_OFFSET => apart(offset::min(broker, request)).await,
         RequestCode::GET_EARLIEST_MSG_STORETIME => {

@@ -16,6 +16,7 @@ use super::{Handled, Refusal, Request, client::find_or_create_group, propose, su
 use crate::{
     broker::Broker,
     offset_commits::{COMMITS_MAX, Commit},
+    purged,
 };
 
 /// Offsets read per lock of the state. Takes about a millisecond, during which nothing is applied.
@@ -197,17 +198,35 @@ fn commit_of<'a>(broker: &Broker, fields: &'a ExtFields) -> Result<(Commit<'a>, 
 }
 
 /// Finds an offset by time: the first message at or after it, or with boundary UPPER the last message at or before it.
-pub(super) fn search(broker: &Broker, request: &Request) -> Handled {
+pub(super) async fn search(broker: &Arc<Broker>, request: &Request) -> Handled {
     let fields = &request.command.ext_fields;
     let timestamp = fields.required_i64("timestamp")?;
     let is_upper = fields
         .get("boundaryType")
         .is_some_and(|kind| kind.eq_ignore_ascii_case("UPPER"));
-    let offset = match queue_of(broker, fields)? {
-        Some(queue) => offset_at(broker, queue, timestamp, is_upper)?,
-        None => 0,
+    let Some(queue) = queue_of(broker, fields)? else {
+        return Ok(success(request).with_ext("offset", 0));
     };
+    let reader = Arc::clone(broker);
+    let search = move || offset_at(&reader, queue, timestamp, is_upper);
+    let offset = broker.node.cold_reads.run(search).await??;
+    let queue_id = fields.required_i32("queueId")?.unsigned_abs();
+    check_complete(broker, fields.text("topic"), queue_id, offset).await?;
     Ok(success(request).with_ext("offset", offset))
+}
+
+/// Refuses the result of a search by time while a voter with older messages takes over.
+pub(super) async fn check_complete(
+    broker: &Broker,
+    topic: &str,
+    queue_id: u32,
+    found: u64,
+) -> Result<(), Refusal> {
+    if purged::cuts_search_short(&broker.node, topic, queue_id, found).await {
+        let remark = "another broker has older messages, and takes over; try again";
+        return Err(Refusal::new(ResponseCode::SYSTEM_BUSY, remark));
+    }
+    Ok(())
 }
 
 /// See [`search`].

@@ -198,7 +198,15 @@ async fn stay_unless_gone(broker: &Broker, pull: &Pull<'_>, found: &mut Found) {
         sleep(NO_LEADER_PAUSE).await;
         found.status = Status::MessageWasRemoving;
         found.next = u64::try_from(pull.offset).unwrap_or(0);
+        return;
     }
+    // A new group has missed nothing.
+    let committed = broker
+        .machine
+        .state()
+        .consumer_offset(pull.group, pull.topic, queue_id);
+    let skipped = committed.map_or(0, |committed| found.next.saturating_sub(committed));
+    broker.metrics.log.messages_skipped_total.inc_by(skipped);
 }
 
 impl<'a> Pull<'a> {

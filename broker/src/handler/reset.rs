@@ -51,6 +51,11 @@ pub(super) async fn reset(broker: &Arc<Broker>, request: &Request) -> Handled {
     let (reader, asked) = (Arc::clone(broker), request.command.ext_fields.clone());
     let targets = broker.node.cold_reads.run(move || targets(&reader, &asked));
     let commits = targets.await??;
+    if reset.offset.is_none() && reset.timestamp_ms >= 0 {
+        for commit in &commits {
+            offset::check_complete(broker, reset.topic, commit.queue_id, commit.offset).await?;
+        }
+    }
     let offset_table = commits.iter().map(|commit| {
         let queue = MessageQueue {
             broker_name: broker.config().broker_name.clone(),

@@ -489,5 +489,6 @@ fn to_peer(peer: &PeerProgress) -> admin::PeerProgress {
         id: peer.id,
         matched_index: peer.matched_index,
         lag_entries: peer.lag_entries,
+        silent: !peer.answers,
     }
 }

@@ -20,6 +20,7 @@ use crate::{
     raft::{ChangeError, Consensus},
     schedule, server,
     status::{Member, RaftStatus},
+    successor,
 };
 
 /// Time without progress after which the liveness probe fails. Far longer than a busy disk or a large
@@ -112,7 +113,10 @@ impl AdminOps for Admin {
 
     fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
-            let moved = self.consensus().transfer_leader(to).await;
+            let moved = match to {
+                None if self.0.is_serving() => successor::hand_over(&self.0.node).await,
+                to => self.consensus().transfer_leader(to).await,
+            };
             moved.map(|_| ()).map_err(|error| self.error(error))
         })
     }

@@ -42,7 +42,7 @@ use super::{
 };
 use crate::{
     broker::Broker,
-    config::{BrokerConfig, BrokerRole, slave_node_id, slave_of_node},
+    config::{BrokerConfig, BrokerRole, GroupFormation, slave_node_id, slave_of_node},
     ha::{
         HaRole, Reasons, Relation, RoleKeeper,
         find::{self, Other},
@@ -52,7 +52,7 @@ use crate::{
     },
     host::{blocking, random_number},
     net::Net,
-    raft::Consensus,
+    raft::{Consensus, Location},
     status::Member,
 };
 
@@ -73,6 +73,7 @@ async fn settle(
     now_ms: u64,
 ) -> Result<RoleKeeper, RunError> {
     let configured = config.raft.self_id;
+    check_mounted(config, disk).await?;
     adopt_folder_id(config, disk).await?;
     if config.enable_dledger_commit_log {
         recover_if_configured(config, disk, net).await?;
@@ -114,6 +115,28 @@ async fn settle(
         false => settle_master(config, disk, net, &found).await?,
     }
     Ok(keeper)
+}
+
+/// Refuses a data folder whose log is missing, before anything in it is changed to suit a new log. A member that gets
+/// the log back from the others may start, unless its log has a place of its own, which is probably a volume.
+async fn check_mounted(config: &BrokerConfig, disk: &Arc<dyn Disk>) -> Result<(), RunError> {
+    let has_peers = config.raft.formation == GroupFormation::Peers && config.raft.peers.len() > 1;
+    if (has_peers || config.is_slave()) && config.store_commitlog.starts_with(&config.store_root) {
+        return Ok(());
+    }
+    on_disk(config, disk, |disk, root, log| {
+        let had_log = read_formation(disk, &root)?.is_some() && !is_setting_aside(disk, &root)?;
+        if !had_log || raftmq_store::has_log(disk, &log)? {
+            return Ok(());
+        }
+        Err(StoreError::Identity(format!(
+            "its log is missing from {}; mount that volume, or correct storePathCommitLog. If the log is lost for good, \
+             move {} away too",
+            log.display(),
+            root.display()
+        )))
+    })
+    .await
 }
 
 /// Contents of a data folder.
@@ -419,6 +442,12 @@ async fn check_part(
     keeper: &RoleKeeper,
     consensus: &Consensus,
 ) -> Result<(), RunError> {
+    if let Location::Duplicate(address) = consensus.location().await {
+        return Err(RunError::Role(format!(
+            "this data folder is a copy of the broker that runs at {address}, and so is its address. Give the copy its \
+             own brokerIP1, brokerIP2 and name servers"
+        )));
+    }
     let (voters, _) = consensus.members();
     let votes = voters.iter().any(|voter| voter.id == config.raft.self_id);
     // One of several voters keeps the role that it had.

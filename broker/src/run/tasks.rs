@@ -17,14 +17,14 @@ use super::{disk_watch, reload};
 use crate::{
     broker::Broker,
     disk_space, drain, equal_keys, formation,
-    ha::in_sync,
+    ha::{in_sync, relocation},
     handler, levels,
     node::Node,
     offset_commits::OffsetCommits,
     pops, retention, schedule, scrub,
     session::Sessions,
     stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
-    timers, transactions,
+    successor, timers, transactions,
 };
 
 /// Interval between checks for silent clients.
@@ -71,6 +71,8 @@ pub(super) fn background_tasks(broker: &Broker, disk: &Arc<dyn Disk>) -> JoinSet
     let clean_asked = Arc::clone(&broker.clean_asked);
     tasks.spawn(retention::run(node(), upcoming(), clean_asked));
     tasks.spawn(disk_space::run(node()));
+    tasks.spawn(successor::leave_full_disk(node()));
+    tasks.spawn(relocation::run(node()));
     tasks.spawn(scrub::run(node()));
     tasks.spawn(expire_sessions(node(), sessions()));
     tasks.spawn(sample_stats(node(), stats()));
@@ -91,6 +93,7 @@ async fn create_system_topics(node: Arc<Node>, commits: Arc<OffsetCommits>) {
             return;
         }
         changes.borrow_and_update();
+        levels::set_initial(&node).await;
         handler::topic::create_system_topics(&node).await;
         tokio::select! {
             biased;

@@ -14,12 +14,13 @@ use super::dispatch::serve;
 use crate::{
     broker::Broker,
     budget::{Account, Holder, NoRoom},
-    console::{self, CHANGE_MEMBERS, MEMBER_REPORT},
+    console::{self, CHANGE_MEMBERS},
     framing::intake::REQUEST_COST_BYTES,
     ha::{hand_over, join, turn},
     handler::{self, Refusal, Request, Room},
     purged,
     raft::{ForwardHandler, ForwardOutcome},
+    successor::MEMBER_REPORT,
 };
 
 /// Answers requests that replicas send on their own behalf, on any node. Returns `None` for a forwarded

@@ -470,8 +470,11 @@ impl VoteGuard {
     /// start over with this node.
     async fn ask(&self, peer: u64) -> Result<LeaderEnd, io::Error> {
         let mut told = Err(io::Error::other(format!("node {peer} is unknown")));
+        // Its own word goes first: if it is a copy of a master, the original answers at the address known here.
         let introduced = self.transport.local.members.introduced(peer);
-        for address in self.addresses(peer).into_iter().chain(introduced) {
+        let mut known = self.addresses(peer);
+        known.retain(|address| Some(address) != introduced.as_ref());
+        for address in introduced.into_iter().chain(known) {
             told = (timeout(ANSWER_TIMEOUT, self.ask_at(peer, &address)).await)
                 .unwrap_or_else(|elapsed| Err(elapsed.into()));
             if told.is_ok() {

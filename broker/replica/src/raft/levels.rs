@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use raftmq_state::level::LEVEL_MIN;
+use raftmq_state::level::{LEVEL_MAX, LEVEL_MIN};
 
 /// Feature levels told on this node's own connections.
 #[derive(Debug, Default)]
@@ -37,6 +37,12 @@ impl Levels {
             levels: Arc::clone(self),
             key,
         }
+    }
+
+    /// Returns the lowest level among this node and those that are connected.
+    pub(crate) fn lowest(&self) -> u8 {
+        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        told.values().copied().fold(LEVEL_MAX, u8::min)
     }
 
     /// Returns the highest level that all of `nodes` support; `None` while one of them is not connected.

@@ -86,6 +86,7 @@ pub use self::{
     },
     candidate::Stalls,
     error::{ChangeError, ProposeError},
+    fence::Location,
     founder::Founder,
     gate::IntakeGate,
     group::MemberChanges,
@@ -93,6 +94,7 @@ pub use self::{
     repair_peers::{Asked, RepairPeers, RepairSource, Rounds, blocking},
     runtime::timed,
     start::{ConsensusParts, NoteFormation},
+    transfer::Ranks,
     visit::{Seen, Visitor, see},
 };
 use self::{
@@ -265,6 +267,11 @@ impl Consensus {
         self.local.members.common_level(self.local.id)
     }
 
+    /// Returns the highest feature level that this node and the members connected to it support.
+    pub fn connected_level(&self) -> u8 {
+        self.local.members.levels().lowest()
+    }
+
     /// Returns the formation id of this node's log; `None` while it is unknown.
     pub fn formation(&self) -> Option<String> {
         let formation = self.local.members.formation();
@@ -369,7 +376,9 @@ impl Consensus {
     ) -> Result<Option<RemotingCommand>, ForwardError> {
         let mut role = self.role.clone();
         let leader = role.borrow_and_update().leader.clone();
-        let Some((leader, address)) = leader else {
+        // The leader that a copy remembers is that of the original.
+        let Some((leader, address)) = leader.filter(|_| !self.local.members.fence.is_closed())
+        else {
             return Err(ForwardError::NotLeader);
         };
         let superseded = superseded(role, leader);
@@ -406,7 +415,15 @@ impl Consensus {
     /// # Errors
     /// When this node does not lead, `to` is not another voter, or no node takes over in time.
     pub async fn transfer_leader(&self, to: Option<u64>) -> Result<u64, ChangeError> {
-        self.transfers.hand_over(to, 0).await
+        self.transfers.hand_over(to, Ranks::new(), 0).await
+    }
+
+    /// Like [`Self::transfer_leader`] to any follower, but those with a lower rank are tried first.
+    ///
+    /// # Errors
+    /// See [`Self::transfer_leader`].
+    pub async fn transfer_leader_by(&self, ranks: Ranks) -> Result<u64, ChangeError> {
+        self.transfers.hand_over(None, ranks, 0).await
     }
 
     /// Like [`Self::transfer_leader`], but to a follower whose disk is healthier than this node's.
@@ -415,7 +432,7 @@ impl Consensus {
     /// See [`Self::transfer_leader`].
     pub async fn leave_stalled_disk(&self) -> Result<u64, ChangeError> {
         let in_a_row = self.stalls.in_a_row().saturating_add(1);
-        let moved = self.transfers.hand_over(None, in_a_row).await;
+        let moved = self.transfers.hand_over(None, Ranks::new(), in_a_row).await;
         // Counted even if no node took over, so that it is not retried at once.
         self.stalls.note(in_a_row, true);
         moved

@@ -366,8 +366,7 @@ async fn introduce(
     channel: Channel,
     expects: String,
 ) -> Result<(PeerConnection, HelloAnswer), io::Error> {
-    // A repair only reads, and Raft may need one before it knows the address to check.
-    if channel != Channel::Repair && local.members.fence.is_closed() {
+    if local.members.fence.blocks(channel) {
         return Err(io::Error::other(
             "this node has not been reached at its own address",
         ));

@@ -218,8 +218,8 @@ fn warn_of_moved(local: &Local, peers: &[RaftPeer]) {
             peer = peer.name,
             configured = peer.address,
             used = known,
-            "the address of a member in dLegerPeers is not used, because the group has a different one. To \
-             move the member, remove it from the group and add it under a new id"
+            "the address of a member in dLegerPeers is not used, because the group has a different one. If \
+             that member has moved, run `raftmq admin add` for it"
         );
     }
 }

@@ -13,7 +13,7 @@
 //! If it does not lead soon, the intake opens and the next voter is tried. All of this runs in a
 //! task of its own, so the caller may go away.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesOrdered};
 use openraft::{
@@ -41,6 +41,9 @@ const WORD_TIMEOUT: Duration = Duration::from_millis(500);
 /// Longest pause of the intake for one target: an election by request takes two syncs and two round
 /// trips, on a busy machine some tenths of a second. Two targets fit into [`TRANSFER_TIMEOUT`].
 const HOLD_MAX: Duration = Duration::from_millis(1_500);
+
+/// How little each voter is wanted as the next leader, by node id; 0 for those that are missing.
+pub type Ranks = BTreeMap<u64, u8>;
 
 /// Transfers the leadership of this node, one call at a time.
 pub(super) struct Transfers {
@@ -89,6 +92,7 @@ impl Transfers {
     pub(super) async fn hand_over(
         self: &Arc<Self>,
         to: Option<u64>,
+        ranks: Ranks,
         stalls: u8,
     ) -> Result<u64, ChangeError> {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
@@ -98,7 +102,7 @@ impl Transfers {
             .map_err(|_| ChangeError::Busy("another hand-over"))?;
         let this = Arc::clone(self);
         let work = async move {
-            let result = timeout_at(deadline, this.run(to, stalls)).await;
+            let result = timeout_at(deadline, this.run(to, &ranks, stalls)).await;
             drop(turn);
             result.unwrap_or(Err(ChangeError::Timeout("hand-over", TRANSFER_TIMEOUT)))
         };
@@ -106,9 +110,10 @@ impl Transfers {
         done.unwrap_or_else(|error| Err(ChangeError::Raft(error.to_string())))
     }
 
-    async fn run(&self, to: Option<u64>, stalls: u8) -> Result<u64, ChangeError> {
+    async fn run(&self, to: Option<u64>, ranks: &Ranks, stalls: u8) -> Result<u64, ChangeError> {
         let (vote, _) = self.state().await?;
-        let voters = self.others(to)?;
+        let mut voters = self.others(to)?;
+        voters.sort_by_key(|(id, _)| ranks.get(id).copied().unwrap_or(0));
         let words = voters.into_iter().map(|(id, node)| {
             let mut client = self.transport.control_client(id, &node);
             async move {

@@ -36,6 +36,9 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How long a group may have no active leader before its nodes are not ready.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
+/// Why a node is not ready while it lacks the feature level and the topics that every group begins with.
+const NOTHING_APPLIED: &str = "nothing applied yet";
+
 /// The role of this node towards clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
@@ -102,7 +105,11 @@ pub(super) fn start(
 ) -> Watched {
     let first = raft.metrics().borrow_watched().clone();
     let (role, role_watch) = watch::channel(role_of(&first));
-    let (status, status_watch) = watch::channel(Arc::new(status_of(&first, &own, None)));
+    let (status, status_watch) = watch::channel(Arc::new(status_of(
+        &first,
+        &own,
+        Some(NOTHING_APPLIED.into()),
+    )));
     let seen = Seen {
         counters,
         term: first.current_term,
@@ -161,7 +168,8 @@ impl Follower {
             );
             let reason = refused
                 .or_else(|| not_ready_reason(&metrics, leader_seen.elapsed(), &self.own.local))
-                .or(lacks);
+                .or(lacks)
+                .or_else(|| self.own.machine.is_new().then(|| NOTHING_APPLIED.into()));
             publish(&metrics, &self.own, reason, &self.role, &self.status);
             // A new leader is ready as soon as the state machine has applied an entry of its term,
             // which only the full metrics show; at other times they change with every entry.
@@ -350,7 +358,7 @@ fn not_ready_reason(
         return Some(format!("node {id} is not a member of the group yet"));
     }
     if metrics.last_applied.is_none() {
-        return Some("nothing applied yet".into());
+        return Some(NOTHING_APPLIED.into());
     }
     None
 }

@@ -49,6 +49,8 @@ pub struct LogMetrics {
     pub flush_bytes: Histogram,
     /// Segments removed by retention.
     pub segments_removed_total: IntCounter,
+    /// Messages that were deleted before their consumer group or their transaction came to them.
+    pub messages_skipped_total: IntCounter,
     /// Bytes of sealed segments that the scrub has found intact.
     pub scrubbed_bytes_total: IntCounter,
     /// Damaged places found in the log, at the start or later.
@@ -121,6 +123,10 @@ impl LogMetrics {
                 &LATENCY_BUCKETS,
             ),
             flush_bytes: histogram("flush_bytes", "Bytes in one flush.", &BYTES_BUCKETS),
+            messages_skipped_total: counter(
+                "messages_skipped_total",
+                "Messages that were deleted before their consumer group or their transaction came to them.",
+            ),
             scrubbed_bytes_total: counter(
                 "log_scrubbed_bytes_total",
                 "Bytes of sealed segments checked and found intact.",

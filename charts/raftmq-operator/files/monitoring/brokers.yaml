@@ -103,6 +103,16 @@ groups:
           summary: "{{ $labels.instance }} cannot repair damage in its log"
           description: Messages there cannot be read from this broker.
           runbook: broker/docs/monitoring.md#raftmqrepairfailed
+      - alert: RaftmqMessagesLost
+        expr: >-
+          increase(raftmq_messages_skipped_total[1h]) > 0
+          or increase(raftmq_timers_lost_total[1h]) > 0
+          or increase(raftmq_pops_lost_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has skipped messages that it no longer has"
+          description: They were deleted or damaged before they were delivered.
+          runbook: broker/docs/monitoring.md#raftmqmessageslost
       - alert: RaftmqDiskFull
         expr: raftmq_disk_full == 1
         for: 1m
