@@ -45,11 +45,17 @@ pub enum Class {
     /// After a pause, a process finds that its clock has advanced by the whole pause, as after SIGSTOP. Otherwise its
     /// clock has stood still, as on a suspended machine.
     Resumed,
+    /// A member is wiped and comes back under its id.
+    Wiped,
+    /// Copies of all disks are started on other machines.
+    Cloned,
+    /// One node deletes messages that the others keep, and then leads.
+    UnevenPurge,
 }
 
 /// Every class with its name, and whether it is on by default. A new class, or one that has found a defect, may be off
 /// for a while.
-pub const CLASSES: [(Class, &str, bool); 19] = [
+pub const CLASSES: [(Class, &str, bool); 22] = [
     (Class::Drops, "drops", true),
     (Class::DroppedChanges, "dropped-changes", true),
     (Class::Members, "members", true),
@@ -69,6 +75,9 @@ pub const CLASSES: [(Class, &str, bool); 19] = [
     (Class::Relapse, "relapse", true),
     (Class::Links, "links", true),
     (Class::Resumed, "resumed", true),
+    (Class::Wiped, "wiped", true),
+    (Class::Cloned, "cloned", true),
+    (Class::UnevenPurge, "uneven-purge", true),
 ];
 
 /// Separates the random choice of classes from everything else that a seed decides.

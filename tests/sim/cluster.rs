@@ -152,6 +152,11 @@ impl Cluster {
         true
     }
 
+    /// Whether an id is left for another machine.
+    pub fn has_spare_id(&self) -> bool {
+        self.last_id < ID_MAX
+    }
+
     /// Adds new machines to the group; returns false when no ids are left.
     pub fn grow(&mut self, count: usize) -> bool {
         for _ in 0..count {
@@ -183,7 +188,7 @@ impl Cluster {
         let again = self.returns && self.random.once_in(RETURNS_ONE_IN);
         let id = match free.filter(|_| again) {
             Some(at) => self.retired.remove(at),
-            None if self.last_id < ID_MAX => {
+            None if self.has_spare_id() => {
                 self.last_id += 1;
                 self.last_id
             }

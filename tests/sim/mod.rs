@@ -16,7 +16,7 @@ pub mod net;
 pub mod node;
 pub mod oracle;
 pub mod replicas;
-mod scenario;
+pub mod scenario;
 pub mod trial;
 pub mod vote_file;
 pub mod workload;

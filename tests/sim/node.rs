@@ -204,6 +204,16 @@ impl Node {
         }
     }
 
+    /// Creates a stopped machine with a copy of this one's disk, and its group's lines of the configuration. The
+    /// ledger does not record what it does.
+    pub fn clone_at(&mut self, host: HostId) -> Self {
+        let shared = (&self.network, &SharedLedger::default());
+        let mut clone = Self::new(host, self.settings, shared, self.random.number());
+        clone.restore(self.disk.files());
+        clone.lines = self.group_lines();
+        clone
+    }
+
     /// Returns the address for clients.
     pub fn client_address(&self) -> String {
         SocketAddr::new(address(self.id), CLIENT_PORT).to_string()

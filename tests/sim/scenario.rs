@@ -2,6 +2,7 @@
 //! afterwards.
 
 mod links;
+pub mod mishaps;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +64,12 @@ pub enum Scenario {
     SilentLeader,
     /// The leadership moves while connections to name servers have small buffers.
     NarrowRegistration,
+    /// A member is wiped while another one lacks what it has acknowledged.
+    Wiped,
+    /// Copies of all disks run beside a group that has no leader.
+    Cloned,
+    /// A node that alone has deleted old messages leads.
+    UnevenPurge,
 }
 
 /// Returns the scenarios that a group of three may face in this run.
@@ -86,6 +93,13 @@ pub(super) fn possible(classes: Classes, deletes: bool, damages: bool) -> Vec<Sc
         (Class::Links, Scenario::FullLink, true),
         (Class::Links, Scenario::SilentLeader, true),
         (Class::Links, Scenario::NarrowRegistration, true),
+        (Class::Wiped, Scenario::Wiped, !damages),
+        (Class::Cloned, Scenario::Cloned, true),
+        (
+            Class::UnevenPurge,
+            Scenario::UnevenPurge,
+            !deletes && !damages,
+        ),
     ];
     let meant = rows.iter().filter(|row| classes.has(row.0) && row.2);
     meant.map(|row| row.1).collect()
@@ -186,6 +200,9 @@ impl Stage<'_> {
             Scenario::FullLink => return self.full_link(),
             Scenario::SilentLeader => return self.silent_leader(),
             Scenario::NarrowRegistration => return self.narrow_registration(),
+            Scenario::Wiped => return Ok(self.wiped()),
+            Scenario::Cloned => return self.cloned(),
+            Scenario::UnevenPurge => return self.uneven_purge(),
         }
         Ok(true)
     }
