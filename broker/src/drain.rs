@@ -28,8 +28,7 @@ pub(crate) use self::keeper::{DrainKeeper, check_send};
 use crate::{
     handler::{Refusal, propose},
     http::DrainStatus,
-    machine::Machine,
-    names::Group,
+    lag,
     node::Node,
     schedule,
     session::{ConsumerGroup, Sessions},
@@ -221,15 +220,7 @@ fn left(backlog: &Backlog) -> Vec<String> {
 /// if it is the group's retry topic.
 fn topic_behind(backlog: &Backlog, group: &str) -> Option<String> {
     let machine = &backlog.node.machine;
-    let known = Group::read(machine, group).topics;
-    let behind = known.iter().find(|(_, queues)| {
-        let mut queues = queues.iter();
-        queues.any(|queue| has_messages(machine, queue.number, queue.committed, queue.end))
-    });
-    if let Some((topic, _)) = behind {
-        return Some(topic.clone());
-    }
-    let known = known.into_iter().map(|(topic, _)| topic);
+    let known = lag::topics_of(machine, group).into_iter();
     let members = backlog.sessions.consumer_group(group);
     let members = members.filter(ConsumerGroup::commits_offsets);
     let subscribed = members
@@ -238,27 +229,9 @@ fn topic_behind(backlog: &Backlog, group: &str) -> Option<String> {
     let subscribed = subscribed.map(|(topic, _)| topic);
     let mut topics = known.chain(subscribed).chain([name::retry_topic(group)]);
     topics.find(|topic| {
-        let unknown: Vec<(u32, u64)> = {
-            let state = machine.state();
-            let found = state.topic(topic);
-            // Queues beyond these can be neither read nor skipped.
-            let readable = found.map_or(0, |topic| topic.config.read_queue_nums);
-            let queues = found.map(|topic| &topic.queues);
-            let queues = (0..readable).zip(queues.into_iter().flatten());
-            let unknown =
-                queues.filter(|(id, _)| state.consumer_offset(group, topic, *id).is_none());
-            unknown
-                .map(|(_, queue)| (queue.number, queue.next_offset))
-                .collect()
-        };
-        let mut unknown = unknown.into_iter();
-        unknown.any(|(number, end)| has_messages(machine, number, 0, end))
+        let queues = lag::queues_of(machine, group, topic);
+        queues.iter().any(|queue| queue.messages(machine) > 0)
     })
-}
-
-/// Whether a queue has messages from `from` on that the log has not deleted.
-fn has_messages(machine: &Machine, queue: u32, from: u64, end: u64) -> bool {
-    from < end && machine.index().bounds(queue).0 < end
 }
 
 #[cfg(test)]

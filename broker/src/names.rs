@@ -7,18 +7,16 @@ use std::{sync::Arc, time::Duration};
 
 use raftmq_remoting::name;
 use raftmq_state::State;
-use raftmq_store::StoreError;
 use tokio::time::timeout;
 
 use crate::{
     broker::Broker,
     host::blocking,
+    lag::{self, QueueLag},
     machine::Machine,
     metrics::{NameReading, Rows},
 };
 
-/// Offsets read under one state lock: about a millisecond, during which nothing is applied.
-const OFFSETS_AT_A_TIME: usize = 10_000;
 /// Timeout for reading all groups. Prometheus abandons a scrape after 10 s, and all other metrics of the node
 /// with it.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -90,88 +88,31 @@ fn replicated(broker: &Broker, end_ms: u64) -> Option<(Rows<2>, Rows<3>)> {
     };
     let (mut lags, mut groups) = (Rows::default(), Rows::default());
     for name in names {
-        let group = Group::read(machine, &name);
-        for (topic, queues) in &group.topics {
+        let topics = lag::topics_of(machine, &name);
+        for topic in &topics {
             if broker.node.uptime_ms() > end_ms {
                 return None;
             }
-            let lag = Lag::of(machine, queues);
+            let lag = Lag::of(machine, &lag::queues_of(machine, &name, topic));
             let age_ms = lag.since_ms.map_or(0, |since| now_ms.saturating_sub(since));
             let values = [lag.messages as f64, age_ms as f64 / 1000.0];
             lags.group_in_topic(&name, topic, values);
         }
         let members = members.get(&name).copied().unwrap_or(0);
-        let values = [group.retries as f64, group.dead as f64, members as f64];
+        let retries = retries_of(&machine.state(), &name, &topics);
+        let dead = stored_in(&machine.state(), &name::dlq_topic(&name));
+        let values = [retries as f64, dead as f64, members as f64];
         groups.group(&name, values);
     }
     Some((lags, groups))
 }
 
-/// A queue for which a group has a committed offset.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Queue {
-    pub(crate) number: u32,
-    /// Offset of the next message that the group consumes.
-    pub(crate) committed: u64,
-    /// Offset of the next message that is stored.
-    pub(crate) end: u64,
-}
-
-/// A consumer group in the replicated state.
-#[derive(Debug)]
-pub(crate) struct Group {
-    /// Queues with a committed offset, by topic.
-    pub(crate) topics: Vec<(String, Vec<Queue>)>,
-    /// Number of messages ever stored in its retry topics.
-    retries: u64,
-    /// Number of messages ever stored in its dead-letter topic.
-    dead: u64,
-}
-
-impl Group {
-    pub(crate) fn read(machine: &Machine, group: &str) -> Self {
-        let mut topics: Vec<(String, Vec<Queue>)> = Vec::new();
-        let mut seen = 0;
-        loop {
-            let state = machine.state();
-            let before = seen;
-            // Offsets are sorted by topic, so that each is looked up once.
-            let mut topic = topics.last().and_then(|(name, _)| state.topic(name));
-            let offsets = state.offsets.of_group(group).skip(seen);
-            for (name, queue_id, committed) in offsets.take(OFFSETS_AT_A_TIME) {
-                seen += 1;
-                if topics.last().is_none_or(|(last, _)| last != name) {
-                    topics.push((name.to_owned(), Vec::new()));
-                    topic = state.topic(name);
-                }
-                let queue = topic.and_then(|topic| topic.queue(queue_id));
-                if let (Some(queue), Some((_, queues))) = (queue, topics.last_mut()) {
-                    queues.push(Queue {
-                        number: queue.number,
-                        committed,
-                        end: queue.next_offset,
-                    });
-                }
-            }
-            if seen - before < OFFSETS_AT_A_TIME {
-                let retries = retries_of(&state, group, &topics);
-                let dead = stored_in(&state, &name::dlq_topic(group));
-                return Self {
-                    topics,
-                    retries,
-                    dead,
-                };
-            }
-        }
-    }
-}
-
 /// Counts the messages ever stored in the retry topics of a group. `topics` are those with a committed
 /// offset.
-fn retries_of(state: &State, group: &str, topics: &[(String, Vec<Queue>)]) -> u64 {
+fn retries_of(state: &State, group: &str, topics: &[String]) -> u64 {
     // Retry topics of pops always have a committed offset; the group's own may not have one yet.
     let own = name::retry_topic(group);
-    let names = topics.iter().map(|(topic, _)| topic);
+    let names = topics.iter();
     let of_pops =
         names.filter(|topic| **topic != own && name::popped_topic(topic, group).is_some());
     let retries = of_pops.chain([&own]).map(|topic| stored_in(state, topic));
@@ -194,34 +135,24 @@ struct Lag {
 }
 
 impl Lag {
-    fn of(machine: &Machine, queues: &[Queue]) -> Self {
+    fn of(machine: &Machine, queues: &[QueueLag]) -> Self {
         let mut sum = Self::default();
-        for queue in queues.iter().filter(|queue| queue.committed < queue.end) {
-            let lag = Self::of_queue(machine, *queue).unwrap_or_else(|error| {
-                tracing::warn!(%error, queue = queue.number, "failed to read how long a message has been waiting");
-                Self {
-                    messages: queue.end - queue.committed,
-                    since_ms: None,
+        for queue in queues {
+            let messages = queue.messages(machine);
+            if messages == 0 {
+                continue;
+            }
+            sum.messages += messages;
+            match machine.index().read(queue.number, queue.end - messages, 1) {
+                Ok(oldest) => {
+                    let times = oldest.iter().map(|unit| unit.store_timestamp_ms);
+                    sum.since_ms = times.chain(sum.since_ms).min();
                 }
-            });
-            sum.messages += lag.messages;
-            sum.since_ms = [sum.since_ms, lag.since_ms].into_iter().flatten().min();
+                Err(error) => {
+                    tracing::warn!(%error, queue = queue.number, "failed to read how long a message has been waiting");
+                }
+            }
         }
         sum
-    }
-
-    fn of_queue(machine: &Machine, queue: Queue) -> Result<Self, StoreError> {
-        let index = machine.index();
-        let mut next = queue.committed;
-        let mut oldest = index.read(queue.number, next, 1)?.first().copied();
-        if oldest.is_none() {
-            // The log deleted it before the group consumed it, so it no longer counts as lag.
-            next = next.max(index.bounds(queue.number).0);
-            oldest = index.read(queue.number, next, 1)?.first().copied();
-        }
-        Ok(Self {
-            messages: queue.end.saturating_sub(next),
-            since_ms: oldest.map(|unit| unit.store_timestamp_ms),
-        })
     }
 }

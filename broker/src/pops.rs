@@ -407,6 +407,8 @@ fn again(
             if record.properties.get(PROPERTY_RETRY_TOPIC).is_none() {
                 record.properties.set(PROPERTY_RETRY_TOPIC, popped);
             }
+            // RocketMQ redelivers it once more, to the proxy or client library that then sends it back.
+            record.reconsume_times = record.reconsume_times.saturating_add(1);
             dead_letter(node, record, topic)
         }
         Next::Retry | Next::Lost => retried(node, record, due, topic),

@@ -5,6 +5,7 @@ pub mod checkpoint;
 pub mod disk_guard;
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod lag;
 pub mod long_poll;
 pub mod machine;
 pub mod proposer;

@@ -8,11 +8,17 @@ use std::{
 
 use raftmq_console::{Election, Repair, Sample};
 
+use super::sampler::{Buckets, SendTimes, difference};
+
+/// Readings of the send durations that span a minute.
+const READINGS_KEPT: usize = (60_000 / Sample::SPAN_MS) as usize + 1;
+
 #[derive(Debug, Default)]
 struct Inner {
     samples: VecDeque<Sample>,
     elections: VecDeque<Election>,
     repairs: VecDeque<Repair>,
+    sends: VecDeque<Buckets>,
 }
 
 /// Past samples, leaders and repairs. The lock is held only to copy or add them.
@@ -37,9 +43,15 @@ impl History {
         self.lock().repairs.iter().copied().collect()
     }
 
-    /// Returns the newest sample.
-    pub(crate) fn newest(&self) -> Option<Sample> {
-        self.lock().samples.back().copied()
+    /// Returns how long the sends of the last minute took.
+    pub(crate) fn send_times(&self) -> SendTimes {
+        let sends = &self.lock().sends;
+        let ends = sends.back().zip(sends.front());
+        SendTimes(ends.map_or_else(Vec::new, |(now, before)| difference(now, before)))
+    }
+
+    pub(super) fn put_sends(&self, reading: Buckets) {
+        push(&mut self.lock().sends, READINGS_KEPT, reading);
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

@@ -10,7 +10,7 @@ use super::History;
 use crate::{node::Node, stats::Stats};
 
 /// Cumulative histogram of send durations: upper bounds in seconds, with the number of sends up to each.
-type Buckets = Vec<(f64, u64)>;
+pub(super) type Buckets = Vec<(f64, u64)>;
 
 /// Values of the counters at one time.
 #[derive(Debug, Default)]
@@ -25,6 +25,7 @@ impl History {
     pub(crate) async fn run(self: Arc<Self>, node: Arc<Node>, stats: Arc<Stats>) {
         let mut role = node.consensus.role();
         let mut last = Counted::now(&node, &stats);
+        self.put_sends(last.sends.clone());
         // Starts at 0 to include repairs made before the log was opened.
         let mut mended = 0;
         loop {
@@ -50,6 +51,7 @@ impl History {
                     let now = Counted::now(&node, &stats);
                     let at = now_ms / Sample::SPAN_MS;
                     self.put(now.since(&last, at));
+                    self.put_sends(now.sends.clone());
                     last = now;
                 }
             }
@@ -83,12 +85,7 @@ impl Counted {
 
     /// Returns the activity between `last` and now, as the sample of interval `at`.
     fn since(&self, last: &Self, at: u64) -> Sample {
-        let took: Buckets = self
-            .sends
-            .iter()
-            .zip(&last.sends)
-            .map(|((bound, now), (_, before))| (*bound, now - before))
-            .collect();
+        let took = difference(&self.sends, &last.sends);
         Sample {
             at,
             stored: self.stored - last.stored,
@@ -96,6 +93,31 @@ impl Counted {
             p50_us: quantile_us(&took, 0.5),
             p99_us: quantile_us(&took, 0.99),
         }
+    }
+}
+
+/// Returns the sends between two readings.
+pub(super) fn difference(now: &Buckets, before: &Buckets) -> Buckets {
+    let pairs = now.iter().zip(before);
+    pairs
+        .map(|((bound, now), (_, before))| (*bound, now - before))
+        .collect()
+}
+
+/// How long the sends of the last minute took.
+#[derive(Debug, Default)]
+pub(crate) struct SendTimes(pub(super) Buckets);
+
+impl SendTimes {
+    /// Returns the quantile `part`. Unit: ms.
+    pub(crate) fn quantile_ms(&self, part: f64) -> f64 {
+        quantile_us(&self.0, part) as f64 / 1e3
+    }
+
+    /// Returns how many took at most this long, which must be the bound of a bucket.
+    pub(crate) fn within(&self, seconds: f64) -> u64 {
+        let bucket = self.0.iter().rfind(|(bound, _)| *bound <= seconds);
+        bucket.map_or(0, |(_, count)| *count)
     }
 }
 

@@ -217,20 +217,46 @@ fn counter_rows(broker: &Broker, rows: &mut Rows) {
         put_bytes as f64 / put_messages as f64
     };
     put(rows, "putMessageAverageSize", format!("{average:.2}"));
-    // RocketMQ reports the last minute. Unit: ms.
-    let newest = broker.history.newest().unwrap_or_default();
-    let p99_ms = newest.p99_us as f64 / 1e3;
-    put(rows, "putLatency99", format!("{p99_ms:.2}"));
-    // Latencies are histograms in `/metrics`; `null` means no buckets.
+    latency_rows(broker, rows);
     put(rows, "putMessageEntireTimeMax", 0);
     put(rows, "getMessageEntireTimeMax", 0);
-    put(rows, "putMessageDistributeTime", "null");
     put(rows, "putTps", rates_text(put_rates));
     put(rows, "getFoundTps", rates_text(found_rates));
     put(rows, "getMissTps", rates_text(missed_rates));
     put(rows, "getTotalTps", rates_text(pull_rates));
     put(rows, "getTransferredTps", rates_text(transferred_rates));
     put(rows, "getTransferedTps", rates_text(transferred_rates));
+}
+
+/// RocketMQ's ranges of send durations, with their upper bounds. It counts whole milliseconds. Unit: s.
+const SEND_RANGES: [(&str, f64); 13] = [
+    ("<=0ms", 0.001),
+    ("0~10ms", 0.01),
+    ("10~50ms", 0.05),
+    ("50~100ms", 0.1),
+    ("100~200ms", 0.2),
+    ("200~500ms", 0.5),
+    ("500ms~1s", 1.0),
+    ("1~2s", 2.0),
+    ("2~3s", 3.0),
+    ("3~4s", 4.0),
+    ("4~5s", 5.0),
+    ("5~10s", 10.0),
+    ("10s~", f64::INFINITY),
+];
+
+fn latency_rows(broker: &Broker, rows: &mut Rows) {
+    let times = broker.history.send_times();
+    for (key, part) in [("putLatency99", 0.99), ("putLatency999", 0.999)] {
+        put(rows, key, format!("{:.2}", times.quantile_ms(part)));
+    }
+    let mut faster = 0;
+    let ranges = SEND_RANGES.map(|(name, bound)| {
+        let count = times.within(bound) - faster;
+        faster += count;
+        format!("[{name}]:{count} ")
+    });
+    put(rows, "putMessageDistributeTime", ranges.concat());
 }
 
 fn store_rows(broker: &Broker, rows: &mut Rows) {

@@ -179,7 +179,12 @@ async fn create_groups(broker: &Broker, request: &Request, data: &HeartbeatData)
     await_routes(broker).await;
 }
 
-async fn create_group(broker: &Broker, group: &str, unit_mode: bool) -> Result<(), Refusal> {
+/// Creates a group and its retry topic, by whose route tools find the brokers of the group.
+pub(super) async fn create_group(
+    broker: &Broker,
+    group: &str,
+    unit_mode: bool,
+) -> Result<(), Refusal> {
     let config = find_or_create_group(broker, group).await?;
     let topic = name::retry_topic(group);
     let is_missing = broker.machine.state().topic(&topic).is_none();

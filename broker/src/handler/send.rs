@@ -358,6 +358,11 @@ pub(crate) fn prepare_record(
     let topic = record.topic.clone();
     let (record, tags_code) = detour(broker, record, tags_code)?;
     let is_timer = record.topic == name::TIMER_TOPIC;
+    if is_timer && let Some(recall) = timer::cancellation(&record) {
+        let mut prepared = prepared(recall.encode(), &record, (topic, queue_id), transaction_id);
+        (prepared.answer.messages, prepared.answer.bytes) = (0, 0);
+        return Ok(prepared);
+    }
     let command = match is_timer {
         true => EncodedCommand::start_timer(tags_code, &record),
         false => EncodedCommand::append_record(tags_code, &record),

@@ -11,11 +11,12 @@ use raftmq_remoting::{
         self, ConsumeStats, GroupList, MessageQueue, SubscriptionData, TopicList, TopicOffset,
         TopicStatsTable,
     },
+    name,
 };
 use serde::Serialize;
 
 use super::{Handled, Refusal, Request, success};
-use crate::broker::Broker;
+use crate::{broker::Broker, lag};
 
 /// 202: offsets and last store time of each queue of a topic.
 pub(super) fn topic_stats(broker: &Arc<Broker>, request: &Request) -> Handled {
@@ -78,12 +79,15 @@ pub(super) fn consume_stats(broker: &Arc<Broker>, request: &Request) -> Handled 
     } else {
         committed_topics(broker, group)
     };
-    // For a group that is online, only its current subscriptions count.
+    // For a group that is online, only its current subscriptions count, with the retries of what it pops.
     let online = broker.sessions.consumer_group(group);
     let mut stats = ConsumeStats::default();
     for topic in topics {
         let left = online.as_ref().is_some_and(|online| {
-            !online.subscriptions.is_empty() && !online.subscriptions.contains_key(&topic)
+            let subscribes = |topic: &str| online.subscriptions.contains_key(topic);
+            let is_wanted =
+                subscribes(&topic) || name::popped_topic(&topic, group).is_some_and(subscribes);
+            !online.subscriptions.is_empty() && !is_wanted
         });
         if left {
             continue;
@@ -169,29 +173,14 @@ pub(super) fn view(broker: &Arc<Broker>, request: &Request) -> Handled {
 }
 
 fn committed_topics(broker: &Broker, group: &str) -> BTreeSet<String> {
-    let state = broker.machine.state();
-    state
-        .offsets
-        .topics_of_group(group)
-        .map(str::to_owned)
-        .collect()
+    lag::topics_of(&broker.machine, group).into_iter().collect()
 }
 
 /// Returns the number of each readable queue with the group's offset; nothing for a missing topic.
 fn progress(broker: &Broker, group: &str, topic: &str) -> impl Iterator<Item = (u32, u64)> + use<> {
-    let state = broker.machine.state();
-    let queues: Vec<(u32, u64)> = state.topic(topic).map_or_else(Vec::new, |found| {
-        let shown = found
-            .queues
-            .iter()
-            .take(found.config.read_queue_nums as usize);
-        let numbered = (0_u32..).zip(shown);
-        let offset = |queue_id| state.consumer_offset(group, topic, queue_id).unwrap_or(0);
-        numbered
-            .map(|(queue_id, queue)| (queue.number, offset(queue_id)))
-            .collect()
-    });
-    queues.into_iter()
+    let queues = lag::queues_of(&broker.machine, group, topic).into_iter();
+    let readable = queues.filter(|queue| queue.is_readable);
+    readable.map(|queue| (queue.number, queue.committed.unwrap_or(0)))
 }
 
 /// Returns the store time of a message; 0 if it is purged or missing. Unit: ms since 1970.

@@ -67,9 +67,11 @@ pub(super) fn due_ms(broker: &Broker, record: &mut MessageRecord) -> Result<Opti
     let now_ms = broker.node.clock.now_ms();
     let due_ms = wanted_ms(properties, now_ms)
         .ok_or_else(|| illegal("the time of delivery is not a number".to_owned()))?;
-    if properties.get(PROPERTY_TIMER_DEL_UNIQKEY).is_some() {
+    // Timers are exact to the millisecond, so a delay from now would match none.
+    let names_time = wanted_ms(properties, 0) == Some(due_ms);
+    if properties.get(PROPERTY_TIMER_DEL_UNIQKEY).is_some() && (!names_time || due_ms <= now_ms) {
         let remark =
-            "a timer message is recalled with its recall handle (370), not with another message";
+            "TIMER_DEL_UNIQKEY needs the TIMER_DELIVER_MS of a message that is not due yet";
         return Err(illegal(remark.to_owned()));
     }
     if due_ms <= now_ms {
@@ -153,6 +155,17 @@ pub(super) fn waiting(
     record.queue_id = 0;
     let until_ms = timers::waits_until(&broker.config(), broker.node.clock.now_ms(), due_ms);
     (record, until_ms)
+}
+
+/// Returns the recall that a waiting message with `TIMER_DEL_UNIQKEY` stands for. Such a message is not stored.
+pub(super) fn cancellation(record: &MessageRecord) -> Option<Command> {
+    let properties = &record.properties;
+    let key = properties.get(PROPERTY_TIMER_DEL_UNIQKEY)?;
+    Some(Command::Waiting(Waiting::RecallTimer {
+        due_ms: properties.get(PROPERTY_TIMER_DELIVER_MS)?.parse().ok()?,
+        topic: properties.get(PROPERTY_REAL_TOPIC)?.to_owned(),
+        key: key.to_owned(),
+    }))
 }
 
 /// Returns the handle with which a producer can recall this message; `None` if it is not a timer

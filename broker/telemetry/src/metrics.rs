@@ -43,6 +43,12 @@ const LATENCY_BUCKETS: [f64; 15] = [
     10.0,
 ];
 
+/// [`LATENCY_BUCKETS`], and the bounds by which RocketMQ reports sends. Unit: s.
+const SEND_BUCKETS: [f64; 19] = [
+    0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.25, 0.5, 1.0,
+    2.0, 3.0, 4.0, 5.0, 10.0,
+];
+
 /// Upper bounds of counts in a batch: powers of two.
 const COUNT_BUCKETS: [f64; 11] = [
     1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0,
@@ -218,7 +224,7 @@ impl RequestMetrics {
                 registry,
                 "send_seconds",
                 "Time from reading a send request to its answer.",
-                &LATENCY_BUCKETS,
+                &SEND_BUCKETS,
             ),
             messages_stored_total: counter("messages_stored_total", "Messages acknowledged."),
             messages_stored_bytes_total: counter(

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use raftmq_remoting::name;
-use raftmq_replica::machine::Machine;
+use raftmq_replica::{lag, machine::Machine};
 use raftmq_store::StoreError;
 
 use super::{ROWS_MAX, has_text, topics};
 use crate::text::Time;
 
-/// Most queues of one group whose lag is summed per lock of the state. Takes less than a millisecond.
+/// Most queues of one group whose lag is summed.
 const QUEUES_MAX: usize = 10_000;
 /// Most groups of a topic that a page considers.
 const GROUPS_OF_TOPIC_MAX: usize = 10_000;
@@ -30,8 +30,7 @@ pub(crate) struct GroupRow {
     pub is_partial: bool,
 }
 
-/// Returns every group whose name contains `text`, the largest lag first. Uses only the state, so
-/// messages that were purged unconsumed count too.
+/// Returns every group whose name contains `text`, the largest lag first.
 pub(crate) fn list(machine: &Machine, text: &str) -> Vec<GroupRow> {
     let text = text.trim().to_ascii_lowercase();
     let names: Vec<String> = {
@@ -66,27 +65,18 @@ fn row(machine: &Machine, name: String, left: &mut usize) -> GroupRow {
         dead: dead_letters(machine, &name),
         ..GroupRow::default()
     };
-    let state = machine.state();
     let retry = name::retry_topic(&name);
-    let (mut last, mut counted) = (None, 0);
-    for (topic, queue_id, committed) in state.offsets.of_group(&name) {
-        if counted == QUEUES_MAX || *left == 0 {
+    let mut counted = 0;
+    for topic in lag::topics_of(machine, &name) {
+        if counted >= QUEUES_MAX || *left == 0 {
             row.is_partial = true;
             break;
         }
-        (counted, *left) = (counted + 1, *left - 1);
-        let (known, queues) = match last {
-            Some((known, queues)) if known == topic => (known, queues),
-            _ => {
-                row.topics += usize::from(topic != retry);
-                (topic, state.topic(topic))
-            }
-        };
-        last = Some((known, queues));
-        let end = queues.and_then(|topic| Some(topic.queue(queue_id)?.next_offset));
-        row.lag += end.unwrap_or(committed).saturating_sub(committed);
+        let TopicLag { lag, queues, .. } = in_topic(machine, &name, &topic);
+        (counted, *left) = (counted + queues, left.saturating_sub(queues));
+        row.topics += usize::from(topic != retry);
+        row.lag += lag;
     }
-    drop(state);
     row.name = name;
     row
 }
@@ -108,7 +98,7 @@ pub(crate) struct Progress {
 impl Progress {
     /// Returns the number of messages that the group has not consumed.
     pub(crate) fn lag(&self) -> u64 {
-        self.end.saturating_sub(self.committed.unwrap_or(self.min))
+        lag::waiting(self.committed, self.min, self.end)
     }
 }
 
@@ -154,25 +144,26 @@ pub(crate) struct TopicLag {
     pub queues: usize,
 }
 
-/// Returns the topics in which a group has offsets, the largest lag first. Considers at most
-/// [`QUEUES_MAX`] of its queues.
+fn in_topic(machine: &Machine, group: &str, topic: &str) -> TopicLag {
+    let queues = lag::queues_of(machine, group, topic);
+    TopicLag {
+        topic: topic.to_owned(),
+        lag: queues.iter().map(|queue| queue.messages(machine)).sum(),
+        queues: queues.len(),
+    }
+}
+
+/// Returns the topics in which a group has offsets, the largest lag first. Stops after [`QUEUES_MAX`] queues.
 pub(crate) fn by_topic(machine: &Machine, group: &str) -> Vec<TopicLag> {
-    let mut topics: Vec<TopicLag> = Vec::new();
-    let state = machine.state();
-    for (topic, queue_id, committed) in state.offsets.of_group(group).take(QUEUES_MAX) {
-        if topics.last().is_none_or(|last| last.topic != topic) {
-            topics.push(TopicLag {
-                topic: topic.to_owned(),
-                ..TopicLag::default()
-            });
-        }
-        let queue = state.topic(topic).and_then(|topic| topic.queue(queue_id));
-        if let (Some(last), Some(queue)) = (topics.last_mut(), queue) {
-            last.lag += queue.next_offset.saturating_sub(committed);
-            last.queues += 1;
+    let (mut topics, mut counted) = (Vec::new(), 0);
+    for topic in lag::topics_of(machine, group) {
+        let found = in_topic(machine, group, &topic);
+        counted += found.queues;
+        topics.push(found);
+        if counted >= QUEUES_MAX {
+            break;
         }
     }
-    drop(state);
     topics.sort_by_key(|topic| std::cmp::Reverse(topic.lag));
     topics
 }
@@ -193,18 +184,9 @@ pub(crate) fn lags(machine: &Machine, topic: &str, groups: Vec<String>) -> Vec<(
     let mut left = QUEUES_OF_ALL_MAX;
     let mut lags = Vec::with_capacity(groups.len());
     for group in groups {
-        let state = machine.state();
-        let queues = state.topic(topic).map(|topic| &topic.queues[..]);
-        let queues = queues.unwrap_or_default();
-        let behind = (0..).zip(queues).filter_map(|(queue_id, queue)| {
-            let committed = state.consumer_offset(&group, topic, queue_id)?;
-            Some(queue.next_offset.saturating_sub(committed))
-        });
-        let lag = behind.sum();
-        let counted = left.checked_sub(queues.len());
-        drop(state);
+        let TopicLag { lag, queues, .. } = in_topic(machine, &group, topic);
         lags.push((group, lag));
-        match counted {
+        match left.checked_sub(queues) {
             Some(rest) => left = rest,
             None => break,
         }
@@ -330,6 +312,6 @@ mod tests {
             ..now
         };
         let moved = Move { now, then: 100 };
-        assert_eq!((now.lag(), moved.again(), moved.skipped()), (493, 0, 0));
+        assert_eq!((now.lag(), moved.again(), moved.skipped()), (400, 0, 0));
     }
 }

@@ -23,7 +23,9 @@ use super::{Pop, Source, ahead::begin_again, sources};
 use crate::{
     broker::Broker,
     handler::{
-        Refusal, Request, offset, propose,
+        Refusal, Request,
+        client::create_group,
+        offset, propose,
         pull::{
             filter::selected_at_a_time,
             read::{Found, Range, look_at},
@@ -104,9 +106,17 @@ pub(super) async fn take(
         if batch.chosen.is_empty() || is_late || request.is_abandoned() {
             break;
         }
-        let popped_ms = broker.node.clock.now_ms();
         let is_moving = batch.is_moving;
         let wanted = batch.messages;
+        if batch
+            .chosen
+            .iter()
+            .any(|chosen| chosen.part.expected.is_none())
+        {
+            // A group behind a proxy sends no heartbeat, which would do this. The pop itself does not need it.
+            let _ = Box::pin(create_group(broker, pop.group, false)).await;
+        }
+        let popped_ms = broker.node.clock.now_ms();
         propose_take(broker, pop, popped_ms, &mut batch).await?;
         if batch.messages > 0 {
             let response = answer(broker, request, pop, popped_ms, batch);
@@ -208,8 +218,8 @@ async fn choose<'a>(
     }
     // A new group that begins with the oldest message has a claim to the purged ones too.
     let skips = found.skips_purged() || expected.is_none() && begin > 0 && begin == found.min;
-    let may_skip = || purged::consumer_may_skip(&broker.node, &source.topic, source.queue_id);
-    if skips && !Box::pin(may_skip()).await {
+    let missed = expected.map_or(0, |offset| found.next.saturating_sub(offset));
+    if skips && !Box::pin(skip_purged(broker, &source, missed)).await {
         return Ok(());
     }
     if let Some(selector) = selector {
@@ -249,6 +259,15 @@ async fn choose<'a>(
     Ok(())
 }
 
+/// Returns whether a group may go on behind purged messages, and then counts the `missed` ones.
+async fn skip_purged(broker: &Broker, source: &Source, missed: u64) -> bool {
+    let may = purged::consumer_may_skip(&broker.node, &source.topic, source.queue_id).await;
+    if may {
+        broker.metrics.log.messages_skipped_total.inc_by(missed);
+    }
+    may
+}
+
 /// Drops messages that lie in one of the group's queues but must not be delivered to it.
 pub(super) fn leave_unwanted(
     broker: &Broker,
@@ -257,30 +276,16 @@ pub(super) fn leave_unwanted(
     found: &mut Found,
     most: usize,
 ) {
-    // Messages acknowledged out of order stay in the queue behind one that is redelivered.
-    let acked: Vec<u64> = if pop.order.is_some() {
-        let state = broker.machine.state();
-        let ordered = &state.offsets.ordered;
-        let messages = ordered.messages(pop.group, &source.topic, source.queue_id);
-        let acked = messages.iter().filter(|message| message.is_acked);
-        acked.map(|message| message.queue_offset).collect()
-    } else {
-        Vec::new()
-    };
-    let is_retry = source.kind != PopSource::Topic;
-    if !is_retry && acked.is_empty() {
+    if source.kind == PopSource::Topic {
         return;
     }
     // `%RETRY%a_b_c` holds retries of topic `b_c` for group `a`, of topic `c` for group `a_b`, and
     // everything group `a_b_c` pulls: messages it sent back have no origin group.
-    let puller = name::group_of_retry_topic(&source.topic).filter(|_| is_retry);
+    let puller = name::group_of_retry_topic(&source.topic);
     let has_puller = puller.is_some_and(|group| broker.machine.state().group(group).is_some());
-    let is_meant = |view: &MessageView<'_>| {
-        let is_for_group = match view.property(PROPERTY_ORIGIN_GROUP).filter(|_| is_retry) {
-            Some(group) => group == pop.group,
-            None => !has_puller || view.property(PROPERTY_RETRY_TOPIC).is_none(),
-        };
-        is_for_group && !acked.contains(&view.queue_offset())
+    let is_meant = |view: &MessageView<'_>| match view.property(PROPERTY_ORIGIN_GROUP) {
+        Some(group) => group == pop.group,
+        None => !has_puller || view.property(PROPERTY_RETRY_TOPIC).is_none(),
     };
     if !views(&found.body).flatten().all(|view| is_meant(&view)) {
         found.keep(is_meant, most);

@@ -40,6 +40,8 @@ pub(crate) fn answer(
                 .collect();
             (first_queue_offset, ids.join(","))
         }
+        // It has cancelled a timer. Clients expect an offset and an id all the same.
+        Reply::Done if parts.messages == 0 => (0, message_id::encode(broker.node.store_host, 0)),
         Reply::Rejected { reason } => return Ok(reject(reason, &parts.topic).response(request)),
         Reply::Locked(_) | Reply::Popped { .. } | Reply::Done => {
             return Ok(
