@@ -19,7 +19,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) async fn run(node: Arc<Node>) {
     loop {
         node.until_serving().await;
-        if let Err(error) = announce(&node).await {
+        // The wait also ends when the broker stops.
+        if node.is_serving()
+            && let Err(error) = announce(&node).await
+        {
             tracing::warn!(%error, "failed to record the new address of this broker");
         }
         sleep(CHECK_INTERVAL).await;
