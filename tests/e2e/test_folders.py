@@ -181,8 +181,9 @@ def test_swapped_folders_or_ids_are_noticed(group):
         group.launch_all()
         group.await_reason("n2", "copied or moved")
     else:
-        group.start()
-        group.assert_whole()
+        group.launch_all()
+        logs = [group.log_of(name) for name in ("n2", "n3")]
+        e2e.await_that("a refusal", 30, lambda: any("in use by another slave" in log.read_text() for log in logs))
     swap()
     group.start()
     group.assert_whole()
