@@ -92,7 +92,9 @@ fn leaves(command: &Command, path: &str, found: &mut Vec<String>) {
 
 #[test]
 fn commands_and_options_of_the_pages_exist() {
-    let definition = CommandLine::command();
+    let mut definition = CommandLine::command();
+    // Adds the options that clap generates, such as `--version`.
+    definition.build();
     let problems: Vec<String> = calls(PAGE)
         .filter_map(|call| problem(&definition, call))
         .collect();
