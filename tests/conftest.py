@@ -1,5 +1,6 @@
 """Loads the fixtures, and makes sure that every test belongs to a stage of tests/run."""
 
+import os
 import pathlib
 import signal
 import sys
@@ -10,6 +11,9 @@ TESTS = pathlib.Path(__file__).resolve().parent
 
 # At the end of the path, so that `import grpc` finds grpcio and not e2e/grpc.py.
 sys.path += [str(TESTS / "e2e"), str(TESTS / "kube")]
+
+# Otherwise grpcio restarts its threads in every forked child. They abort it if its descriptors are closed before exec.
+os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 pytest_plugins = ["support.admin", "support.browser", "support.clusters", "support.report"]
 
