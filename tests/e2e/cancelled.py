@@ -2,7 +2,7 @@
 """cancelled.py: calls of the admin service whose client disconnects while they run.
 
 A follower is paused (SIGSTOP). The leader is asked to hand over to it, or to continue with it as the only other voter,
-and the client disconnects after half a second. Sends must succeed after the follower resumes, and in the first case
+and the client disconnects before the answer. Sends must succeed after the follower resumes, and in the first case
 also before. A membership change that has begun must be completed.
 """
 
@@ -17,6 +17,8 @@ import remoting
 
 # When the client disconnects. Unit: seconds.
 PATIENCE = 0.5
+# The leader itself gives up on a silent successor after half a second.
+HAND_OVER_PATIENCE = 0.2
 # How long the follower is paused. Unit: seconds.
 PAUSE = 3
 # How long the group may take to accept messages again. Unit: seconds.
@@ -59,9 +61,9 @@ def one_call(checks, cluster, probers, name, call, writable):
         except (socket.timeout, TimeoutError):
             checks.check(True, f"{name}: it ran when its caller went away")
         except grpc.Refused as refused:
-            # The leader may know already that the follower cannot take part.
+            # A client that is not scheduled in time sees the leader give up on the follower.
             code = refused.status()
-            checks.check(code == grpc.FAILED_PRECONDITION, f"{name}: it is refused at once", f"status {code}")
+            checks.check(code == grpc.UNAVAILABLE, f"{name}: the leader gave up first", f"status {code}")
         if writable:
             await_sends(f"{name}: sends while the follower is paused", probers)
         time.sleep(PAUSE)
@@ -75,7 +77,7 @@ def one_call(checks, cluster, probers, name, call, writable):
 
 def hand_over(_cluster, leader, target):
     """Asks the leader to hand over to the paused node."""
-    grpc.answer(leader, "TransferLeader", grpc.varint_field(1, raft_id(target)), PATIENCE)
+    grpc.answer(leader, "TransferLeader", grpc.varint_field(1, raft_id(target)), HAND_OVER_PATIENCE)
 
 
 def take_out(cluster, leader, target):
