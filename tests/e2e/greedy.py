@@ -84,13 +84,13 @@ class Other:
         )
 
     def report(self):
-        """Waits for the end of the run and returns (p99 in ms, failed sends)."""
+        """Waits for the end of the run and returns (p99 in ms, failed sends by reason)."""
         out, errors = self.process.communicate(timeout=120)
         try:
             report = json.loads(out)
         except ValueError:
             raise e2e.Broken(f"bench produce: {out}{errors}") from None
-        return report["latencyMs"]["p99"], sum(report["failures"].values())
+        return report["latencyMs"]["p99"], report["failures"]
 
 
 class Peak(threading.Thread):
@@ -121,7 +121,7 @@ class Figures:
     def __init__(self):
         self.before = self.peak = self.after = self.log = self.stored = 0
         self.p99_alone = self.p99 = self.cpu = 0.0
-        self.failed = 0
+        self.failed = {}
 
     def p99_max(self):
         """Returns the limit of p99 beside greedy clients. Unit: ms."""
@@ -132,7 +132,7 @@ class Figures:
         memory = " / ".join(f"{value >> 20:5d}" for value in (self.before, self.peak, self.after))
         return (
             f"memory {memory} MiB, p99 {self.p99_alone:7.1f} -> {self.p99:7.1f} ms, "
-            f"{self.failed} failed, {self.cpu:.1f} s of a core, {self.log >> 10} KiB of lines, "
+            f"{sum(self.failed.values())} failed, {self.cpu:.1f} s of a core, {self.log >> 10} KiB of lines, "
             f"{self.stored >> 10} KiB stored beside messages"
         )
 
@@ -391,7 +391,7 @@ def measure(case, numbers, settings):
         attack = case(address, numbers, stack)
         figures.p99_alone, failed = Other(address, 3 if numbers.is_measured else 1).report()
         if failed:
-            raise e2e.Broken(f"{failed} sends failed without anybody beside them")
+            raise e2e.Broken(f"sends failed without anybody beside them: {failed}")
         figures.before = e2e.memory_bytes(pid)
         log_before, stored_before, cpu_before = log_bytes(cluster), stored_bytes(cluster), usage.cpu_seconds(pid)
         peak = Peak(pid)
@@ -435,7 +435,7 @@ def judge(checks, name, figures, numbers):
     kept = KEPT_MAX + (own_memory if name in STAYING else 0)
     grown = figures.after - figures.before
     checks.check(grown <= kept, f"{name}: memory comes back", f"{grown >> 20} of {kept >> 20} MiB are kept")
-    checks.check(figures.failed == 0, f"{name}: no send of the other client fails", f"{figures.failed} failed")
+    checks.check(not figures.failed, f"{name}: no send of the other client fails", figures.failed)
     p99_max = figures.p99_max()
     checks.speed(figures.p99 <= p99_max, f"{name}: p99 of the other client", f"{figures.p99:.1f} of {p99_max:.1f} ms")
     checks.check(figures.log <= LOG_MAX, f"{name}: the log stays small", f"{figures.log >> 10} KiB")

@@ -22,7 +22,7 @@ def alone(script):
 # Long scripts come first, so that none is left to run by itself at the end.
 E2E = [
     "console.py",
-    "greedy.py slow_readers half_frames parked_pulls unread_reports",
+    "greedy.py slow_readers half_frames parked_pulls",
     "mishaps.py",
     "history.py",
     "full_disk.py",
@@ -51,6 +51,7 @@ E2E = [
     "listeners.py",
     "delay_levels.py",
     # These count elections, failed attempts or unsynced messages, to which the load of other tests would add.
+    alone("greedy.py unread_reports"),
     alone("stalls.py"),
     alone("transfer.py 3"),
     alone("topics.py"),
