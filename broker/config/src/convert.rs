@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::keys::{self, Table};
 use super::older_keys::renamed;
-use super::properties::{LogicalLine, escape, logical_lines};
+use super::properties::{LogicalLine, escape, logical_lines, natural_lines};
 use super::{BrokerConfig, ConfigError, Entry, HostInfo, NamesrvConfig, Properties, Report};
 
 /// Precedes the reason in the warning about a known key that has no effect in this particular file.
@@ -196,7 +196,7 @@ fn other_default(given: &Properties) -> Option<Converted> {
 /// Returns the text with changed keys replaced by another entry or a comment.
 fn rewritten(text: &str, keys: &[Converted]) -> String {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let lines: Vec<&str> = text.lines().collect();
+    let lines: Vec<&str> = natural_lines(text).collect();
     let mut new: Vec<String> = Vec::with_capacity(lines.len());
     let copy = |new: &mut Vec<String>, from: usize, to: usize| {
         new.extend(lines[from..to].iter().map(|line| (*line).to_owned()));

@@ -198,13 +198,18 @@ pub(super) struct LogicalLine {
     text: String,
 }
 
+/// Splits a text into lines. As in Java, a carriage return alone ends a line too.
+pub(super) fn natural_lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
+}
+
 /// Joins continued lines and drops blank lines and comments.
 pub(super) fn logical_lines(text: &str) -> Vec<LogicalLine> {
     let mut logical: Vec<LogicalLine> = Vec::new();
     let mut continued = false;
     // A byte order mark is not part of the first key.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    for (index, line) in text.lines().enumerate() {
+    for (index, line) in natural_lines(text).enumerate() {
         let line = line.trim_start();
         if !continued && (line.is_empty() || line.starts_with(['#', '!'])) {
             continue;
@@ -327,6 +332,12 @@ mod tests {
 
     fn pair(key: &str, value: &str, line: usize) -> (String, String, usize) {
         (key.to_owned(), value.to_owned(), line)
+    }
+
+    #[test]
+    fn a_carriage_return_ends_a_line() {
+        let expected = [pair("a", "1", 2), pair("b", "2", 4)];
+        assert_eq!(pairs("# c\ra=1\r\n\rb=2\r"), expected);
     }
 
     #[test]
