@@ -163,6 +163,8 @@ CHECKS = {
     "repair": Command([*PROGRAM, "raftmq"], [sys.executable, "tests/e2e/repair.py"]),
     # Enough lives for a defect that shows itself often.
     "simulation": Lives(24, 200),
+    # Few lives choose this fault by themselves.
+    "cloned": Lives(4, 300, "cloned"),
 }
 
 

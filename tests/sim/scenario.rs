@@ -200,7 +200,7 @@ impl Stage<'_> {
             Scenario::FullLink => return self.full_link(),
             Scenario::SilentLeader => return self.silent_leader(),
             Scenario::NarrowRegistration => return self.narrow_registration(),
-            Scenario::Wiped => return Ok(self.wiped()),
+            Scenario::Wiped => return self.wiped(),
             Scenario::Cloned => return self.cloned(),
             Scenario::UnevenPurge => return self.uneven_purge(),
         }

@@ -12,6 +12,9 @@ use crate::sim::cluster::{CLIENTS, Cluster, STEP_MS};
 use crate::sim::node::{End, Node};
 use crate::sim::workload::Workload;
 
+/// Longest absence of the only complete log. A wiped node may take 10 s to restart and give up on a silent peer.
+/// Unit: ms.
+const AWAY_MS: u64 = 30_000;
 /// How long copies run: many election timeouts. Unit: ms.
 const CLONES_MS: u64 = 6_000;
 /// Time limit for a purge, a hand-over, or a pull that causes one. Unit: ms.
@@ -45,23 +48,30 @@ pub fn purge_alone(cluster: &mut Cluster, at: usize) -> Result<bool, String> {
     Ok(status.is_some_and(|status| status.purged_index.is_some()))
 }
 
+/// Returns the highest term among the nodes that run.
+fn newest_term(nodes: &[Node]) -> Option<u64> {
+    let statuses = nodes.iter().filter_map(Node::status);
+    statuses.map(|status| status.term).max()
+}
+
 impl Stage<'_> {
     /// Two nodes acknowledge messages. One of them is wiped, and runs with the third while the other is away.
-    pub(super) fn wiped(&mut self) -> bool {
+    pub(super) fn wiped(&mut self) -> Result<bool, String> {
         let Some((leads, behind)) = self.leader_and_follower() else {
-            return false;
+            return Ok(false);
         };
         let mut pair = [leads, 3 - leads - behind];
         pair.rotate_left(self.random.below(2) as usize);
         let [wiped, witness] = pair;
         if self.cluster.nodes[wiped].waits {
             // The group names its disk, and refuses another one.
-            return false;
+            return Ok(false);
         }
         self.cluster.nodes[behind].kill(End::Killed);
-        self.works_through(&self.cluster.nodes[leads].client_address(), 3_000);
+        let missed = self.works_through(&self.cluster.nodes[leads].client_address(), 3_000);
         self.run_for(STEP_MS, 3_000);
-        let away_ms = self.random.below(12_000);
+        let term = newest_term(&self.cluster.nodes);
+        let away_ms = self.random.below(AWAY_MS);
         if self.random.once_in(2) {
             self.cluster.pause(witness, away_ms);
         } else {
@@ -73,13 +83,21 @@ impl Stage<'_> {
         self.cluster.nodes[wiped].restore(Vec::new());
         self.cluster.restart_later(wiped);
         self.cluster.restart_later(behind);
-        self.cluster.step_until(away_ms, |_| false);
-        true
+        let elected = self.cluster.step_until(away_ms, |cluster| {
+            let status = cluster.nodes[behind].status();
+            let status = status.filter(|status| missed && Some(status.term) > term);
+            status.is_some_and(|status| status.leader_id == Some(status.node_id))
+        });
+        match elected {
+            true => Err("a wiped node has elected one that lacks messages".to_owned()),
+            false => Ok(true),
+        }
     }
 
     /// Starts copies of all disks, with new addresses in their files or with the old ones. One original runs, which
     /// would give its vote to any of them.
     pub(super) fn cloned(&mut self) -> Result<bool, String> {
+        let mut term = newest_term(&self.cluster.nodes);
         let clones = self.cluster.nodes.iter_mut().map(|node| {
             node.kill(End::Killed);
             node.clone_at(CLIENTS + node.id)
@@ -96,20 +114,25 @@ impl Stage<'_> {
             clone.start();
         }
         self.cluster.restart_later(self.random.below(3) as usize);
-        let leads = self.cluster.step_until(CLONES_MS, |_| {
-            clones.iter_mut().any(|clone| {
+        let takes_part = self.cluster.step_until(CLONES_MS, |cluster| {
+            let leads = clones.iter_mut().any(|clone| {
                 clone.run(STEP_MS);
                 clone
                     .status()
                     .is_some_and(|status| status.role == RaftRole::Leader)
-            })
+            });
+            if !cluster.nodes.iter().any(Node::is_up) {
+                term = term.max(newest_term(&clones));
+            }
+            // A new term needs the original's pre-vote. A copy that wins it may never get to serve.
+            leads || newest_term(&clones) > term
         });
         let ran = clones.iter().any(|clone| clone.status().is_some());
         for clone in &mut clones {
             clone.kill(End::Killed);
         }
-        match leads {
-            true => Err("a copy leads the original's group".to_owned()),
+        match takes_part {
+            true => Err("a copy takes part in the original's elections".to_owned()),
             false => Ok(ran),
         }
     }
