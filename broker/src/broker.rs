@@ -10,6 +10,7 @@
 //! and must run one at a time, such as draining or the joining of a slave, holds an asynchronous lock.
 
 use std::{
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -18,33 +19,34 @@ use std::{
 };
 
 use arc_swap::Guard;
+use raftmq_service::{
+    access::{Authorizer, Caller, Identity, Listener},
+    clients::session::Sessions,
+    messages::keys::Keys,
+    node::{Node, disk_queue::DiskQueue},
+    offsets::{commits::OffsetCommits, resets::Resets},
+    pop::waits::PopWaits,
+    pull::selectors::Selectors,
+    stats::Stats,
+    timers::Upcoming,
+};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::{
     budget::{self, Account, Budget},
     config::BrokerConfig,
     console::History,
-    disk_queue::DiskQueue,
     drain::DrainKeeper,
     ha::{InSync, RoleKeeper},
     handler::{KeptUnits, LockTime},
     host::memory_bytes,
-    keys::Keys,
     long_poll::LongPoll,
     machine::Machine,
     metrics::Metrics,
     namesrv::{NameServer, Routes, Told},
-    node::Node,
-    offset_commits::OffsetCommits,
-    pop_waits::PopWaits,
+    peer::PeerClient,
     proposer::Proposer,
     raft::Consensus,
-    resets::Resets,
-    selectors::Selectors,
-    session::Sessions,
-    stats::Stats,
-    status::RaftRole,
-    timers::Upcoming,
     unique_keys::UniqueKeys,
 };
 
@@ -64,6 +66,7 @@ const NAME_READS_MAX: usize = 1;
 pub struct Broker {
     /// This node of the Raft group.
     pub(crate) node: Arc<Node>,
+    authorizer: Arc<dyn Authorizer>,
     /// State machine, consume queue, commit log.
     pub machine: Arc<Machine>,
     /// Parked pulls.
@@ -73,11 +76,11 @@ pub struct Broker {
     /// Consumer offsets waiting to be committed in one batch.
     pub offset_commits: Arc<OffsetCommits>,
     /// Parsed message filters of consumers.
-    pub(crate) selectors: Selectors,
+    pub(crate) selectors: Arc<Selectors>,
     /// Pops in flight, and pops waiting for messages.
     pub(crate) pop_waits: Arc<PopWaits>,
     /// Routes of topics across all brokers of the cluster.
-    pub(crate) routes: Routes,
+    pub(crate) routes: Arc<Routes>,
     /// Topic changes that the name servers have confirmed.
     pub(crate) told: Arc<Told>,
     /// The embedded name server, if there is one. Clients of external listeners reach it through the broker.
@@ -85,7 +88,7 @@ pub struct Broker {
     /// Id of the next connection.
     next_connection: AtomicU64,
     /// Offset resets that consumers have not seen yet.
-    pub(crate) resets: Resets,
+    pub(crate) resets: Arc<Resets>,
     /// Prometheus metrics.
     pub metrics: Arc<Metrics>,
     /// Counters in RocketMQ's shape, for `mqadmin` and dashboards.
@@ -132,6 +135,7 @@ pub struct Broker {
 #[derive(Debug)]
 pub(crate) struct BrokerParts {
     pub node: Arc<Node>,
+    pub authorizer: Arc<dyn Authorizer>,
     pub long_poll: Arc<LongPoll>,
     pub routes: Routes,
     pub namesrv: Option<NameServer>,
@@ -145,37 +149,74 @@ impl Broker {
         let metrics = Arc::clone(&parts.node.metrics);
         let memory = &metrics.memory;
         let budget = Budget::new(bytes, &memory.budget_bytes, &memory.held_bytes);
+        let BrokerParts {
+            node,
+            authorizer,
+            long_poll,
+            routes,
+            namesrv,
+            part,
+        } = parts;
+        let peers = Arc::new(PeerClient::new(
+            Arc::clone(&node.consensus),
+            node.store_host,
+        ));
+        let stats = Arc::new(Stats::new(0));
+        let sessions: Arc<Sessions> = Arc::default();
+        let offset_commits: Arc<OffsetCommits> = Arc::default();
+        let resets: Arc<Resets> = Arc::default();
+        let selectors: Arc<Selectors> = Arc::default();
+        let in_sync: Arc<InSync> = Arc::default();
+        let told: Arc<Told> = Arc::default();
+        let upcoming_timers: Arc<Upcoming> = Arc::default();
+        let routes = Arc::new(routes);
+
+        // SLOT metadata
+
+        // SLOT clients
+
+        // SLOT produce
+
+        // SLOT pull
+
+        // SLOT pop
+
+        // SLOT membership
+
+        // SLOT monitoring
+
         Arc::new(Self {
             forwarded: budget.account(),
             budget,
             searches: DiskQueue::new(SEARCHES_MAX, SEARCH_TIMEOUT),
-            config_updates: DiskQueue::new(1, CONFIG_UPDATE_TIMEOUT),
             name_reads: Arc::new(Semaphore::new(NAME_READS_MAX)),
+            keys: Arc::default(),
+            boot_timestamp_ms: node.clock.now_ms(),
+            authorizer,
+            config_updates: DiskQueue::new(1, CONFIG_UPDATE_TIMEOUT),
+            told,
+            namesrv,
             memory_bytes: memory_bytes(),
-            boot_timestamp_ms: parts.node.clock.now_ms(),
+            kept_units: Arc::default(),
+            stats,
             lock_time: LockTime::default(),
-            stats: Arc::new(Stats::new(0)),
+            sessions,
             clean_asked: Arc::default(),
-            in_sync: Arc::default(),
-            part: parts.part,
+            in_sync,
+            part,
             drain: Arc::default(),
             history: Arc::default(),
-            upcoming_timers: Arc::default(),
-            unique_keys: UniqueKeys::new(parts.node.store_host.ip()),
-            machine: Arc::clone(&parts.node.machine),
-            node: parts.node,
-            long_poll: parts.long_poll,
-            sessions: Arc::default(),
-            offset_commits: Arc::default(),
-            resets: Resets::default(),
-            selectors: Selectors::default(),
+            upcoming_timers,
+            unique_keys: UniqueKeys::new(node.store_host.ip()),
+            machine: Arc::clone(&node.machine),
+            node,
+            long_poll,
+            offset_commits,
+            resets,
+            selectors,
             pop_waits: Arc::default(),
-            routes: parts.routes,
-            told: Arc::default(),
-            namesrv: parts.namesrv,
+            routes,
             next_connection: AtomicU64::new(1),
-            keys: Arc::default(),
-            kept_units: Arc::default(),
             metrics,
             held_bytes: AtomicUsize::new(0),
         })
@@ -185,6 +226,16 @@ impl Broker {
     #[must_use]
     pub fn config(&self) -> Guard<Arc<BrokerConfig>> {
         self.node.config()
+    }
+
+    /// Returns a caller that is subject to this broker's access rules.
+    pub(crate) fn caller(
+        &self,
+        identity: Identity,
+        address: SocketAddr,
+        listener: Listener,
+    ) -> Caller {
+        Caller::new(Arc::clone(&self.authorizer), identity, address, listener)
     }
 
     /// Returns a connection id that is unique within this process.
@@ -215,22 +266,12 @@ impl Broker {
         self.node.serving_term()
     }
 
-    /// Whether this node serves and a quorum confirms it. Its applied state then includes everything that any
-    /// node has shown to a client.
     pub(crate) async fn is_confirmed_leader(&self) -> bool {
-        let serving = self.serving_term();
-        serving.is_some() && is_confirmed(serving, self.consensus().confirm_leadership().await)
+        self.node.is_confirmed_leader().await
     }
 
-    /// Whether this is a slave that has not heard its master lately. No other broker can lead in that state,
-    /// so this one's data is the best available.
     pub(crate) fn has_lost_master(&self) -> bool {
-        if !self.config().is_slave() || self.consensus().hears_leader() {
-            return false;
-        }
-        let status = self.consensus().status();
-        let status = status.borrow();
-        status.role == RaftRole::Learner && status.voters.len() == 1
+        self.node.has_lost_master()
     }
 
     /// Waits until this node serves, see [`Node::until_serving`].
@@ -256,24 +297,5 @@ impl Broker {
     #[must_use]
     pub fn accepts_metadata(&self) -> bool {
         self.node.accepts_metadata()
-    }
-}
-
-/// Whether a quorum has confirmed exactly the term in which this node serves. A leader that was replaced and
-/// then re-elected has a later term, and may not have applied yet what was acknowledged in between.
-fn is_confirmed(serving: Option<u64>, confirmed: Option<u64>) -> bool {
-    serving.is_some() && serving == confirmed
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_quorum_that_confirms_a_later_term_confirms_nothing() {
-        assert!(is_confirmed(Some(5), Some(5)));
-        assert!(!is_confirmed(Some(5), Some(7)));
-        assert!(!is_confirmed(Some(5), None));
-        assert!(!is_confirmed(None, None));
     }
 }

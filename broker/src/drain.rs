@@ -25,14 +25,16 @@ use tokio::{
 };
 
 pub(crate) use self::keeper::{DrainKeeper, check_send};
+use raftmq_service::{
+    clients::session::{ConsumerGroup, Sessions},
+    node::Node,
+    timers::{Upcoming, schedule},
+};
+
 use crate::{
     handler::{Refusal, propose},
     http::DrainStatus,
     lag,
-    node::Node,
-    schedule,
-    session::{ConsumerGroup, Sessions},
-    timers::Upcoming,
 };
 
 /// Shortest interval between checks.

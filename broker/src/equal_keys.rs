@@ -6,12 +6,10 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
+use raftmq_service::node::Node;
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    config::{Properties, differences},
-    node::Node,
-};
+use crate::config::{Properties, differences};
 
 /// Timeout for the leader to send its configuration.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);

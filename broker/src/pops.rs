@@ -20,18 +20,17 @@ use raftmq_remoting::{
     },
     tags::tags_code,
 };
+use raftmq_service::{
+    node::{Node, purged},
+    pop::waits::PopWaits,
+};
 use raftmq_state::{
     Command, CommitMode, DuePop, OffsetCommit, Pop, PopQueue, PopRetry, Reply, RetriedMessage,
 };
 use raftmq_store::StoreError;
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    handler::{Refusal, pop::ahead::Ahead, propose, send::reject, send_back::dead_letter},
-    node::Node,
-    pop_waits::PopWaits,
-    purged,
-};
+use crate::handler::{Refusal, pop::ahead::Ahead, propose, send::reject, send_back::dead_letter};
 
 /// Messages and bytes read and stored in one batch.
 const RETRY_MESSAGES_MAX: usize = 256;

@@ -6,9 +6,13 @@ use raftmq_remoting::{
     HeaderError, LanguageCode, RemotingCommand, RequestCode, ResponseCode, body::BodyError,
     code::version,
 };
+use raftmq_service::{
+    error::{Cause, Error},
+    node::disk_queue::DiskQueueError,
+};
 use raftmq_store::StoreError;
 
-use crate::{budget::NoRoom, disk_queue::DiskQueueError, proposer::SubmitError};
+use crate::{budget::NoRoom, proposer::SubmitError};
 
 const LEADER_GONE: &str =
     "the leader went away, outcome unknown: the request may or may not have been carried out";
@@ -134,6 +138,38 @@ pub(crate) fn may_follow_a_refusal(request: &RemotingCommand) -> bool {
             RequestCode::SEARCH_OFFSET_BY_TIMESTAMP,
         ]
         .contains(&code)
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Self {
+        let code = match error.cause {
+            Cause::NotLeader => ResponseCode::SERVICE_NOT_AVAILABLE,
+            Cause::ShuttingDown => ResponseCode::SERVICE_NOT_AVAILABLE,
+            Cause::DiskFull => ResponseCode::SERVICE_NOT_AVAILABLE,
+            Cause::Overloaded => ResponseCode::SYSTEM_BUSY,
+            Cause::HandingOver => ResponseCode::SYSTEM_BUSY,
+            Cause::OutcomeUnknown => ResponseCode::SYSTEM_ERROR,
+            Cause::NotEnoughReplicas => ResponseCode::SYSTEM_ERROR,
+            Cause::Storage => ResponseCode::SYSTEM_ERROR,
+            Cause::LimitReached => ResponseCode::SYSTEM_ERROR,
+            Cause::FeatureDisabled => ResponseCode::SYSTEM_ERROR,
+            Cause::Conflict => ResponseCode::SYSTEM_ERROR,
+            Cause::Internal => ResponseCode::SYSTEM_ERROR,
+            Cause::PermissionDenied => ResponseCode::NO_PERMISSION,
+            Cause::Forbidden => ResponseCode::NO_PERMISSION,
+            Cause::InvalidArgument => ResponseCode::INVALID_PARAMETER,
+            Cause::InvalidMessage => ResponseCode::MESSAGE_ILLEGAL,
+            Cause::InvalidFilter => ResponseCode::SUBSCRIPTION_PARSE_FAILED,
+            Cause::InvalidSubscription => ResponseCode::FILTER_DATA_NOT_EXIST,
+            Cause::SubscriptionNotFound => ResponseCode::SUBSCRIPTION_NOT_EXIST,
+            Cause::SubscriptionOutdated => ResponseCode::SUBSCRIPTION_NOT_LATEST,
+            Cause::TopicNotFound => ResponseCode::TOPIC_NOT_EXIST,
+            Cause::GroupNotFound => ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST,
+            Cause::MessageNotFound => ResponseCode::SYSTEM_ERROR,
+            Cause::ClientNotFound => ResponseCode::SYSTEM_ERROR,
+        };
+        Self::new(code, error.text)
+    }
 }
 
 impl From<NoRoom> for Refusal {

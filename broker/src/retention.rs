@@ -20,15 +20,16 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_remoting::name::TIMER_TOPIC;
+use raftmq_service::{
+    node::Node,
+    timers::{Upcoming, schedule},
+};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
 
-use crate::{
-    checkpoint::RollPoint, host::blocking, machine::Machine, node::Node, schedule, successor,
-    timers::Upcoming,
-};
+use crate::{checkpoint::RollPoint, host::blocking, machine::Machine, successor};
 
 /// Interval between cleanups. RocketMQ's `cleanResourceInterval`, 10 s.
 const CLEAN_INTERVAL: Duration = Duration::from_secs(10);

@@ -20,6 +20,7 @@ mod waiting;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::Router;
+use raftmq_service::access::{Authorizer, OpenAccess};
 use raftmq_store::Disk;
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
@@ -43,12 +44,14 @@ pub(crate) use self::{
     store::{checkpoint_folder, index_folder},
     survivor::runs_without,
 };
+use raftmq_service::{node::Node, storage::disk_space};
+
 use crate::{
     broker::{Broker, BrokerParts},
+    clock::Clock,
     config::{BrokerConfig, NamesrvConfig},
     console::ConsoleAccess,
     disk_guard::RoomLimits,
-    disk_space,
     host::{Host, blocking},
     http::{self, AdminOps, StartupServer},
     long_poll::LongPoll,
@@ -56,7 +59,7 @@ use crate::{
     metrics::Metrics,
     namesrv::{self, Routes},
     net::{Listener, Net, TcpNet},
-    node::Node,
+    peer::PeerClient,
     raft::{Consensus, ConsensusParts},
     server::{self, ForwardedRequests, serve_further_ports},
     status::NodeAddresses,
@@ -104,6 +107,16 @@ pub async fn run_broker(
 /// When the data folder or a port cannot be used, or a server breaks.
 pub async fn run_broker_on(
     host: Host,
+    config: BrokerConfig,
+    shutdown: watch::Receiver<bool>,
+) -> Result<(), RunError> {
+    run_authorized(host, Arc::new(OpenAccess), config, shutdown).await
+}
+
+/// Like [`run_broker_on`], with these access rules.
+pub(crate) async fn run_authorized(
+    host: Host,
+    authorizer: Arc<dyn Authorizer>,
     mut config: BrokerConfig,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
@@ -166,17 +179,33 @@ pub async fn run_broker_on(
     let namesrv = own_namesrv(&config, &consensus).await?;
     let broker = Broker::new(BrokerParts {
         routes: Routes::new(Arc::clone(&net), name_servers(&config)),
-        node: Node::start(config, store_host, clock, machine, consensus, metrics),
+        node: start_node(config, store_host, clock, machine, consensus, metrics),
+        authorizer,
         long_poll,
         namesrv,
         part,
     });
     forwards.begin(&broker);
-    // Before the first client connects: its message might already be too much for the disk.
-    disk_space::look(&broker.node);
     host.admin
         .send_replace(Some(Arc::new(Admin(Arc::clone(&broker)))));
     serve_until(broker, net, disk, client_ports, http, shutdown).await
+}
+
+fn start_node(
+    config: BrokerConfig,
+    store_host: SocketAddr,
+    clock: Arc<dyn Clock>,
+    machine: Arc<Machine>,
+    consensus: Arc<Consensus>,
+    metrics: Arc<Metrics>,
+) -> Arc<Node> {
+    let peers = Arc::new(PeerClient::new(Arc::clone(&consensus), store_host));
+    let node = Node::start(
+        config, store_host, clock, machine, consensus, metrics, peers,
+    );
+    // Before the first client connects: its message might already be too much for the disk.
+    disk_space::look(&node);
+    node
 }
 
 /// Starts the ports and background tasks of a broker that has joined its group, and stops them at `shutdown`.

@@ -5,9 +5,10 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 use raftmq_console::{Question, Report};
 use raftmq_remoting::{RemotingCommand, RequestCode, body};
+use raftmq_service::node::Node;
 use tokio::time::{Instant, sleep};
 
-use crate::{node::Node, raft::ChangeError};
+use crate::raft::ChangeError;
 
 /// Request code by which a member asks another for its [`Report`], on the Raft port. Not one of RocketMQ's;
 /// clients that send it get no response.

@@ -19,6 +19,10 @@ use raftmq_remoting::{
     properties::{PROPERTY_PRODUCER_GROUP, PROPERTY_TAGS, PROPERTY_UNIQ_KEY},
     tags::tags_code,
 };
+use raftmq_service::{
+    clients::session::{Client, Sessions},
+    node::{Node, purged},
+};
 use raftmq_state::{Command, HalfMessage, Reply, Waiting};
 use raftmq_store::StoreError;
 use tokio::{
@@ -32,9 +36,6 @@ use crate::{
         propose,
         transaction::{end_command, keeps_given_up, read_half, real},
     },
-    node::Node,
-    purged,
-    session::{Client, Sessions},
 };
 
 /// Half messages scanned under one state lock, and half messages read and checked in one batch.
@@ -271,7 +272,7 @@ fn producers(sessions: &Sessions, record: &MessageRecord) -> Vec<Client> {
 
 /// Whether a producer has read most of what it was sent. One that falls too far behind is disconnected.
 fn reads(producer: &Client) -> bool {
-    producer.connection.account.unsent_bytes() <= UNSENT_BYTES_MAX
+    producer.connection.account().unsent_bytes() <= UNSENT_BYTES_MAX
 }
 
 /// Asks the producers of these half messages, and gives them time to read the checks.
@@ -287,7 +288,11 @@ async fn ask_all(
     let read = async {
         for producer in &asked {
             // A producer whose connection ends reads nothing more.
-            let _ = producer.connection.account.until(|| reads(producer)).await;
+            let _ = producer
+                .connection
+                .account()
+                .until(|| reads(producer))
+                .await;
         }
     };
     // A producer that takes longer gets no more checks until it has caught up.
@@ -378,7 +383,7 @@ mod tests {
         let connection = Arc::new(Connection::without_client(1));
         let producer = Client {
             client_id: "p".to_owned(),
-            connection: Arc::clone(&connection),
+            connection: Arc::clone(&connection) as _,
             language: 0,
             version: 0,
             last_update_ms: 0,

@@ -4,10 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use prometheus::{Histogram, core::Collector};
 use raftmq_console::{Election, Repair, Sample};
+use raftmq_service::{node::Node, stats::Stats};
 use tokio::time::sleep;
 
 use super::History;
-use crate::{node::Node, stats::Stats};
 
 /// Cumulative histogram of send durations: upper bounds in seconds, with the number of sends up to each.
 pub(super) type Buckets = Vec<(f64, u64)>;

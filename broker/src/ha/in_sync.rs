@@ -12,6 +12,7 @@ use raftmq_remoting::{
     RemotingCommand, ResponseCode,
     properties::{PROPERTY_WAIT_STORE_MSG_OK, find_property},
 };
+use raftmq_service::node::Node;
 use tokio::{
     sync::oneshot,
     time::{Instant, MissedTickBehavior, interval},
@@ -21,7 +22,6 @@ use super::{silence::Silences, waiting::InSync};
 use crate::{
     broker::Broker,
     config::{BrokerConfig, BrokerRole, InSyncRule},
-    node::Node,
     proposer::Outcome,
     raft::Replica,
     refusal::Refusal,

@@ -5,12 +5,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use raftmq_service::node::Node;
 use tokio::time::sleep;
 
-use crate::{
-    node::Node,
-    raft::{ChangeError, Location},
-};
+use crate::raft::{ChangeError, Location};
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -10,6 +10,11 @@ use raftmq_remoting::{
     name::SCHEDULE_TOPIC,
     version,
 };
+use raftmq_service::{
+    node::live_config::ConfigVersion,
+    stats::{Rates, Summary},
+    storage::disk_space,
+};
 use raftmq_store::EntryKind;
 use serde::Serialize;
 
@@ -17,9 +22,6 @@ use super::{Handled, Refusal, Request, success};
 use crate::{
     broker::Broker,
     config::{ChangeError, Entry, Properties},
-    disk_space,
-    live_config::ConfigVersion,
-    stats::{Rates, Summary},
 };
 
 /// Entries at the start of the log searched for the first message.

@@ -16,10 +16,13 @@ use raftmq_remoting::{
     command::FLAG_RESPONSE,
     message_id, name,
 };
+use raftmq_service::{
+    clients::session::{self, Changed, Client, Sessions},
+    node::Node,
+};
 use raftmq_state::{Command, limits::NAME_BYTES_MAX};
 use tokio::time::Instant;
 
-use super::topic::{await_routes, unit_flag};
 use super::{
     Handled, Refusal, Request,
     message::find_old,
@@ -27,13 +30,11 @@ use super::{
     pull::filter::{ExpressionType, expression_type},
     reply::other_members,
     success,
+    topic::{await_routes, unit_flag},
 };
 use crate::{
     broker::Broker,
     budget::{Holder, NoRoom},
-    node::Node,
-    session::Sessions,
-    session::{self, Changed, Client},
 };
 
 /// Request code by which a node asks another member which consumers of a group it knows. Not one of RocketMQ's.
@@ -100,12 +101,12 @@ pub(super) async fn heartbeat(broker: &Arc<Broker>, request: &Request) -> Handle
     session::check_names(&data)
         .map_err(|remark| Refusal::new(ResponseCode::INVALID_PARAMETER, remark))?;
     // A heartbeat forwarded by a replica only creates groups: the replica keeps the session.
-    let Some(connection) = &request.connection else {
+    let Some(connection) = &request.context.channel else {
         create_groups(broker, request, &data).await;
         return Ok(heard(request));
     };
     let bytes = session::bytes_of(&data, request.command.body.len());
-    let memory = connection.account.wait_to_take(Holder::Sessions, bytes);
+    let memory = connection.account().wait_to_take(Holder::Sessions, bytes);
     let memory = memory.await.inspect_err(|reason| {
         if *reason == NoRoom::Busy {
             broker.metrics.limit_reached("memory_budget");
@@ -131,7 +132,7 @@ pub(super) async fn heartbeat(broker: &Arc<Broker>, request: &Request) -> Handle
         notify_changed(
             &broker.node,
             &broker.sessions,
-            broker.sessions.connection_closed(connection.id),
+            broker.sessions.connection_closed(connection.id()),
         );
     }
     Ok(heard(request))
@@ -157,12 +158,12 @@ async fn create_groups(broker: &Broker, request: &Request, data: &HeartbeatData)
     if missing.is_empty() || broker.has_lost_master() {
         return;
     }
-    if !broker.is_serving() && request.connection.is_some() {
+    if !broker.is_serving() && request.context.channel.is_some() {
         let consensus = broker.consensus();
         let deadline = Instant::now() + LEADER_TIMEOUT;
-        let forwarded = consensus.forward(request.peer, &request.command, deadline);
+        let forwarded = consensus.forward(request.caller.address, &request.command, deadline);
         if forwarded.await.is_err() {
-            tracing::debug!(peer = %request.peer, "no leader to create groups; the next heartbeat tries again");
+            tracing::debug!(peer = %request.caller.address, "no leader to create groups; the next heartbeat tries again");
         }
         return;
     }
@@ -212,9 +213,9 @@ pub(super) fn unregister(broker: &Broker, request: &Request) -> Handled {
     let client_id = fields.text("clientID");
     let (producers, consumers) = (fields.get("producerGroup"), fields.get("consumerGroup"));
     // For a forwarded request the session is at the replica.
-    if let Some(connection) = &request.connection {
+    if let Some(connection) = &request.context.channel {
         let sessions = &broker.sessions;
-        let changed = sessions.unregister(client_id, connection.id, producers, consumers);
+        let changed = sessions.unregister(client_id, connection.id(), producers, consumers);
         notify_changed(&broker.node, &broker.sessions, changed);
     }
     Ok(success(request))
@@ -351,7 +352,7 @@ pub(super) fn all_producers(broker: &Broker, request: &Request) -> Handled {
         language: language(&client).to_owned(),
         last_update_timestamp: client.last_update_ms,
         // Java's format for an address without a host name.
-        remote_ip: format!("/{}", client.connection.peer),
+        remote_ip: format!("/{}", client.connection.address()),
         version: client.version,
         client_id: client.client_id,
     };
@@ -364,7 +365,7 @@ pub(super) fn all_producers(broker: &Broker, request: &Request) -> Handled {
 
 fn connection_info(client: &Client) -> ConnectionInfo {
     ConnectionInfo {
-        client_addr: client.connection.peer.to_string(),
+        client_addr: client.connection.address().to_string(),
         client_id: client.client_id.clone(),
         language: language(client).to_owned(),
         version: client.version,

@@ -141,7 +141,7 @@ pub(super) async fn view(broker: &Arc<Broker>, request: &Request) -> Handled {
     let offset = request.command.ext_fields.required_i64("offset")?;
     // The length is known only from the log, so reserve room for the longest message.
     let bytes = broker.config().max_message_size as usize + PROPERTIES_BYTES_MAX;
-    request.room(broker, bytes).await?;
+    request.context.reserve(&broker.metrics, bytes).await?;
     let found = find_old(broker, offset).await?.ok_or_else(|| {
         let remark = format!("can not find message by the offset, {offset}");
         Refusal::new(ResponseCode::SYSTEM_ERROR, remark)

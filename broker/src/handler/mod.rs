@@ -32,25 +32,21 @@ pub(crate) use pull::KeptUnits;
 pub(crate) use reply::{PUSH_REPLY, push_for_leader};
 pub(crate) use reset::{MEMBER_RESET, reset_for_member};
 
-use std::{
-    future::pending,
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body, frame::FRAME_BYTES_MAX};
-use raftmq_state::{Command, Reject, Reply};
+use raftmq_service::{
+    access::{Authorized, Caller, Operation},
+    context::Context,
+};
+use raftmq_state::{Command, Reply};
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
 pub(crate) use crate::refusal::Refusal;
-use crate::{
-    broker::Broker,
-    budget::{Account, Holder, NoRoom, Permit},
-    node::Node,
-    server::Connection,
-};
+use raftmq_service::node::Node;
+
+use crate::broker::Broker;
 
 /// Longest body of a response: the largest frame minus room for its header. Every message fits.
 const ANSWER_BYTES_MAX: usize = FRAME_BYTES_MAX - (64 << 10);
@@ -69,70 +65,17 @@ const JSON_VALUES_FEW: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct Request {
     pub command: RemotingCommand,
-    /// Address of the client.
-    pub peer: SocketAddr,
-    /// Connection of the client; `None` for a request forwarded by another replica.
-    pub connection: Option<Arc<Connection>>,
-    /// When a forwarding replica stops waiting for the response.
-    pub deadline: Option<Instant>,
-    /// Memory reserved for the response, until it is handed to the connection.
-    pub room: Room,
-}
-
-/// The memory a request has reserved for its response.
-#[derive(Debug, Default)]
-pub(crate) struct Room(Mutex<Option<Permit>>);
-
-impl Room {
-    fn is_reserved(&self) -> bool {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_some()
-    }
-
-    /// Releases the reservation. A request that holds one while it waits for messages would hold up the responses
-    /// to all other requests of its connection.
-    fn release(&self) {
-        self.put(None);
-    }
-
-    /// Replaces any earlier reservation: a request may be handled more than once.
-    fn put(&self, permit: Option<Permit>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = permit;
-    }
+    pub caller: Caller,
+    pub context: Context,
 }
 
 impl Request {
-    /// Waits until the client has read enough of its earlier responses and `bytes` bytes of memory
-    /// are free for this one. Call it before reading the response's data from the log.
-    async fn room(&self, broker: &Broker, bytes: usize) -> Result<(), NoRoom> {
-        self.room.release();
-        let room = self.account(broker).room(bytes).await;
-        if matches!(room, Err(NoRoom::Busy)) {
-            broker.metrics.limit_reached("memory_budget");
-        }
-        self.room.put(Some(room?));
-        Ok(())
-    }
-
-    /// Takes memory for something that exists already, without waiting.
-    fn take(&self, broker: &Broker, holder: Holder, bytes: usize) -> Result<Permit, NoRoom> {
-        let taken = self.account(broker).try_take(holder, bytes);
-        taken.ok_or_else(|| {
-            broker.metrics.limit_reached("memory_budget");
-            NoRoom::Busy
-        })
-    }
-
-    /// Returns the account that is charged for this request.
-    fn account(&self, broker: &Broker) -> Arc<Account> {
-        match (&self.connection, self.deadline) {
-            (Some(connection), _) => Arc::clone(&connection.account),
-            (None, Some(_)) => Arc::clone(&broker.forwarded),
-            // A request of the broker itself, such as a search of the console, must not hold up forwarded ones.
-            (None, None) => broker.budget.account(),
-        }
+    /// Passes the authorization point.
+    pub(crate) fn authorize<O: Operation>(
+        &self,
+        operation: O,
+    ) -> Result<Authorized<'_, O>, Refusal> {
+        Ok(self.caller.authorize(operation)?)
     }
 
     /// Decodes the JSON body.
@@ -152,26 +95,6 @@ impl Request {
             return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
         }
         Ok(body::decode(text)?)
-    }
-
-    /// Whether the client has disconnected, so that the response would go nowhere.
-    fn is_abandoned(&self) -> bool {
-        let connection = self.connection.as_ref();
-        connection.is_some_and(|connection| connection.is_closed())
-    }
-
-    /// Whether the client is being moved to another broker and should not be kept waiting here.
-    fn is_leaving(&self) -> bool {
-        let connection = self.connection.as_ref();
-        connection.is_some_and(|connection| connection.is_leaving())
-    }
-
-    /// Resolves when [`Self::is_leaving`] becomes true.
-    async fn leaving(&self) {
-        match &self.connection {
-            Some(connection) => connection.leaving().await,
-            None => pending().await,
-        }
     }
 }
 
@@ -194,21 +117,7 @@ pub(crate) type Handled = Result<RemotingCommand, Refusal>;
 
 /// Proposes a `command` other than a message and waits until it is applied. A rejection becomes a refusal.
 pub(crate) async fn propose(node: &Node, command: Command) -> Result<Reply, Refusal> {
-    if !node.accepts_metadata() {
-        return Err(Refusal::no_room());
-    }
-    match node.proposer.propose(command.encode()).await? {
-        Reply::Rejected {
-            reason: Reject::LimitReached,
-        } => {
-            node.metrics.limit_reached("metadata");
-            let remark = "a limit of the broker is reached; if it is the number of topics or groups, delete unused \
-                          ones";
-            Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark))
-        }
-        Reply::Rejected { reason } => Err(send::reject(reason, "")),
-        reply => Ok(reply),
-    }
+    Ok(node.propose(command).await?)
 }
 
 /// Runs a handler that reads scattered old parts of the log on a thread that may block on the disk.
@@ -221,10 +130,8 @@ async fn away(
     // The memory reserved for the response stays with the original request.
     let request = Request {
         command: request.command.clone(),
-        peer: request.peer,
-        connection: request.connection.clone(),
-        deadline: request.deadline,
-        room: Room::default(),
+        caller: request.caller.clone(),
+        context: Context::detached(broker.budget.account(), None),
     };
     let handled = broker
         .node
@@ -241,7 +148,7 @@ pub(crate) fn success(request: &Request) -> RemotingCommand {
 /// Handles a request on this node, except sends, which the dispatcher handles itself.
 pub(crate) async fn handle(broker: &Arc<Broker>, request: &Request) -> RemotingCommand {
     let handled = match answer_bytes_max(RequestCode(request.command.code)) {
-        Some(bytes) => match request.room(broker, bytes).await {
+        Some(bytes) => match request.context.reserve(&broker.metrics, bytes).await {
             Ok(()) => route(broker, request).await,
             Err(reason) => Err(reason.into()),
         },
@@ -256,9 +163,8 @@ pub(crate) async fn handle(broker: &Arc<Broker>, request: &Request) -> RemotingC
 /// change nothing have such responses, so clients can repeat them.
 fn check_budget(broker: &Broker, request: &Request, response: RemotingCommand) -> Handled {
     let bytes = response.body.len();
-    if bytes > ANSWER_BYTES_FEW && !request.room.is_reserved() {
-        let memory = request.take(broker, Holder::Answers, bytes)?;
-        request.room.put(Some(memory));
+    if bytes > ANSWER_BYTES_FEW {
+        request.context.charge(&broker.metrics, bytes)?;
     }
     Ok(response)
 }
@@ -431,12 +337,17 @@ mod tests {
     }
 
     fn request(code: RequestCode, body: String) -> Request {
+        use raftmq_service::access::{Identity, Listener, OpenAccess};
+        let connection = Arc::new(crate::server::Connection::without_client(1));
         Request {
             command: RemotingCommand::request(code).with_body(body),
-            peer: SocketAddr::from(([127, 0, 0, 1], 1)),
-            connection: None,
-            deadline: None,
-            room: Room::default(),
+            caller: Caller::new(
+                Arc::new(OpenAccess),
+                Identity::Anonymous,
+                connection.peer,
+                Listener::Remoting,
+            ),
+            context: Context::of_channel(connection),
         }
     }
 

@@ -9,15 +9,15 @@ use raftmq_remoting::{
     body::{self, ConsumerOffsetSerializeWrapper, DataVersion},
     name,
 };
+use raftmq_service::{
+    node::purged,
+    offsets::commits::{COMMITS_MAX, Commit},
+};
 use raftmq_state::{Command, CommitMode, OffsetCommit, State};
 use raftmq_store::StoreError;
 
 use super::{Handled, Refusal, Request, client::find_or_create_group, propose, success};
-use crate::{
-    broker::Broker,
-    offset_commits::{COMMITS_MAX, Commit},
-    purged,
-};
+use crate::broker::Broker;
 
 /// Offsets read per lock of the state. Takes about a millisecond, during which nothing is applied.
 const OFFSETS_AT_A_TIME: usize = 10_000;

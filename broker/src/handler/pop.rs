@@ -15,6 +15,7 @@ mod take;
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use raftmq_remoting::{RemotingCommand, ResponseCode, body::PERM_READ, pop::PopSource};
+use raftmq_service::{pop::waits::WaitKey, timers::half_kept_ms};
 use raftmq_state::State;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,7 +31,7 @@ use super::{
     success,
     topic::{broker_perm, has_priorities},
 };
-use crate::{broker::Broker, pop_waits::WaitKey, timers::half_kept_ms};
+use crate::broker::Broker;
 
 /// Feature level that pops need.
 const LEVEL: u8 = 3;
@@ -113,7 +114,7 @@ pub(super) async fn pop(broker: &Arc<Broker>, request: &Request) -> Handled {
             () = &mut told => {}
             // An error means that Raft has ended, and the role stays as it was.
             changed = role.changed() => if changed.is_err() { break },
-            () = request.leaving() => {}
+            () = request.context.leaving() => {}
             () = sleep(left.min(look_again(broker, &pop))) => {}
         }
     }
@@ -140,7 +141,7 @@ fn look_again(broker: &Broker, pop: &Pop<'_>) -> Duration {
 
 /// Whether to stop waiting: the client has gone, or this broker no longer serves pops.
 fn is_over(broker: &Broker, request: &Request) -> bool {
-    let is_gone = request.is_abandoned() || request.is_leaving();
+    let is_gone = request.context.is_abandoned() || request.context.is_leaving();
     is_gone || broker.long_poll.is_closed() || !broker.is_serving()
 }
 
@@ -156,7 +157,7 @@ fn wait<'a>(
     broker: &'a Broker,
     pop: &Pop<'_>,
     key: WaitKey,
-) -> Option<crate::pop_waits::Waiter<'a>> {
+) -> Option<raftmq_service::pop::waits::Waiter<'a>> {
     let mut queues: Vec<u32> = sources(broker, pop)
         .iter()
         .map(|source| source.queue)
@@ -231,7 +232,7 @@ async fn prepare<'a>(broker: &Arc<Broker>, request: &'a Request) -> Result<Pop<'
         "" => Filter::default(),
         text => filter_of_expression(broker, topic, fields.get("expType"), text)?,
     };
-    let poll_max = request.deadline.map_or(POLL_MAX, |deadline| {
+    let poll_max = request.context.deadline.map_or(POLL_MAX, |deadline| {
         let left = deadline.saturating_duration_since(Instant::now());
         left.saturating_sub(ANSWER_TIME)
     });
@@ -273,7 +274,7 @@ fn check_topic(
         let remark = format!(
             "queueId[{queue_id}] is illegal, topic:[{topic}] topicConfig.readQueueNums:[{}] \
              consumer:[{}]",
-            config.read_queue_nums, request.peer
+            config.read_queue_nums, request.caller.address
         );
         return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
     }

@@ -27,6 +27,8 @@ use tokio::{
 };
 
 pub(crate) use self::units::KeptUnits;
+use raftmq_service::{node::purged, offsets::commits::Commit};
+
 use self::{
     filter::{filter_of_header, filter_of_session, leave_popped, selected_at_a_time},
     place::{commits_offsets, place_of_member},
@@ -38,8 +40,6 @@ use crate::{
     budget::{Holder, Shown},
     framing::intake::REQUEST_COST_BYTES,
     long_poll::TagFilter,
-    offset_commits::Commit,
-    purged,
 };
 
 /// Longest time a pull is parked. Clients ask for 15 to 20 s; a silent connection is closed after 120 s.
@@ -106,7 +106,11 @@ pub(super) async fn pull(broker: &Arc<Broker>, request: &Request) -> Handled {
     let mut _memory = None;
     if let Some(selector) = &target.selector {
         pull.messages_max = selected_at_a_time(selector);
-        _memory = Some(request.take(broker, Holder::Parked, 2 * selector.text_bytes())?);
+        _memory = Some(request.context.take(
+            &broker.metrics,
+            Holder::Parked,
+            2 * selector.text_bytes(),
+        )?);
     }
     if let Some(response) = reset::told(broker, request, &pull, &target).await {
         return Ok(response);
@@ -126,10 +130,10 @@ pub(super) async fn pull(broker: &Arc<Broker>, request: &Request) -> Handled {
         found.keep_matching(selector, pull.wanted_max);
         let is_enough = found.messages > 0 || looked >= FILTERED_MESSAGES_MAX;
         let is_at_end = found.next >= found.max && pull.suspend.is_zero();
-        if is_enough || is_at_end || request.is_abandoned() {
+        if is_enough || is_at_end || request.context.is_abandoned() {
             break found;
         }
-        request.room.release();
+        request.context.release();
         // Continues after them with the remaining time, once other tasks have run.
         yield_now().await;
         pull.offset = i64::try_from(found.next).unwrap_or(i64::MAX);
@@ -180,7 +184,10 @@ async fn find(
     }
     if !found.chosen.is_empty() {
         // Reserved first, so that a client that does not read its responses causes no reads of the log.
-        request.room(broker, found.bytes()).await?;
+        request
+            .context
+            .reserve(&broker.metrics, found.bytes())
+            .await?;
         found.read(broker).await?;
         leave_popped(pull, &mut found);
     }
@@ -305,7 +312,7 @@ async fn prepare(broker: &Broker, request: &Request, pull: &Pull<'_>) -> Result<
     let Some(queue) = topic.number.filter(|_| is_readable) else {
         let remark = format!(
             "queueId[{}] is illegal, topic:[{}] topicConfig.readQueueNums:[{}] consumer:[{}]",
-            pull.queue_id, pull.topic, topic.queues, request.peer
+            pull.queue_id, pull.topic, topic.queues, request.caller.address
         );
         return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
     };
@@ -386,9 +393,9 @@ async fn wait(
         let mut ticket = broker.long_poll.park(target.queue, target.filter.clone());
         let found = look(broker, pull, target).await?;
         let left = deadline.saturating_duration_since(Instant::now());
-        let is_gone = request.connection.is_none() || request.is_abandoned();
+        let is_gone = request.context.channel.is_none() || request.context.is_abandoned();
         let stops = broker.long_poll.is_closed()
-            || request.is_leaving()
+            || request.context.is_leaving()
             || reset::is_waiting(broker, pull)
             || has_no_queue(broker, pull, target);
         if !found.may_wait(broker, pull) || left.is_zero() || is_gone || stops {
@@ -398,7 +405,7 @@ async fn wait(
         let is_woken = tokio::select! {
             biased;
             () = ticket.woken() => true,
-            () = request.leaving() => false,
+            () = request.context.leaving() => false,
             () = sleep(left.min(RECHECK_INTERVAL)) => false,
         };
         drop(ticket);
@@ -475,7 +482,7 @@ async fn ask_leader(
     request: &Request,
     pull: &Pull<'_>,
 ) -> Option<RemotingCommand> {
-    if broker.is_serving() || request.connection.is_none() {
+    if broker.is_serving() || request.context.channel.is_none() {
         return None;
     }
     let mut command = request.command.clone();
@@ -497,6 +504,8 @@ async fn ask_leader(
         command.ext_fields.insert(COMMITS_OFFSETS, true);
     }
     let deadline = Instant::now() + LEADER_TIMEOUT;
-    let forwarded = broker.consensus().forward(request.peer, &command, deadline);
+    let forwarded = broker
+        .consensus()
+        .forward(request.caller.address, &command, deadline);
     forwarded.await.ok()?
 }

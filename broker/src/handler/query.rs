@@ -1,6 +1,6 @@
 //! 12 QUERY_MESSAGE: messages of a topic by key, unique key or tag.
 //!
-//! Candidates come from the key index ([`crate::keys`]), newest first, and are compared with the query. Messages that
+//! Candidates come from the key index ([`raftmq_service::messages::keys`]), newest first, and are compared with the query. Messages that
 //! are not indexed yet, or all if there is no index, are scanned from the newest on, up to a limit.
 
 use std::{cmp::Reverse, ops::Range, sync::Arc};
@@ -11,6 +11,10 @@ use raftmq_remoting::{
     message::MessageView,
     properties::{PROPERTY_KEYS, PROPERTY_TAGS, PROPERTY_UNIQ_KEY},
 };
+use raftmq_service::{
+    messages::keys::{hash_of_key, hash_of_tag},
+    node::disk_queue::DiskQueueError,
+};
 use raftmq_state::store_timestamp_of;
 use raftmq_store::{CommitLog, EntryKind, StoreError, keys::KeyIndex};
 
@@ -20,11 +24,7 @@ use super::{
     offset::offset_at,
     success,
 };
-use crate::{
-    broker::Broker,
-    disk_queue::DiskQueueError,
-    keys::{hash_of_key, hash_of_tag},
-};
+use crate::broker::Broker;
 
 /// Most unindexed messages scanned for one request. Takes about half a second.
 const SCAN_MESSAGES_MAX: usize = 300_000;
@@ -135,11 +135,14 @@ impl Found {
 pub(super) async fn query(broker: &Arc<Broker>, request: &Request) -> Handled {
     let search = Search::of(broker, request)?;
     // The console, whose requests have no connection, asks only this broker.
-    if request.connection.is_some() && is_asked_twice(broker) {
+    if request.context.channel.is_some() && is_asked_twice(broker) {
         let remark = "the leader has the same messages, and is asked under its own broker name";
         return Ok(nothing(request, remark));
     }
-    request.room(broker, ANSWER_BYTES_MAX).await?;
+    request
+        .context
+        .reserve(&broker.metrics, ANSWER_BYTES_MAX)
+        .await?;
     let applied = broker.machine.state().applied_index();
     let is_whole = broker.keys.reach(applied).await;
     let (mut found, indexed) = indexed(broker, &search).await?;
@@ -316,7 +319,7 @@ async fn scanned(
     search: &Search,
     addresses: Range<u64>,
 ) -> Result<Found, Refusal> {
-    let (reader, client) = (Arc::clone(broker), request.connection.clone());
+    let (reader, client) = (Arc::clone(broker), request.context.channel.clone());
     let is_abandoned = move || client.as_ref().is_some_and(|client| client.is_closed());
     let search = search.clone();
     let work = move || scan(&reader, &search, &addresses, is_abandoned);

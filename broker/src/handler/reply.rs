@@ -48,11 +48,11 @@ pub(super) async fn reply(broker: &Arc<Broker>, request: &Request) -> Handled {
     } else {
         RequestCode::SEND_MESSAGE_V2.0
     };
-    let mut prepared = send::prepare(broker, &as_send, request.peer)?;
+    let mut prepared = send::prepare(broker, &as_send, request.caller.address)?;
     if let send::Preparation::MissingTopic(topic) = &prepared {
         // Clients with a namespace have their own reply topic.
         send::create_topic(broker, &as_send, topic).await?;
-        prepared = send::prepare(broker, &as_send, request.peer)?;
+        prepared = send::prepare(broker, &as_send, request.caller.address)?;
     }
     let prepared = match prepared {
         send::Preparation::Ready(prepared) => prepared,
@@ -65,7 +65,7 @@ pub(super) async fn reply(broker: &Arc<Broker>, request: &Request) -> Handled {
         .as_ref()
         .is_ok_and(|response| response.code == ResponseCode::SUCCESS.0);
     if !is_stored {
-        tracing::debug!(peer = %request.peer, "a reply was not stored");
+        tracing::debug!(peer = %request.caller.address, "a reply was not stored");
     }
     pushed?;
     // The requester has its reply, so a failure to store it is not reported.
@@ -105,7 +105,9 @@ async fn push(broker: &Broker, request: &Request, is_v1: bool) -> Result<(), Ref
     }
     command.ext_fields.insert("properties", properties.as_str());
     // An address, not a host name: Java clients would resolve that first, delaying the reply.
-    command.ext_fields.insert("bornHost", request.peer);
+    command
+        .ext_fields
+        .insert("bornHost", request.caller.address);
     command
         .ext_fields
         .insert("storeHost", broker.node.store_host);

@@ -16,13 +16,14 @@ use raftmq_remoting::{
     },
     tags::tags_code,
 };
+use raftmq_service::node::Node;
 use raftmq_state::{Command, Reply};
 
 use super::{
     Handled, Refusal, Request, client::find_or_create_group, message::find_record, propose, send,
     success, timer, topic::broker_perm,
 };
-use crate::{broker::Broker, node::Node};
+use crate::broker::Broker;
 
 /// Delay level of the first retry: 10 s.
 const FIRST_DELAY_LEVEL: i32 = 3;

@@ -1,4 +1,4 @@
-//! Timer messages: recognizing them among sends, and 370 RECALL_MESSAGE. [`crate::timers`] delivers them.
+//! Timer messages: recognizing them among sends, and 370 RECALL_MESSAGE. [`raftmq_service::timers`] delivers them.
 
 use std::sync::Arc;
 
@@ -13,13 +13,11 @@ use raftmq_remoting::{
         PROPERTY_TIMER_DELIVER_MS, PROPERTY_TIMER_OUT_MS, PROPERTY_UNIQ_KEY, Properties,
     },
 };
+use raftmq_service::timers::{self, half_kept_ms};
 use raftmq_state::{Command, Waiting};
 
 use super::{Handled, Refusal, Request, propose, success};
-use crate::{
-    broker::Broker,
-    timers::{self, half_kept_ms},
-};
+use crate::broker::Broker;
 
 /// Feature level that timer messages need.
 const LEVEL: u8 = 2;

@@ -22,6 +22,7 @@ use raftmq_remoting::{
     sys_flag::{self, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK},
     tags::tags_code,
 };
+use raftmq_service::node::Node;
 use raftmq_state::{Command, EncodedCommand, HalfMessage, Reject, Reply, Waiting};
 use raftmq_store::StoreError;
 use tokio::time::Instant;
@@ -35,7 +36,6 @@ use super::{
 use crate::{
     broker::Broker,
     ha::in_sync::{self, Wanted},
-    node::Node,
 };
 
 /// Feature level that half messages need.

@@ -7,6 +7,7 @@ use raftmq_remoting::{
     RemotingCommand, ResponseCode,
     body::{SubscriptionGroupConfig, TopicConfig},
 };
+use raftmq_service::timers::schedule;
 use tokio::sync::watch;
 
 use crate::{
@@ -18,7 +19,7 @@ use crate::{
     metrics::{LogReading, NameReading},
     names,
     raft::{ChangeError, Consensus},
-    schedule, server,
+    server,
     status::{Member, RaftStatus},
     successor,
 };

@@ -6,9 +6,10 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use raftmq_service::node::Node;
 use tokio::time::sleep;
 
-use crate::{config, host::blocking, node::Node};
+use crate::{config, host::blocking};
 
 /// Interval between checks of the files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,6 +7,15 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use raftmq_service::{
+    clients::session::Sessions,
+    membership::{formation, levels},
+    node::Node,
+    offsets::commits::OffsetCommits,
+    stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
+    storage::{disk_space, scrub},
+    timers::{self, schedule},
+};
 use raftmq_store::Disk;
 use tokio::{
     task::JoinSet,
@@ -16,15 +25,9 @@ use tokio::{
 use super::{disk_watch, reload};
 use crate::{
     broker::Broker,
-    disk_space, drain, equal_keys, formation,
+    drain, equal_keys,
     ha::{in_sync, relocation},
-    handler, levels,
-    node::Node,
-    offset_commits::OffsetCommits,
-    pops, retention, schedule, scrub,
-    session::Sessions,
-    stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
-    successor, timers, transactions,
+    handler, pops, retention, successor, transactions,
 };
 
 /// Interval between checks for silent clients.

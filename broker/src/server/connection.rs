@@ -14,6 +14,7 @@ use std::{
 
 use bytes::BytesMut;
 use raftmq_remoting::{RemotingCommand, RequestCode, frame};
+use raftmq_service::access::Caller;
 use tokio::{
     sync::{Notify, oneshot, watch},
     time::timeout,
@@ -74,6 +75,7 @@ pub struct Connection {
     pub id: u64,
     /// Address of the client.
     pub peer: SocketAddr,
+    pub(crate) caller: Caller,
     /// The external listener that accepted it; `None` for the broker's own port.
     pub(super) origin: Option<Origin>,
     /// Memory account of the client. Also tells whether the connection is closed.
@@ -135,14 +137,14 @@ impl Connection {
         let gauge = || prometheus::IntGauge::new("g", "h").expect("a legal name");
         let labels = prometheus::IntGaugeVec::new(prometheus::opts!("v", "h"), &["holder"]);
         let budget = crate::budget::Budget::new(1 << 20, &gauge(), &labels.expect("a legal name"));
-        let peer = SocketAddr::from(([127, 0, 0, 1], 1));
-        Self::new(id, peer, None, budget.account())
+        Self::new(id, test_caller(), None, budget.account())
     }
 
-    fn new(id: u64, peer: SocketAddr, origin: Option<Origin>, account: Arc<Account>) -> Self {
+    fn new(id: u64, caller: Caller, origin: Option<Origin>, account: Arc<Account>) -> Self {
         Self {
             id,
-            peer,
+            peer: caller.address,
+            caller,
             origin,
             out: Mutex::new(Out::new(&account)),
             account,
@@ -229,16 +231,6 @@ impl Connection {
         self.account.is_closed()
     }
 
-    /// Whether the client is to connect to another broker. Long polls are then answered at once.
-    pub(crate) fn is_leaving(&self) -> bool {
-        self.farewell.is_begun()
-    }
-
-    /// Waits until the client is to connect to another broker.
-    pub(crate) async fn leaving(&self) {
-        self.farewell.begun().await;
-    }
-
     /// Returns the number of unanswered requests.
     pub(super) fn unanswered(&self) -> usize {
         self.in_flight_requests.load(Ordering::SeqCst)
@@ -318,12 +310,13 @@ pub(crate) async fn serve<P: Future<Output = ()>>(
 ) -> bool {
     let Accepted {
         id,
-        peer,
+        caller,
         stream,
         account,
         origin,
     } = accepted;
-    let connection = Arc::new(Connection::new(id, peer, origin, Arc::clone(&account)));
+    let peer = caller.address;
+    let connection = Arc::new(Connection::new(id, caller, origin, Arc::clone(&account)));
     let _closing = Closing(Arc::clone(&connection));
     let (reader, writer) = frame_io::open(stream, CONNECTION_IDLE_TIMEOUT);
     let mut intake = Intake::new(reader, account);
@@ -361,8 +354,7 @@ pub(crate) async fn serve<P: Future<Output = ()>>(
 pub(crate) struct Accepted {
     /// Id of this connection, unique within the process.
     pub(crate) id: u64,
-    /// Address of the client.
-    pub(crate) peer: SocketAddr,
+    pub(crate) caller: Caller,
     /// The connected stream.
     pub(crate) stream: Stream,
     /// Memory account of the client.
@@ -448,6 +440,18 @@ async fn idle(connection: &Connection, batch: &mut Out) {
     if out.frames.is_empty() {
         out.frames = BytesMut::new();
     }
+}
+
+#[cfg(test)]
+pub(super) fn test_caller() -> Caller {
+    use raftmq_service::access::{Identity, Listener, OpenAccess};
+    let address = SocketAddr::from(([127, 0, 0, 1], 1));
+    Caller::new(
+        Arc::new(OpenAccess),
+        Identity::Anonymous,
+        address,
+        Listener::Remoting,
+    )
 }
 
 #[cfg(test)]

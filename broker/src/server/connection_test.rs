@@ -45,7 +45,7 @@ where
         let account = self.budget.account();
         let accepted = Accepted {
             id: 1,
-            peer: SocketAddr::from(([127, 0, 0, 1], 1)),
+            caller: test_caller(),
             stream: Box::new(far),
             account: Arc::clone(&account),
             origin: None,

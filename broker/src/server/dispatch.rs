@@ -10,6 +10,10 @@ use std::{
 };
 
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
+use raftmq_service::{
+    access::{Identity, Listener},
+    context::Context,
+};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep, timeout_at},
@@ -20,7 +24,7 @@ use crate::{
     broker::Broker,
     budget::{Holder, Shown},
     ha::in_sync::{self, Wanted},
-    handler::{self, Refusal, Request, Room, send},
+    handler::{self, Refusal, Request, send},
     proposer::SubmitError,
     raft::ForwardError,
     refusal::{after_unknown_outcome, leader_gone, may_follow_a_refusal, no_leader, understood},
@@ -69,11 +73,9 @@ fn spawn(
     let (broker, connection) = (Arc::clone(broker), Arc::clone(connection));
     tokio::spawn(async move {
         let request = Request {
-            peer: connection.peer,
-            connection: Some(Arc::clone(&connection)),
-            deadline: None,
             command,
-            room: Room::default(),
+            caller: connection.caller.clone(),
+            context: Context::of_channel(Arc::clone(&connection) as _),
         };
         if let Some(response) = handle(&broker, &request, since).await {
             respond(&broker, &connection, &request.command, &response);
@@ -250,11 +252,14 @@ pub(crate) async fn call_leader(
 
 fn own_request(broker: &Broker, command: RemotingCommand) -> Request {
     Request {
-        peer: broker.node.store_host,
-        connection: None,
         command,
-        room: Room::default(),
-        deadline: None,
+        caller: broker.caller(
+            Identity::Anonymous,
+            broker.node.store_host,
+            Listener::Console,
+        ),
+        // An account of its own, so that a search of the console does not hold up forwarded requests.
+        context: Context::detached(broker.budget.account(), None),
     }
 }
 
@@ -286,7 +291,7 @@ pub(super) async fn serve(broker: &Arc<Broker>, request: &Request) -> Option<Rem
 async fn send_and_wait(broker: &Arc<Broker>, request: &Request) -> Option<RemotingCommand> {
     let started = Instant::now();
     let command = &request.command;
-    let mut prepared = send::prepare(broker, command, request.peer);
+    let mut prepared = send::prepare(broker, command, request.caller.address);
     // A message that has used up its retries may need its retry topic and then the dead-letter topic.
     for _ in 0..2 {
         let Ok(send::Preparation::MissingTopic(topic)) = &prepared else {
@@ -295,7 +300,7 @@ async fn send_and_wait(broker: &Arc<Broker>, request: &Request) -> Option<Remoti
         if let Err(refusal) = send::create_topic(broker, command, topic).await {
             return Some(refusal.response(command));
         }
-        prepared = send::prepare(broker, command, request.peer);
+        prepared = send::prepare(broker, command, request.caller.address);
     }
     let prepared = match prepared {
         Ok(send::Preparation::Ready(prepared)) => prepared,
@@ -337,7 +342,7 @@ enum Forwarded {
 async fn forward(broker: &Broker, request: &Request, deadline: Instant) -> Forwarded {
     let consensus = broker.consensus();
     let result = consensus
-        .forward(request.peer, &request.command, deadline)
+        .forward(request.caller.address, &request.command, deadline)
         .await;
     let forwards = &broker.metrics.requests.forwards_total;
     match result {

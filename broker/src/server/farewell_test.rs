@@ -1,7 +1,7 @@
 //! Clients that should connect elsewhere lose none of their requests, whether they understand `GO_AWAY` or
 //! not.
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::BytesMut;
 use futures::{StreamExt as _, stream::FuturesUnordered};
@@ -9,6 +9,8 @@ use raftmq_remoting::{
     body::{ConsumerData, HeartbeatData},
     frame,
 };
+use raftmq_service::channel::ClientChannel as _;
+use raftmq_service::clients::session::{Client, Sessions};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 
 use super::*;
@@ -17,7 +19,6 @@ use crate::{
     framing::frame_io,
     net::Stream,
     server::connection::{Accepted, InFlight, serve},
-    session::{Client, Sessions},
 };
 
 /// Longer than anything in these tests.
@@ -36,7 +37,7 @@ fn connect() -> (Stream, JoinHandle<bool>) {
     let (near, far) = tokio::io::duplex(64 << 10);
     let accepted = Accepted {
         id: 1,
-        peer: SocketAddr::from(([127, 0, 0, 1], 1)),
+        caller: crate::server::connection::test_caller(),
         stream: Box::new(far),
         account: Budget::unseen(BUDGET_BYTES_MIN).account(),
         origin: None,
@@ -211,7 +212,7 @@ async fn the_next_look_for_silent_clients_does_not_take_out_one_that_was_sent_aw
     let connection = Arc::new(Connection::without_client(1));
     let client = Client {
         client_id: "c".to_owned(),
-        connection: Arc::clone(&connection),
+        connection: Arc::clone(&connection) as _,
         language: 0,
         version: 0,
         last_update_ms: 0,

@@ -8,6 +8,10 @@ use std::{
 
 use futures::future::BoxFuture;
 use raftmq_remoting::{RemotingCommand, RequestCode};
+use raftmq_service::{
+    access::{Caller, Identity, Listener},
+    context::Context,
+};
 use tokio::{runtime::Handle, time::Instant};
 
 use super::dispatch::serve;
@@ -17,15 +21,19 @@ use crate::{
     console::{self, CHANGE_MEMBERS},
     framing::intake::REQUEST_COST_BYTES,
     ha::{hand_over, join, turn},
-    handler::{self, Refusal, Request, Room},
-    purged,
+    handler::{self, Refusal, Request},
+    peer,
     raft::{ForwardHandler, ForwardOutcome},
     successor::MEMBER_REPORT,
 };
 
 /// Answers requests that replicas send on their own behalf, on any node. Returns `None` for a forwarded
 /// client request.
-async fn answer_replica(broker: &Arc<Broker>, command: &RemotingCommand) -> Option<ForwardOutcome> {
+async fn answer_replica(
+    broker: &Arc<Broker>,
+    member: &Caller,
+    command: &RemotingCommand,
+) -> Option<ForwardOutcome> {
     let answer = match RequestCode(command.code) {
         MEMBER_REPORT => console::answer_question(broker, command).await,
         CHANGE_MEMBERS => Some(console::answer_change(broker, command).await),
@@ -35,7 +43,7 @@ async fn answer_replica(broker: &Arc<Broker>, command: &RemotingCommand) -> Opti
         handler::PUSH_REPLY => handler::push_for_leader(broker, command).await,
         handler::MEMBER_CONSUMERS => Some(handler::consumers_for_member(broker, command)),
         handler::MEMBER_RESET => Some(handler::reset_for_member(broker, command)),
-        RequestCode::GET_MIN_OFFSET => purged::answer(&broker.node, command).await,
+        RequestCode::GET_MIN_OFFSET => peer::log::answer(broker, member, command).await,
         _ => return None,
     };
     Some(ForwardOutcome::Handled(answer.map(Box::new)))
@@ -82,7 +90,8 @@ impl ForwardHandler for ForwardedRequests {
             if Instant::now() >= deadline {
                 return ForwardOutcome::Late;
             }
-            if let Some(outcome) = answer_replica(&broker, &command).await {
+            let member = broker.caller(Identity::Member, peer, Listener::Raft);
+            if let Some(outcome) = answer_replica(&broker, &member, &command).await {
                 return outcome;
             }
             if !broker.is_serving() {
@@ -97,10 +106,8 @@ impl ForwardHandler for ForwardedRequests {
             };
             let request = Request {
                 command,
-                peer,
-                connection: None,
-                deadline: Some(deadline),
-                room: Room::default(),
+                caller: broker.caller(Identity::Anonymous, peer, Listener::Remoting),
+                context: Context::detached(Arc::clone(&broker.forwarded), Some(deadline)),
             };
             match serve(&broker, &request).await {
                 Some(_) if request.command.is_oneway() => ForwardOutcome::Handled(None),

@@ -2,6 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use raftmq_service::access::{self, Identity};
 use tokio::{sync::watch, time::sleep};
 
 use super::{
@@ -53,10 +54,13 @@ pub(crate) async fn serve(
                 Some(entrance) => (entrance.listener, entrance.elsewhere),
                 None => (None, None),
             };
+            let entered = name
+                .clone()
+                .map_or(access::Listener::Remoting, access::Listener::External);
             let dispatch = external::dispatcher(Arc::clone(&broker));
             let accepted = connection::Accepted {
                 id,
-                peer,
+                caller: broker.caller(Identity::Anonymous, peer, entered),
                 stream,
                 account: broker.budget.account(),
                 origin: match name {

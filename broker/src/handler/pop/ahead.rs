@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use raftmq_service::node::Node;
 use raftmq_state::{Command, DuePop, Pop, PopChange};
 use tokio::time::Instant;
 
-use crate::{handler::propose, node::Node};
+use crate::handler::propose;
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -47,7 +47,10 @@ pub(in crate::handler) async fn peek(broker: &Arc<Broker>, request: &Request) ->
         if found.chosen.is_empty() {
             continue;
         }
-        request.room(broker, body.len() + found.bytes()).await?;
+        request
+            .context
+            .reserve(&broker.metrics, body.len() + found.bytes())
+            .await?;
         found.read(broker).await?;
         leave_unwanted(broker, &pop, &source, &mut found, wanted);
         messages += found.messages;

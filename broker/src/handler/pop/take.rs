@@ -10,6 +10,7 @@ use raftmq_remoting::{
     pop::{ORDERED_REVIVE_QUEUE_ID, OffsetInfo, OrderCountInfo, PopSource, ReceiptHandle},
     properties::{PROPERTY_ORIGIN_GROUP, PROPERTY_POP_CK, PROPERTY_RETRY_TOPIC},
 };
+use raftmq_service::{node::purged, pop::waits::QueueGuard};
 use raftmq_state::{
     Command, CommitMode, OffsetCommit, Places, Pop as PopCommand, PopPart, PopTake, Reject, Reply,
 };
@@ -33,8 +34,6 @@ use crate::{
         send::reject,
     },
     long_poll::TagFilter,
-    pop_waits::QueueGuard,
-    purged,
 };
 
 /// Number of unwanted messages from which the group's offset is moved past them even if none is
@@ -101,9 +100,9 @@ pub(super) async fn take(
             choose(broker, request, pop, source, guard, is_last, &mut batch).await?;
         }
         // Take nothing for a client that has disconnected, or whose forwarding replica has given up.
-        let deadline = request.deadline;
+        let deadline = request.context.deadline;
         let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
-        if batch.chosen.is_empty() || is_late || request.is_abandoned() {
+        if batch.chosen.is_empty() || is_late || request.context.is_abandoned() {
             break;
         }
         let is_moving = batch.is_moving;
@@ -128,7 +127,7 @@ pub(super) async fn take(
         }
         yield_now().await;
     }
-    request.room.release();
+    request.context.release();
     Ok(Taken::Nothing)
 }
 
@@ -212,7 +211,11 @@ async fn choose<'a>(
             batch.rest += found.max - begin;
             return Ok(());
         }
-        let room = timeout(ROOM_TIMEOUT, request.room(broker, bytes)).await;
+        let room = timeout(
+            ROOM_TIMEOUT,
+            request.context.reserve(&broker.metrics, bytes),
+        )
+        .await;
         room.unwrap_or(Err(crate::budget::NoRoom::Busy))?;
         found.read(broker).await?;
     }

@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use raftmq_remoting::{ResponseCode, body::TopicConfig, name};
+use raftmq_service::node::Node;
 use raftmq_state::{Command, State, limits::QUEUES_PER_TOPIC_MAX};
 use tokio::time::sleep;
 
 use super::{PERM_ALL, PERM_READ_WRITE};
-use crate::{
-    handler::{Refusal, propose},
-    node::Node,
-};
+use crate::handler::{Refusal, propose};
 
 /// Number of RocketMQ's delay levels; the schedule topic has a queue for each.
 const SCHEDULE_QUEUES: usize = 18;

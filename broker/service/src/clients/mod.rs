@@ -1,0 +1,3 @@
+//! Connected producers and consumers, and their groups.
+
+pub mod session;

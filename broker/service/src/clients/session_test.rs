@@ -1,0 +1,195 @@
+//! Tests of the sessions.
+
+use raftmq_host::budget::Holder;
+
+use super::*;
+use crate::channel::testing::idle_channel;
+
+fn client(client_id: &str, connection: u64) -> Client {
+    said(client_id, &idle_channel(connection), 0)
+}
+
+/// A client whose heartbeat takes `bytes` bytes.
+fn said(client_id: &str, connection: &Arc<dyn ClientChannel>, bytes: usize) -> Client {
+    Client {
+        client_id: client_id.to_owned(),
+        connection: Arc::clone(connection),
+        memory: Arc::new(connection.account().take(Holder::Sessions, bytes)),
+        language: 0,
+        version: 0,
+        last_update_ms: 0,
+        seen: Instant::now(),
+    }
+}
+
+fn beat(sessions: &Sessions, client: &Client) -> Changed {
+    beat_of(sessions, client, "g")
+}
+
+/// A heartbeat for this consumer group.
+fn beat_of(sessions: &Sessions, client: &Client, group: &str) -> Changed {
+    let consumer = ConsumerData {
+        group_name: group.to_owned(),
+        ..Default::default()
+    };
+    let producer = raftmq_remoting::body::ProducerData {
+        group_name: "p".to_owned(),
+    };
+    let data = HeartbeatData {
+        client_id: client.client_id.clone(),
+        consumer_data_set: vec![consumer],
+        producer_data_set: vec![producer],
+        ..Default::default()
+    };
+    sessions.heartbeat(&data, client)
+}
+
+fn changed(groups: &[&str]) -> Changed {
+    Changed {
+        groups: groups.iter().map(|&group| group.to_owned()).collect(),
+    }
+}
+
+#[tokio::test]
+async fn a_client_leaves_with_its_last_connection() {
+    let sessions = Sessions::default();
+    let (old, new) = (client("c", 1), client("c", 2));
+    assert_eq!(beat(&sessions, &old), changed(&["g"]));
+    assert_eq!(beat(&sessions, &old), changed(&[]));
+    assert_eq!(beat(&sessions, &new), changed(&["g"]));
+    assert_eq!(beat(&sessions, &client("d", 3)), changed(&["g"]));
+    // Both connections are listed, but queues are assigned by client id.
+    assert_eq!(sessions.consumer_group("g").unwrap().clients.len(), 3);
+    assert_eq!(sessions.producers("p").len(), 3);
+    assert_eq!(sessions.consumer_ids("g"), ["c", "d"]);
+    let found = sessions.consumer("g", "c").unwrap();
+    assert_eq!(found.connection.id(), 2);
+    // The loss of the old connection is noticed only now.
+    assert_eq!(sessions.connection_closed(1), changed(&["g"]));
+    assert_eq!(sessions.consumer_ids("g"), ["c", "d"]);
+    assert_eq!(sessions.producer("c").unwrap().connection.id(), 2);
+    assert_eq!(sessions.connection_closed(2), changed(&["g"]));
+    assert_eq!(sessions.consumer_ids("g"), ["d"]);
+    assert!(sessions.producer("c").is_none() && sessions.consumer("g", "c").is_none());
+}
+
+#[tokio::test]
+async fn a_connection_is_unregistered_alone() {
+    let sessions = Sessions::default();
+    let (old, new) = (client("c", 1), client("c", 2));
+    beat(&sessions, &old);
+    beat(&sessions, &new);
+    let leave = |connection| sessions.unregister("c", connection, Some("p"), Some("g"));
+    assert_eq!(leave(1), changed(&["g"]));
+    assert_eq!(leave(1), changed(&[]));
+    assert_eq!(sessions.consumer_ids("g"), ["c"]);
+    assert_eq!(leave(2), changed(&["g"]));
+    assert!(!sessions.has_consumers("g"));
+    assert!(sessions.all_producers().is_empty());
+}
+
+#[tokio::test]
+async fn a_subscription_stays_charged_for_as_long_as_it_is_kept() {
+    let sessions = Sessions::default();
+    let connection = idle_channel(1);
+    let held_after = |expression: &str, sub_version, bytes| {
+        let subscription = SubscriptionData {
+            topic: "T".to_owned(),
+            sub_string: expression.to_owned(),
+            sub_version,
+            ..Default::default()
+        };
+        let consumer = ConsumerData {
+            group_name: "g".to_owned(),
+            subscription_data_set: vec![subscription],
+            ..Default::default()
+        };
+        let data = HeartbeatData {
+            consumer_data_set: vec![consumer],
+            ..Default::default()
+        };
+        sessions.heartbeat(&data, &said("c", &connection, bytes));
+        connection.account().held_bytes()
+    };
+    assert_eq!(held_after("long", 1, 700), 700);
+    assert_eq!(
+        held_after("long", 1, 700),
+        700,
+        "repeated, and charged once"
+    );
+    assert_eq!(held_after("*", 1, 10), 710, "the long one is kept");
+    assert_eq!(held_after("*", 2, 10), 10);
+    sessions.connection_closed(1);
+    assert_eq!(connection.account().held_bytes(), 0);
+}
+
+#[tokio::test]
+async fn what_a_heartbeat_takes_is_held_until_the_next_one() {
+    let sessions = Sessions::default();
+    let connection = idle_channel(1);
+    let held_after = |bytes| {
+        beat(&sessions, &said("c", &connection, bytes));
+        connection.account().held_bytes()
+    };
+    assert_eq!(held_after(700), 700);
+    assert_eq!(held_after(300), 300);
+    // One of its two groups is still live.
+    sessions.unregister("c", 1, Some("p"), None);
+    assert_eq!(connection.account().held_bytes(), 300);
+    sessions.connection_closed(1);
+    assert_eq!(connection.account().held_bytes(), 0);
+}
+
+#[tokio::test]
+async fn a_client_that_leaves_one_group_in_silence_stays_connected_for_the_others() {
+    let sessions = Sessions::default();
+    let mut client = client("c", 1);
+    beat_of(&sessions, &client, "left");
+    beat_of(&sessions, &client, "kept");
+    let begin = client.seen;
+    client.seen += CLIENT_EXPIRY / 2;
+    beat_of(&sessions, &client, "kept");
+    assert_eq!(sessions.expire(begin + CLIENT_EXPIRY), changed(&["left"]));
+    assert!(!client.connection.is_closed());
+    let end = client.seen + CLIENT_EXPIRY;
+    assert_eq!(sessions.expire(end), changed(&["kept"]));
+    assert!(client.connection.is_closed());
+}
+
+#[tokio::test]
+async fn a_client_whose_port_was_closed_is_not_awaited() {
+    let sessions = Sessions::default();
+    let (gone, other) = (client("c", 1), client("d", 2));
+    beat(&sessions, &gone);
+    beat(&sessions, &other);
+    gone.connection.close();
+    assert_eq!(sessions.expire(gone.seen), changed(&["g"]));
+    assert_eq!(sessions.consumer_ids("g"), ["d"]);
+}
+
+#[test]
+fn a_heartbeat_with_names_that_nobody_has_is_refused() {
+    let data = |client_id: usize, group: usize| HeartbeatData {
+        client_id: "c".repeat(client_id),
+        consumer_data_set: vec![ConsumerData {
+            group_name: "g".repeat(group),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    assert_eq!(check_names(&data(1024, 255)), Ok(()));
+    let refused = |client_id, group| check_names(&data(client_id, group)).unwrap_err();
+    assert!(refused(1025, 1).contains("clientID has 1025 bytes"));
+    assert!(refused(1, 3 << 20).contains("group has 3145728 bytes"));
+}
+
+#[test]
+fn the_id_of_a_client_counts_for_each_of_its_groups() {
+    let mut data = HeartbeatData {
+        client_id: "c".repeat(1000),
+        ..Default::default()
+    };
+    let without = bytes_of(&data, 100);
+    data.consumer_data_set = vec![ConsumerData::default(); 500];
+    assert!(bytes_of(&data, 100) >= without + 500 * 2000);
+}

@@ -1,0 +1,142 @@
+//! Why an operation failed. Each front end maps the cause to a status of its protocol.
+
+use raftmq_host::budget::NoRoom;
+use raftmq_replica::proposer::SubmitError;
+use raftmq_state::Reject;
+use raftmq_store::StoreError;
+
+/// The cause of an [`Error`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// This node does not lead. Nothing was done, and the leader can take the request.
+    NotLeader,
+    /// The process is stopping. Nothing was done.
+    ShuttingDown,
+    /// Nothing was done.
+    DiskFull,
+    /// Memory or a queue is used up. Nothing was done.
+    Overloaded,
+    /// A member that can answer better is taking over. Nothing was done.
+    HandingOver,
+    /// The operation may or may not have been carried out.
+    OutcomeUnknown,
+    /// Too few slaves are in sync. Nothing was done.
+    NotEnoughReplicas,
+    /// The disk failed, or did not answer in time.
+    Storage,
+    /// There would be too many topics, groups or the like.
+    LimitReached,
+    /// The configuration or the feature level does not offer this.
+    FeatureDisabled,
+    /// The request does not fit the replicated state.
+    Conflict,
+    /// A defect of the broker.
+    Internal,
+    /// This caller may not do it.
+    PermissionDenied,
+    /// The settings of the broker, the topic or the group let nobody do it.
+    Forbidden,
+    InvalidArgument,
+    InvalidMessage,
+    /// The filter in the request cannot be parsed.
+    InvalidFilter,
+    /// The filter that the consumer has registered cannot be parsed.
+    InvalidSubscription,
+    SubscriptionNotFound,
+    /// The consumer has a newer subscription than it has registered.
+    SubscriptionOutdated,
+    TopicNotFound,
+    GroupNotFound,
+    MessageNotFound,
+    /// No such client is connected.
+    ClientNotFound,
+}
+
+/// A failed operation.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct Error {
+    pub cause: Cause,
+    /// For people. It is RocketMQ's wording where there is one, because users search for it.
+    pub text: String,
+}
+
+impl Error {
+    pub fn new(cause: Cause, text: impl Into<String>) -> Self {
+        let text = text.into();
+        Self { cause, text }
+    }
+
+    pub fn topic_not_found(topic: &str) -> Self {
+        Self::new(
+            Cause::TopicNotFound,
+            format!("topic[{topic}] not exist, apply first please!"),
+        )
+    }
+
+    pub fn group_not_found(group: &str) -> Self {
+        Self::new(
+            Cause::GroupNotFound,
+            format!("subscription group [{group}] does not exist"),
+        )
+    }
+
+    /// The disk is too full even for offsets and metadata.
+    pub fn disk_full() -> Self {
+        Self::new(
+            Cause::DiskFull,
+            "the broker's disk is full, including the space reserved for offsets and metadata; free some space",
+        )
+    }
+
+    /// The state machine has rejected a command for `topic`.
+    pub fn rejected(reason: Reject, topic: &str) -> Self {
+        match reason {
+            Reject::TopicNotExist => Self::topic_not_found(topic),
+            Reject::QueueIdOutOfRange => {
+                Self::new(Cause::InvalidArgument, "request queueId is illegal")
+            }
+            Reject::GroupNotExist => {
+                Self::new(Cause::GroupNotFound, "subscription group not exist")
+            }
+            Reject::LimitReached => Self::new(Cause::LimitReached, reason.to_string()),
+            reason => Self::new(Cause::Conflict, reason.to_string()),
+        }
+    }
+}
+
+impl From<NoRoom> for Error {
+    fn from(reason: NoRoom) -> Self {
+        let text = match reason {
+            NoRoom::Busy => "[OVERLOAD]the broker has no memory for more requests",
+            NoRoom::Closed => "the connection is closed",
+        };
+        Self::new(Cause::Overloaded, text)
+    }
+}
+
+impl From<StoreError> for Error {
+    fn from(error: StoreError) -> Self {
+        Self::new(Cause::Storage, format!("read the log: {error}"))
+    }
+}
+
+impl From<SubmitError> for Error {
+    fn from(error: SubmitError) -> Self {
+        match error {
+            SubmitError::Busy => Self::new(
+                Cause::Overloaded,
+                "[OVERLOAD]too many bytes wait to be replicated",
+            ),
+            SubmitError::NotLeader => Self::new(
+                Cause::NotLeader,
+                "this broker does not lead its group and no leader is known",
+            ),
+            SubmitError::Unknown => Self::new(
+                Cause::OutcomeUnknown,
+                "outcome unknown: no quorum confirmed the message, which may or may not be stored",
+            ),
+            SubmitError::Stopped => Self::new(Cause::ShuttingDown, "the broker is shutting down"),
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! What a broker does, whatever protocol asks for it.
+//!
+//! Each subject has a service, which owns its volatile state and its background tasks, and is built from the
+//! [`node::Node`] and the few other parts that it needs. An operation is a method that takes an [`access::Authorized`]
+//! request, and returns a typed result or an [`error::Error`].
+//!
+//! This crate knows no frames, response codes or sockets. It reaches clients through [`channel::ClientChannel`], and
+//! other members through a small trait for each subject. Of `raftmq_remoting` it uses only what the log stores or
+//! clients describe: messages, names, subscriptions, and the settings of topics and groups.
+
+pub mod access;
+pub mod channel;
+pub mod clients;
+pub mod context;
+pub mod error;
+pub mod locks;
+pub mod membership;
+pub mod messages;
+pub mod metadata;
+pub mod monitoring;
+pub mod node;
+pub mod offsets;
+pub mod pop;
+pub mod produce;
+pub mod pull;
+pub mod settings;
+pub mod stats;
+pub mod storage;
+pub mod timers;
+pub mod transactions;

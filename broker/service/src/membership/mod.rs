@@ -1,0 +1,4 @@
+//! The members of the group, and who leads them.
+
+pub mod formation;
+pub mod levels;

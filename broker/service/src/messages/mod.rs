@@ -1,0 +1,3 @@
+//! Finds stored messages by their id or key.
+
+pub mod keys;

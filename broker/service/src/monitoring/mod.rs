@@ -1,0 +1,1 @@
+//! What tools, the console and metrics show about a broker.

@@ -1,0 +1,189 @@
+//! This node of the Raft group: its configuration, its replicated data, the way to change them, and the disk
+//! below. It knows nothing of clients. Every service is built on it.
+
+pub mod disk_queue;
+pub mod live_config;
+mod peer_logs;
+pub mod purged;
+
+use std::{net::SocketAddr, sync::Arc};
+
+use arc_swap::Guard;
+use raftmq_config::BrokerConfig;
+use raftmq_host::clock::Clock;
+use raftmq_remoting::body::{PERM_READ, PERM_WRITE};
+use raftmq_replica::{
+    disk_guard::DiskGuard, machine::Machine, proposer::Proposer, raft::Consensus,
+};
+use raftmq_state::{Command, Reject, Reply};
+use raftmq_telemetry::{metrics::Metrics, status::RaftRole};
+use tokio::time::Instant;
+
+use crate::{
+    error::{Cause, Error},
+    node::{disk_queue::DiskQueue, live_config::LiveConfig, peer_logs::PeerLogs, purged::LogPeers},
+};
+
+/// Shared by all code that reads or changes replicated data.
+#[derive(Debug)]
+pub struct Node {
+    /// The configuration, and its changes.
+    pub live_config: LiveConfig,
+    /// Address at which clients find the leader: `leaderServiceAddress`, else `brokerIP1:listenPort`. Part of
+    /// every offset message id.
+    pub store_host: SocketAddr,
+    /// Wall clock.
+    pub clock: Arc<dyn Clock>,
+    /// State machine, consume queue, commit log.
+    pub machine: Arc<Machine>,
+    /// Raft.
+    pub consensus: Arc<Consensus>,
+    /// Proposes commands to the log.
+    pub proposer: Arc<Proposer>,
+    /// Tracks free disk space.
+    pub disk: DiskGuard,
+    /// Reads from disk, which must not run on worker threads.
+    pub cold_reads: DiskQueue,
+    /// Which messages the other voters have purged.
+    peer_logs: PeerLogs,
+    log_peers: Arc<dyn LogPeers>,
+    /// Prometheus metrics.
+    pub metrics: Arc<Metrics>,
+    started: Instant,
+}
+
+impl Node {
+    /// Creates a node whose Raft has started, and starts its proposer.
+    pub fn start(
+        config: BrokerConfig,
+        store_host: SocketAddr,
+        clock: Arc<dyn Clock>,
+        machine: Arc<Machine>,
+        consensus: Arc<Consensus>,
+        metrics: Arc<Metrics>,
+        log_peers: Arc<dyn LogPeers>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            proposer: Proposer::start(&consensus, Arc::clone(&clock), Arc::clone(&metrics)),
+            disk: DiskGuard::new(&config),
+            live_config: LiveConfig::new(config, Arc::clone(&clock)),
+            store_host,
+            machine,
+            consensus,
+            cold_reads: DiskQueue::for_cold_reads(),
+            peer_logs: PeerLogs::default(),
+            started: Instant::now(),
+            log_peers,
+            clock,
+            metrics,
+        })
+    }
+
+    /// Returns the current configuration.
+    pub fn config(&self) -> Guard<Arc<BrokerConfig>> {
+        self.live_config.current()
+    }
+
+    /// Returns the time since this node started. Unit: ms.
+    pub fn uptime_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Whether this node leads and has applied everything that was acknowledged before.
+    pub fn is_serving(&self) -> bool {
+        self.consensus.role_now().serving
+    }
+
+    /// Returns the term in which this node serves, or `None` if it does not.
+    pub fn serving_term(&self) -> Option<u64> {
+        self.consensus.role_now().serving_term()
+    }
+
+    /// Whether this node serves and a quorum confirms it. Its applied state then includes everything that any
+    /// node has shown to a client.
+    pub async fn is_confirmed_leader(&self) -> bool {
+        let serving = self.serving_term();
+        serving.is_some() && is_confirmed(serving, self.consensus.confirm_leadership().await)
+    }
+
+    /// Whether this is a slave that has not heard its master lately. No other broker can lead in that state,
+    /// so this one's data is the best available.
+    pub fn has_lost_master(&self) -> bool {
+        if !self.config().is_slave() || self.consensus.hears_leader() {
+            return false;
+        }
+        let status = self.consensus.status();
+        let status = status.borrow();
+        status.role == RaftRole::Learner && status.voters.len() == 1
+    }
+
+    /// Returns the node ids of the other members of the group.
+    pub fn other_members(&self) -> Vec<u64> {
+        let status = Arc::clone(&self.consensus.status().borrow());
+        let members = status.voters.iter().chain(&status.learners);
+        let members = members.map(|member| member.id);
+        members.filter(|id| *id != status.node_id).collect()
+    }
+
+    /// Returns `brokerPermission` as permission bits of a topic.
+    pub fn broker_perm(&self) -> i32 {
+        i32::try_from(self.config().broker_permission).unwrap_or(PERM_READ | PERM_WRITE)
+    }
+
+    /// Proposes a `command` other than a message and waits until it is applied. A rejection becomes an error.
+    pub async fn propose(&self, command: Command) -> Result<Reply, Error> {
+        if !self.accepts_metadata() {
+            return Err(Error::disk_full());
+        }
+        match self.proposer.propose(command.encode()).await? {
+            Reply::Rejected {
+                reason: Reject::LimitReached,
+            } => {
+                self.metrics.limit_reached("metadata");
+                let text = "a limit of the broker is reached; if it is the number of topics or groups, delete unused \
+                            ones";
+                Err(Error::new(Cause::LimitReached, text))
+            }
+            Reply::Rejected { reason } => Err(Error::rejected(reason, "")),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Waits until this node serves, so that the leader's tasks cost a follower nothing. Returns at once when
+    /// the process is stopping.
+    pub async fn until_serving(&self) {
+        // An error means that the process is stopping.
+        let _ = self.consensus.role().wait_for(|role| role.serving).await;
+    }
+
+    /// Whether the disk has room for a message of `bytes` bytes.
+    pub fn accepts_message(&self, bytes: usize) -> bool {
+        let waiting = self.proposer.waiting_bytes();
+        self.disk
+            .accepts_message(self.machine.log(), waiting, bytes)
+    }
+
+    /// Whether the disk has room for offsets and metadata, which are accepted for longer than messages.
+    pub fn accepts_metadata(&self) -> bool {
+        self.disk.accepts_metadata(self.machine.log())
+    }
+}
+
+/// Whether a quorum has confirmed exactly the term in which this node serves. A leader that was replaced and
+/// then re-elected has a later term, and may not have applied yet what was acknowledged in between.
+fn is_confirmed(serving: Option<u64>, confirmed: Option<u64>) -> bool {
+    serving.is_some() && serving == confirmed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quorum_that_confirms_a_later_term_confirms_nothing() {
+        assert!(is_confirmed(Some(5), Some(5)));
+        assert!(!is_confirmed(Some(5), Some(7)));
+        assert!(!is_confirmed(Some(5), None));
+        assert!(!is_confirmed(None, None));
+    }
+}

@@ -1,0 +1,168 @@
+//! Keeps a leader from skipping messages that it has purged and another voter still has.
+//!
+//! Each replica purges for itself, so one with a fuller disk has a shorter log. Before a leader moves a consumer or a
+//! delivery past missing messages, it asks the other voters where that queue begins. If one has more of it, nothing is
+//! skipped, and that voter takes over. The lead only moves to longer logs, so it does not go back and forth.
+
+use std::{fmt::Debug, sync::Arc, time::Duration};
+
+use futures::future::{BoxFuture, join_all};
+use raftmq_replica::raft::ForwardError;
+use raftmq_telemetry::status::RaftStatus;
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    node::Node,
+};
+
+/// Longest wait for a voter. A healthy one answers within milliseconds.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
+/// Pause after a failed hand-over, which holds up sends for a moment.
+const HAND_OVER_PAUSE: Duration = Duration::from_secs(3);
+
+/// What a leader asks other members about their logs.
+pub trait LogPeers: Debug + Send + Sync {
+    /// Returns the first offset of a queue in a member's log; `None` if its disk is too busy to tell.
+    fn min_offset<'a>(
+        &'a self,
+        member: u64,
+        topic: &'a str,
+        queue_id: u32,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Option<u64>, ForwardError>>;
+}
+
+/// A leader's question where a queue begins in this member's log.
+#[derive(Debug)]
+pub struct QueueStart<'a> {
+    pub topic: &'a str,
+    pub queue_id: u32,
+}
+
+impl Operation for QueueStart<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Replicate)]
+    }
+}
+
+/// Like [`may_skip`], for a consumer, which has no claim to expired messages.
+pub async fn consumer_may_skip(node: &Arc<Node>, topic: &str, queue_id: u32) -> bool {
+    let begin = node.machine.log().min_physical();
+    let kept_ms = node.config().retention.reserved_ms();
+    let expired_ms = node.clock.now_ms().saturating_sub(kept_ms);
+    let mut rolls = node.consensus.checkpoints().rolls().into_iter();
+    let first = rolls.find(|roll| roll.physical_offset >= begin);
+    first.is_some_and(|roll| roll.last_store_timestamp_ms <= expired_ms)
+        || may_skip(node, topic, queue_id, u64::MAX).await
+}
+
+/// Returns whether an offset that a search by time has found is the first of its queue only in this leader's log.
+/// A consumer that began there would skip messages.
+pub async fn cuts_search_short(node: &Arc<Node>, topic: &str, queue_id: u32, found: u64) -> bool {
+    found > 0
+        && node.machine.log().purged_id().is_some()
+        && min_offset(node, topic, queue_id)
+            .await
+            .is_none_or(|min| found <= min)
+        && !consumer_may_skip(node, topic, queue_id).await
+}
+
+/// Returns whether this leader may give up the messages of a queue that it has purged below the offset `below`.
+/// Otherwise the caller tries again later; a voter that has some of them is asked to take over.
+pub async fn may_skip(node: &Arc<Node>, topic: &str, queue_id: u32, below: u64) -> bool {
+    let status = Arc::clone(&node.consensus.status().borrow());
+    if below == 0 || status.voters.len() < 2 {
+        return true;
+    }
+    let Some(own) = min_offset(node, topic, queue_id).await else {
+        return false;
+    };
+    let (below, key) = (below.min(own), (topic.to_owned(), queue_id));
+    let logs = &node.peer_logs;
+    let gone = logs.with(&status, |known| known.gone_below.get(&key).copied());
+    if below <= gone.unwrap_or(0) {
+        return true;
+    }
+    let others = status.voters.iter().map(|voter| voter.id);
+    let others: Vec<u64> = others.filter(|id| *id != status.node_id).collect();
+    let asked = others.iter().map(|id| ask(node, &status, *id, &key));
+    let answers = join_all(asked).await;
+    let offsets = answers.iter().zip(others);
+    let longest = offsets.filter_map(|(min, id)| Some(((*min)?, id))).min();
+    if let Some((_, voter)) = longest.filter(|(min, _)| *min < below) {
+        hand_over(node, voter);
+        return false;
+    }
+    if answers.contains(&None) {
+        return false;
+    }
+    logs.with(&status, |known| known.gone_below.insert(key, below));
+    true
+}
+
+/// Returns the first offset of a queue that a voter could serve as the leader: `u64::MAX` if there is none, and `None`
+/// if the voter is alive but has not told.
+async fn ask(
+    node: &Node,
+    status: &RaftStatus,
+    voter: u64,
+    (topic, queue_id): &(String, u32),
+) -> Option<u64> {
+    let progress = status.peers.iter().find(|peer| peer.id == voter)?;
+    if progress.matched_index.is_some() && progress.matched_index < status.purged_index {
+        // It can only catch up by a snapshot, which replaces its log.
+        return Some(u64::MAX);
+    }
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
+    match node
+        .log_peers
+        .min_offset(voter, topic, *queue_id, deadline)
+        .await
+    {
+        Ok(offset) => offset,
+        // The followers of older releases do not tell.
+        Err(ForwardError::NotLeader) => Some(u64::MAX),
+        Err(_) => (!progress.answers).then_some(u64::MAX),
+    }
+}
+
+/// Tells a leader where a queue begins on this node.
+pub async fn answer(node: &Arc<Node>, asked: Authorized<'_, QueueStart<'_>>) -> Option<u64> {
+    min_offset(node, asked.topic, asked.queue_id).await
+}
+
+/// Returns the first offset of a queue in this node's log, or 0 for an unknown queue; `None` if the disk is too busy.
+async fn min_offset(node: &Arc<Node>, topic: &str, queue_id: u32) -> Option<u64> {
+    let number = {
+        let state = node.machine.state();
+        let queue = state.topic(topic).and_then(|topic| topic.queue(queue_id));
+        queue.map(|queue| queue.number)
+    };
+    let machine = Arc::clone(&node.machine);
+    let read = move || number.map_or(0, |number| machine.bounds_in_log(number).0);
+    node.cold_reads.run(read).await.ok()
+}
+
+fn hand_over(node: &Node, voter: u64) {
+    let Ok(turn) = Arc::clone(&node.peer_logs.leaving).try_lock_owned() else {
+        return;
+    };
+    if !node.is_serving() {
+        return;
+    }
+    let consensus = Arc::clone(&node.consensus);
+    tokio::spawn(async move {
+        tracing::warn!(
+            voter,
+            "another node has messages that are needed and were purged here; handing over to it"
+        );
+        if let Err(error) = consensus.transfer_leader(Some(voter)).await
+            && consensus.role_now().serving
+        {
+            tracing::warn!(%error, "failed to hand over; these messages wait");
+            sleep(HAND_OVER_PAUSE).await;
+        }
+        drop(turn);
+    });
+}

@@ -1,0 +1,162 @@
+//! Offset resets that the members of a group have not seen yet. The next pull from such a queue is answered
+//! with the new offset instead of messages. Until then, commits of the old offset are ignored.
+//!
+//! Resets are kept in memory only, as in RocketMQ; the new offset itself is committed. If the leader is
+//! replaced before the pull, members may commit their old offset once more. Other replicas keep the resets
+//! that the leader sent them for the consumers that pull from them.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+/// Time after which a reset that no pull has picked up is dropped. Otherwise the group could never commit
+/// again, if its consumers pull from a member that restarted and does not know of the reset.
+const LIFE: Duration = Duration::from_secs(3600);
+
+/// Group, topic and queue.
+type Key = (String, String, u32);
+
+#[derive(Debug, Clone, Copy)]
+struct Reset {
+    /// Offset at which the group continues.
+    offset: u64,
+    /// Term of the leader that made the reset.
+    term: u64,
+    since: Instant,
+}
+
+/// Owns its lock, which is held for map operations only.
+#[derive(Debug, Default)]
+pub struct Resets {
+    inner: Mutex<BTreeMap<Key, Reset>>,
+    /// Number of resets, so that a pull takes no lock when there are none.
+    count: AtomicUsize,
+}
+
+impl Resets {
+    /// Records that the leader of `term` has reset a group to these offsets, by queue id.
+    pub fn put(&self, group: &str, topic: &str, offsets: &[(u32, u64)], term: u64) {
+        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        // All resets are of one term: those of an earlier one are never asked for again.
+        if inner.values().any(|reset| reset.term > term) {
+            return;
+        }
+        inner.retain(|_, reset| reset.term == term && reset.since.elapsed() < LIFE);
+        let since = Instant::now();
+        for &(queue_id, offset) in offsets {
+            let key = (group.to_owned(), topic.to_owned(), queue_id);
+            let reset = Reset {
+                offset,
+                term,
+                since,
+            };
+            inner.insert(key, reset);
+        }
+        self.count.store(inner.len(), Ordering::Release);
+    }
+
+    /// Drops a reset that was not carried out.
+    pub fn forget(&self, group: &str, topic: &str, queue_id: u32) {
+        let key = (group.to_owned(), topic.to_owned(), queue_id);
+        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        inner.remove(&key);
+        self.count.store(inner.len(), Ordering::Release);
+    }
+
+    /// Whether a reset waits for the next pull.
+    pub fn is_waiting(
+        &self,
+        term: impl FnOnce() -> Option<u64>,
+        group: &str,
+        topic: &str,
+        queue_id: u32,
+    ) -> bool {
+        self.with(term, group, topic, queue_id, |_, _| ()).is_some()
+    }
+
+    /// Returns the offset at which the group continues, and drops the reset.
+    pub fn take(
+        &self,
+        term: impl FnOnce() -> Option<u64>,
+        group: &str,
+        topic: &str,
+        queue_id: u32,
+    ) -> Option<u64> {
+        self.with(term, group, topic, queue_id, |inner, key| {
+            let reset = inner.remove(key);
+            self.count.store(inner.len(), Ordering::Release);
+            reset.map(|reset| reset.offset)
+        })
+        .flatten()
+    }
+
+    /// Calls `found` if there is a reset of the current term.
+    fn with<T>(
+        &self,
+        term: impl FnOnce() -> Option<u64>,
+        group: &str,
+        topic: &str,
+        queue_id: u32,
+        found: impl FnOnce(&mut BTreeMap<Key, Reset>, &Key) -> T,
+    ) -> Option<T> {
+        if self.count.load(Ordering::Acquire) == 0 {
+            return None;
+        }
+        let key = (group.to_owned(), topic.to_owned(), queue_id);
+        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = *inner.get(&key)?;
+        if known.since.elapsed() >= LIFE {
+            inner.remove(&key);
+            self.count.store(inner.len(), Ordering::Release);
+            return None;
+        }
+        (term() == Some(known.term)).then(|| found(&mut inner, &key))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reset_is_told_once_and_by_the_leader_that_was_asked() {
+        let resets = Resets::default();
+        assert!(!resets.is_waiting(|| Some(5), "g", "T", 0));
+        resets.put("g", "T", &[(0, 7), (1, 8)], 5);
+        assert!(resets.is_waiting(|| Some(5), "g", "T", 0));
+        assert!(!resets.is_waiting(|| Some(6), "g", "T", 0));
+        assert!(!resets.is_waiting(|| None, "g", "T", 0));
+        assert!(!resets.is_waiting(|| Some(5), "g", "T", 2));
+        assert_eq!(resets.take(|| Some(5), "g", "T", 0), Some(7));
+        assert_eq!(resets.take(|| Some(5), "g", "T", 0), None);
+        resets.put("g", "T", &[(2, 9)], 6);
+        // A message from a replaced leader arrives late.
+        resets.put("g", "T", &[(2, 3)], 5);
+        assert_eq!(resets.take(|| Some(6), "g", "T", 1), None);
+        assert_eq!(resets.take(|| Some(6), "g", "T", 2), Some(9));
+        resets.put("g", "T", &[(3, 1)], 6);
+        resets.forget("g", "T", 3);
+        resets.forget("g", "T", 4);
+        assert!(!resets.is_waiting(|| Some(6), "g", "T", 3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reset_that_nobody_asks_for_does_not_keep_a_group_from_committing_for_good() {
+        let resets = Resets::default();
+        resets.put("g", "T", &[(0, 7), (1, 8)], 5);
+        tokio::time::advance(LIFE / 2).await;
+        assert!(resets.is_waiting(|| Some(5), "g", "T", 0));
+        resets.put("g", "T", &[(1, 9)], 5);
+        tokio::time::advance(LIFE / 2).await;
+        assert!(!resets.is_waiting(|| Some(5), "g", "T", 0));
+        assert_eq!(resets.take(|| Some(5), "g", "T", 1), Some(9));
+        assert_eq!(resets.count.load(Ordering::Relaxed), 0);
+    }
+}

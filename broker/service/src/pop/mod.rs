@@ -1,0 +1,3 @@
+//! Consumption with acknowledgements of single messages.
+
+pub mod waits;

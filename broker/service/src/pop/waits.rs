@@ -1,0 +1,226 @@
+//! Pops in flight: lets one pop of a group at a time read a queue, and tracks the pops waiting for messages.
+//!
+//! All pops waiting for the same queues share one `Notify`, and a message wakes one of them. A waiter that
+//! leaves wakes the next one, so that no wake-up is lost when a client disconnects.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use raftmq_replica::long_poll::{LongPoll, Watch};
+use tokio::sync::Notify;
+
+/// What a pop waits for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WaitKey {
+    pub group: String,
+    pub topic: String,
+    /// Queue id; -1 means all queues.
+    pub queue_id: i32,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    wake: Arc<Notify>,
+    watch: Option<Watch>,
+    members: usize,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// Queues being read, by group and queue number, with the pops to notify afterwards.
+    busy: HashMap<(String, u32), Vec<Arc<Notify>>>,
+    waiting: BTreeMap<WaitKey, Waiting>,
+    members: usize,
+}
+
+/// Owns its lock, which is held for map operations only.
+#[derive(Debug, Default)]
+pub struct PopWaits {
+    inner: Mutex<Inner>,
+}
+
+/// Exclusive access of one pop to a queue, within its group. Released on drop.
+#[derive(Debug)]
+pub struct QueueGuard<'a> {
+    waits: &'a PopWaits,
+    key: (String, u32),
+}
+
+/// Registration of a waiting pop. Removed on drop.
+#[derive(Debug)]
+pub struct Waiter<'a> {
+    waits: &'a PopWaits,
+    key: WaitKey,
+    pub wake: Arc<Notify>,
+}
+
+impl PopWaits {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks a queue for one pop. Returns `None` if another pop of the group is reading it; that one will
+    /// notify `wake`.
+    pub fn enter(
+        &self,
+        group: &str,
+        queue: u32,
+        wake: Option<&Arc<Notify>>,
+    ) -> Option<QueueGuard<'_>> {
+        let key = (group.to_owned(), queue);
+        let mut inner = self.lock();
+        if let Some(told) = inner.busy.get_mut(&key) {
+            if let Some(wake) = wake
+                && !told.iter().any(|other| Arc::ptr_eq(other, wake))
+            {
+                told.push(Arc::clone(wake));
+            }
+            return None;
+        }
+        inner.busy.insert(key.clone(), Vec::new());
+        drop(inner);
+        Some(QueueGuard { waits: self, key })
+    }
+
+    /// Registers a pop that waits for messages in `queues`. Returns `None` if `members_max` pops already wait
+    /// for the same queues, or `all_max` in total.
+    pub fn wait(
+        &self,
+        key: WaitKey,
+        queues: Vec<u32>,
+        long_poll: &Arc<LongPoll>,
+        (members_max, all_max): (usize, usize),
+    ) -> Option<Waiter<'_>> {
+        let (waiter, has_watch) = {
+            let mut inner = self.lock();
+            let members = inner.waiting.get(&key).map_or(0, |waiting| waiting.members);
+            if members >= members_max || inner.members >= all_max {
+                return None;
+            }
+            inner.members += 1;
+            let waiting = inner.waiting.entry(key.clone()).or_default();
+            waiting.members += 1;
+            let waiter = Waiter {
+                waits: self,
+                key,
+                wake: Arc::clone(&waiting.wake),
+            };
+            let watch = waiting.watch.as_ref();
+            let has_watch = watch.is_some_and(|watch| watch.queues() == queues);
+            (waiter, has_watch)
+        };
+        if !has_watch {
+            // The queues of the topic have changed, or this is the first waiter.
+            let watch = long_poll.watch(queues, &waiter.wake);
+            let replaced = {
+                let mut inner = self.lock();
+                let waiting = inner.waiting.get_mut(&waiter.key);
+                waiting.and_then(|waiting| waiting.watch.replace(watch))
+            };
+            drop(replaced);
+        }
+        Some(waiter)
+    }
+
+    /// Returns the number of pops waiting for the same queues.
+    pub fn waiting(&self, key: &WaitKey) -> usize {
+        self.lock()
+            .waiting
+            .get(key)
+            .map_or(0, |waiting| waiting.members)
+    }
+
+    /// Wakes one pop for each kind of wait on a topic. Used when its retry topic is new and not watched yet.
+    pub fn wake(&self, group: &str, topic: &str) {
+        let first = WaitKey {
+            group: group.to_owned(),
+            topic: topic.to_owned(),
+            queue_id: i32::MIN,
+        };
+        let inner = self.lock();
+        let from = inner.waiting.range(first..);
+        let of_topic = from.take_while(|(key, _)| key.group == group && key.topic == topic);
+        for (_, waiting) in of_topic {
+            waiting.wake.notify_one();
+        }
+    }
+}
+
+impl Drop for QueueGuard<'_> {
+    fn drop(&mut self) {
+        let told = self.waits.lock().busy.remove(&self.key);
+        for wake in told.into_iter().flatten() {
+            wake.notify_one();
+        }
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let mut inner = self.waits.lock();
+        inner.members -= 1;
+        let Some(waiting) = inner.waiting.get_mut(&self.key) else {
+            return;
+        };
+        waiting.members -= 1;
+        if waiting.members > 0 {
+            waiting.wake.notify_one();
+            return;
+        }
+        let left = inner.waiting.remove(&self.key);
+        drop(inner);
+        drop(left);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use super::*;
+
+    fn key() -> WaitKey {
+        WaitKey {
+            group: "g".to_owned(),
+            topic: "T".to_owned(),
+            queue_id: -1,
+        }
+    }
+
+    #[tokio::test]
+    async fn one_pop_is_at_a_queue_and_its_end_wakes_who_found_it_busy() {
+        let waits = PopWaits::default();
+        let wake = Arc::new(Notify::new());
+        let guard = waits.enter("g", 1, None).unwrap();
+        assert!(waits.enter("h", 1, None).is_some(), "another group");
+        assert!(waits.enter("g", 1, Some(&wake)).is_none());
+        assert!(waits.enter("g", 1, Some(&wake)).is_none());
+        let mut told = pin!(wake.notified());
+        assert!(!told.as_mut().enable());
+        drop(guard);
+        told.await;
+        assert!(waits.enter("g", 1, None).is_some());
+        assert!(waits.lock().busy.is_empty());
+    }
+
+    #[tokio::test]
+    async fn who_leaves_wakes_the_next_and_the_last_leaves_nothing() {
+        let (waits, long_poll) = (PopWaits::default(), Arc::new(LongPoll::default()));
+        let wait = |queues, max| waits.wait(key(), queues, &long_poll, max);
+        let first = wait(vec![1], (2, 9)).unwrap();
+        let second = wait(vec![1, 2], (2, 9)).unwrap();
+        assert!(wait(vec![1, 2], (2, 9)).is_none(), "two wait for the same");
+        assert!(wait(vec![1, 2], (9, 2)).is_none(), "two wait in all");
+        assert_eq!(waits.waiting(&key()), 2);
+        let wake = Arc::clone(&second.wake);
+        let mut told = pin!(wake.notified());
+        assert!(!told.as_mut().enable());
+        drop(first);
+        told.await;
+        drop(second);
+        assert!(waits.lock().waiting.is_empty());
+        assert_eq!(waits.lock().members, 0);
+    }
+}

@@ -1,0 +1,3 @@
+//! Consumption by queue and offset.
+
+pub mod selectors;

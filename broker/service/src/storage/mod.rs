@@ -1,0 +1,4 @@
+//! Upkeep of the data folder.
+
+pub mod disk_space;
+pub mod scrub;
