@@ -14,6 +14,7 @@ pub mod clients;
 pub mod context;
 pub mod error;
 pub mod locks;
+pub mod lookup;
 pub mod membership;
 pub mod messages;
 pub mod metadata;

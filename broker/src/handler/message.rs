@@ -3,14 +3,12 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use raftmq_remoting::{
     ResponseCode,
     body::{self, ConsumeQueueData, QueryConsumeQueue},
-    limits::{MESSAGE_BYTES_MAX, PROPERTIES_BYTES_MAX},
-    message::{
-        MESSAGE_BYTES_MIN, MessageRecord, MessageView, patch_physical_offset, patch_queue_offset,
-    },
+    limits::PROPERTIES_BYTES_MAX,
+    message::{MessageRecord, MessageView},
 };
 use raftmq_store::{StoreError, index::IndexUnit};
 
@@ -28,112 +26,34 @@ use crate::broker::Broker;
 /// Most units in one response to 321. `mqadmin` asks for 10 by default.
 const QUERY_UNITS_MAX: usize = 1024;
 
-/// Returns the message stored at `physical_offset` with its offsets patched; `None` if there is none.
-///
-/// The offset comes from a client, so it may point anywhere, and bytes that look like a record may be the body of a
-/// message. Only the consume queue is trusted: it must have a unit with exactly this offset.
 pub(super) fn find(broker: &Broker, physical_offset: u64) -> Result<Option<Bytes>, StoreError> {
-    match find_stored(broker, physical_offset) {
-        // Purged, or beyond the end.
-        Err(StoreError::OutOfRange { .. }) => Ok(None),
-        found => found,
-    }
+    raftmq_service::lookup::find(&broker.node, physical_offset)
 }
 
-fn find_stored(broker: &Broker, physical_offset: u64) -> Result<Option<Bytes>, StoreError> {
-    let log = broker.machine.log();
-    let head = log.read_bytes(physical_offset, MESSAGE_BYTES_MIN)?;
-    let Some(size) = head
-        .first_chunk::<4>()
-        .map(|size| u32::from_be_bytes(*size))
-    else {
-        return Ok(None);
-    };
-    let end = physical_offset.saturating_add(u64::from(size));
-    let is_size = (MESSAGE_BYTES_MIN..=MESSAGE_BYTES_MAX).contains(&(size as usize));
-    if !is_size || end > log.max_physical() {
-        return Ok(None);
-    }
-    let record = broker.machine.read_record(physical_offset, size)?;
-    let Ok(view) = MessageView::new(&record) else {
-        return Ok(None);
-    };
-    let queue_id = i32::try_from(view.queue_id()).unwrap_or(-1);
-    let Some(queue) = queue_number(broker, view.topic(), queue_id) else {
-        return Ok(None);
-    };
-    let Some(queue_offset) = queue_offset_of(broker, queue, physical_offset)? else {
-        return Ok(None);
-    };
-    Ok(Some(patched(&record, queue_offset, physical_offset)))
-}
-
-/// Copies a stored record and sets its two offsets.
 pub(super) fn patched(record: &[u8], queue_offset: u64, physical_offset: u64) -> Bytes {
-    let mut patched = BytesMut::from(record);
-    patch_queue_offset(&mut patched, queue_offset);
-    patch_physical_offset(&mut patched, physical_offset);
-    patched.freeze()
+    raftmq_service::lookup::patched(record, queue_offset, physical_offset)
 }
 
-/// Returns the queue offset of the message at `physical_offset`.
-fn queue_offset_of(
-    broker: &Broker,
-    queue: u32,
-    physical_offset: u64,
-) -> Result<Option<u64>, StoreError> {
-    let place = first_from_address(broker, queue, physical_offset)?;
-    let units = broker.machine.index().read(queue, place, 1)?;
-    let is_there = units
-        .first()
-        .is_some_and(|unit| unit.physical_offset == physical_offset);
-    Ok(is_there.then_some(place))
-}
-
-/// Returns the first queue offset whose message lies at or after `physical_offset`. Physical
-/// offsets increase along a queue.
 pub(super) fn first_from_address(
     broker: &Broker,
     queue: u32,
     physical_offset: u64,
 ) -> Result<u64, StoreError> {
-    let index = broker.machine.index();
-    let (mut low, mut high) = index.bounds(queue);
-    while low < high {
-        let middle = low + (high - low) / 2;
-        // A missing unit was purged meanwhile.
-        let unit = index.read(queue, middle, 1)?.first().copied();
-        match unit.is_none_or(|unit| unit.physical_offset < physical_offset) {
-            true => low = middle + 1,
-            false => high = middle,
-        }
-    }
-    Ok(low)
+    raftmq_service::lookup::first_from_address(&broker.node, queue, physical_offset)
 }
 
-/// Like [`find`], on a thread that may block on the disk: the message may be old.
 pub(super) async fn find_old(
     broker: &Arc<Broker>,
     physical_offset: i64,
 ) -> Result<Option<Bytes>, Refusal> {
-    let Ok(physical_offset) = u64::try_from(physical_offset) else {
-        return Ok(None);
-    };
-    let reader = Arc::clone(broker);
-    let found = broker
-        .node
-        .cold_reads
-        .run(move || find(&reader, physical_offset));
-    Ok(found.await??)
+    Ok(raftmq_service::lookup::find_old(&broker.node, physical_offset).await?)
 }
 
-/// Like [`find_old`], but decodes the message.
 pub(super) async fn find_record(
     broker: &Arc<Broker>,
     physical_offset: i64,
 ) -> Result<Option<MessageRecord>, Refusal> {
-    let found = find_old(broker, physical_offset).await?;
-    Ok(found.and_then(|record| MessageRecord::decode(&record).ok()))
+    Ok(raftmq_service::lookup::find_record(&broker.node, physical_offset).await?)
 }
 
 /// Returns one message by its physical offset.

@@ -22,10 +22,8 @@ use crate::broker::Broker;
 /// Offsets read per lock of the state. Takes about a millisecond, during which nothing is applied.
 const OFFSETS_AT_A_TIME: usize = 10_000;
 
-/// Returns the internal number of a topic's queue, if it exists.
 pub(super) fn queue_number(broker: &Broker, topic: &str, queue_id: i32) -> Option<u32> {
-    let queue_id = u32::try_from(queue_id).ok()?;
-    Some(broker.machine.state().topic(topic)?.queue(queue_id)?.number)
+    raftmq_service::lookup::queue_number(&broker.node, topic, queue_id)
 }
 
 /// Returns the queue that a request names. As in RocketMQ, an unknown queue is treated as empty.
@@ -65,20 +63,8 @@ pub(super) async fn query(broker: &Arc<Broker>, request: &Request) -> Handled {
     ))
 }
 
-/// Whether a new group may start at offset 0 regardless of its settings, so that it misses no
-/// message of a new topic. RocketMQ's rule is that the message at offset 0 still exists and is in
-/// memory; here, that it lies within one segment length of the end of the log. An empty queue
-/// counts too: its first message may arrive before the consumer asks where the queue ends.
 pub(super) fn is_young(broker: &Broker, queue: u32) -> Result<bool, StoreError> {
-    let index = broker.machine.index();
-    let (min, max) = index.bounds(queue);
-    if min > 0 || max == 0 {
-        return Ok(max == 0);
-    }
-    let first = index.read(queue, 0, 1)?.first().copied();
-    let end = broker.machine.log().max_physical();
-    let reach = broker.config().log.segment_bytes;
-    Ok(first.is_some_and(|first| end.saturating_sub(first.physical_offset) < reach))
+    raftmq_service::lookup::is_young(&broker.node, queue)
 }
 
 /// Commits an offset. Clients send one-way commits every five seconds; these are collected briefly
@@ -229,21 +215,13 @@ pub(super) async fn check_complete(
     Ok(())
 }
 
-/// See [`search`].
 pub(super) fn offset_at(
     broker: &Broker,
     queue: u32,
     timestamp_ms: i64,
     is_upper: bool,
 ) -> Result<u64, StoreError> {
-    let index = broker.machine.index();
-    let timestamp_ms = u64::try_from(timestamp_ms).unwrap_or(0);
-    if !is_upper {
-        return index.offset_by_time(queue, timestamp_ms);
-    }
-    let min = index.bounds(queue).0;
-    let after = index.offset_by_time(queue, timestamp_ms.saturating_add(1))?;
-    Ok(after.saturating_sub(1).max(min))
+    raftmq_service::lookup::offset_at(&broker.node, queue, timestamp_ms, is_upper)
 }
 
 /// Returns the next offset of a queue.
@@ -266,15 +244,8 @@ async fn bounds(broker: &Arc<Broker>, request: &Request) -> Result<(u64, u64), R
     }
 }
 
-/// Returns the first and next offset of a queue. After a purge the first one must be searched for once.
 pub(super) async fn bounds_of(broker: &Broker, queue: u32) -> Result<(u64, u64), Refusal> {
-    let index = broker.machine.index();
-    if index.is_in_memory(queue, u64::MAX) {
-        return Ok(index.bounds(queue));
-    }
-    let index = Arc::clone(index);
-    let bounds = broker.node.cold_reads.run(move || index.bounds(queue));
-    Ok(bounds.await?)
+    Ok(raftmq_service::lookup::bounds_of(&broker.node, queue).await?)
 }
 
 /// Returns the store time of a queue's first message; -1 if it is empty.
