@@ -21,7 +21,8 @@ use std::{
 use arc_swap::Guard;
 use raftmq_service::{
     access::{Authorizer, Caller, Identity, Listener},
-    clients::session::Sessions,
+    clients::{ClientService, session::Sessions},
+    locks::LockService,
     messages::keys::Keys,
     node::{Node, disk_queue::DiskQueue},
     offsets::{commits::OffsetCommits, resets::Resets},
@@ -38,7 +39,7 @@ use crate::{
     console::History,
     drain::DrainKeeper,
     ha::{InSync, RoleKeeper},
-    handler::{KeptUnits, LockTime},
+    handler::KeptUnits,
     host::memory_bytes,
     long_poll::LongPoll,
     machine::Machine,
@@ -99,8 +100,8 @@ pub struct Broker {
     pub(crate) memory_bytes: u64,
     /// Start of this process. Unit: ms since 1970.
     pub boot_timestamp_ms: u64,
-    /// Clock by which orderly locks expire.
-    pub(crate) lock_time: LockTime,
+    pub(crate) locks: Arc<LockService>,
+    pub(crate) clients: Arc<ClientService>,
     /// Limits the memory held on behalf of clients.
     pub(crate) budget: Arc<Budget>,
     /// Memory account of the requests that other replicas forward.
@@ -173,7 +174,12 @@ impl Broker {
 
         // SLOT metadata
 
-        // SLOT clients
+        let locks = Arc::new(LockService::new(Arc::clone(&node)));
+        let clients = Arc::new(ClientService::new(
+            Arc::clone(&node),
+            Arc::clone(&sessions),
+            Arc::clone(&peers) as _,
+        ));
 
         // SLOT produce
 
@@ -199,7 +205,8 @@ impl Broker {
             memory_bytes: memory_bytes(),
             kept_units: Arc::default(),
             stats,
-            lock_time: LockTime::default(),
+            locks,
+            clients,
             sessions,
             clean_asked: Arc::default(),
             in_sync,

@@ -18,6 +18,7 @@ mod peer;
 mod pops;
 mod port_keeper;
 mod refusal;
+mod relay;
 mod retention;
 mod run;
 mod server;

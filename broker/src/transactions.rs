@@ -12,14 +12,13 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use raftmq_remoting::{
-    RemotingCommand, RequestCode,
     message::MessageRecord,
-    message_id,
     name::{TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC},
     properties::{PROPERTY_PRODUCER_GROUP, PROPERTY_TAGS, PROPERTY_UNIQ_KEY},
     tags::tags_code,
 };
 use raftmq_service::{
+    channel::{Notification, TransactionCheck},
     clients::session::{Client, Sessions},
     node::{Node, purged},
 };
@@ -314,29 +313,28 @@ fn ask(
     let producer = producers.get(*turn % producers.len().max(1))?;
     *turn = turn.wrapping_add(1);
     let unique_key = record.properties.get(PROPERTY_UNIQ_KEY).unwrap_or_default();
-    let mut command = RemotingCommand::request(RequestCode::CHECK_TRANSACTION_STATE)
-        .with_ext("topic", TRANSACTION_HALF_TOPIC)
-        .with_ext("commitLogOffset", half.physical_offset)
-        .with_ext("tranStateTableOffset", *half_offset)
-        .with_ext("msgId", unique_key)
-        .with_ext("transactionId", unique_key)
-        .with_ext(
-            "offsetMsgId",
-            message_id::encode(node.store_host, half.physical_offset),
-        )
-        .with_ext("bname", node.config().broker_name.as_str());
+    let unique_key = unique_key.to_owned();
     let record = real(record, half.checks)?;
     let mut body = BytesMut::with_capacity(record.encoded_bytes());
     record.encode(&mut body).ok()?;
-    command = command.with_body(body.freeze());
-    command.mark_oneway();
-    producer.connection.send(&command);
+    let check = TransactionCheck {
+        broker_name: &node.config().broker_name,
+        store_host: node.store_host,
+        half_offset: *half_offset,
+        physical_offset: half.physical_offset,
+        unique_key: &unique_key,
+        message: body.freeze(),
+    };
+    producer
+        .connection
+        .notify(Notification::CheckTransaction(check));
     node.metrics.transactions.checks_total.inc();
     Some(producer.clone())
 }
 
 #[cfg(test)]
 mod tests {
+    use raftmq_remoting::{RemotingCommand, RequestCode};
     use tokio::time::Instant;
 
     use super::*;

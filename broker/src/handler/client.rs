@@ -6,19 +6,18 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use raftmq_remoting::{
-    LanguageCode, RemotingCommand, RequestCode, ResponseCode,
+    LanguageCode, RemotingCommand, ResponseCode,
     body::{
         self, CheckClientConfig, ConnectionInfo, ConsumerConnection, ConsumerData,
         ConsumerListByGroup, ConsumerStatusBody, HeartbeatData, ProducerConnection, ProducerInfo,
         ProducerTableInfo, SubscriptionGroupConfig, TopicConfig,
     },
     code::version,
-    command::FLAG_RESPONSE,
     message_id, name,
 };
 use raftmq_service::{
-    clients::session::{self, Changed, Client, Sessions},
-    node::Node,
+    channel::Inspection,
+    clients::session::{self, Client},
 };
 use raftmq_state::{Command, limits::NAME_BYTES_MAX};
 use tokio::time::Instant;
@@ -28,19 +27,15 @@ use super::{
     message::find_old,
     propose,
     pull::filter::{ExpressionType, expression_type},
-    reply::other_members,
     success,
     topic::{await_routes, unit_flag},
 };
 use crate::{
     broker::Broker,
     budget::{Holder, NoRoom},
+    relay,
 };
 
-/// Request code by which a node asks another member which consumers of a group it knows. Not one of RocketMQ's.
-pub(crate) const MEMBER_CONSUMERS: RequestCode = RequestCode(0x5261);
-/// Time after its start in which a node may not know all its clients, whose heartbeats come every 30 s. Unit: ms.
-const FIRST_HEARTBEATS_MS: u64 = 45_000;
 /// Timeout for the responses of other members.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for a client's response to 307 and 309. Source: RocketMQ's `callClient`, 10 s.
@@ -122,18 +117,12 @@ pub(super) async fn heartbeat(broker: &Arc<Broker>, request: &Request) -> Handle
         seen: Instant::now(),
         memory: Arc::new(memory),
     };
-    notify_changed(
-        &broker.node,
-        &broker.sessions,
-        broker.sessions.heartbeat(&data, &client),
-    );
+    broker
+        .clients
+        .notify_changed(broker.sessions.heartbeat(&data, &client));
     if connection.is_closed() {
         // The connection closed meanwhile, and its sessions may have been dropped before this one was added.
-        notify_changed(
-            &broker.node,
-            &broker.sessions,
-            broker.sessions.connection_closed(connection.id()),
-        );
+        broker.clients.channel_closed(connection.id());
     }
     Ok(heard(request))
 }
@@ -216,30 +205,9 @@ pub(super) fn unregister(broker: &Broker, request: &Request) -> Handled {
     if let Some(connection) = &request.context.channel {
         let sessions = &broker.sessions;
         let changed = sessions.unregister(client_id, connection.id(), producers, consumers);
-        notify_changed(&broker.node, &broker.sessions, changed);
+        broker.clients.notify_changed(changed);
     }
     Ok(success(request))
-}
-
-/// Tells the members of changed groups to rebalance.
-pub(crate) fn notify_changed(node: &Node, sessions: &Sessions, changed: Changed) {
-    if !node.config().notify_consumer_ids_changed_enable {
-        return;
-    }
-    for group in changed.groups {
-        let is_wanted = node
-            .machine
-            .state()
-            .group(&group)
-            .is_none_or(|config| config.notify_consumer_ids_changed_enable);
-        let members = sessions.consumer_group(&group).filter(|_| is_wanted);
-        for client in members.iter().flat_map(|members| members.clients.values()) {
-            let mut command = RemotingCommand::request(RequestCode::NOTIFY_CONSUMER_IDS_CHANGED)
-                .with_ext("consumerGroup", &group);
-            command.mark_oneway();
-            client.connection.send(&command);
-        }
-    }
 }
 
 /// Returns the client ids of a group, among which consumers divide the queues.
@@ -256,25 +224,7 @@ pub(super) async fn consumer_list(broker: &Broker, request: &Request) -> Handled
 /// Returns the client ids of a group, sorted. Every broker must return the same ones: a consumer
 /// missing from the list loses its queues to others, or consumes them at the same time as they do.
 pub(super) async fn consumers_of(broker: &Broker, group: &str) -> Vec<String> {
-    let mut ids = broker.sessions.consumer_ids(group);
-    let is_young = broker.node.uptime_ms() < FIRST_HEARTBEATS_MS;
-    if is_young || broker.config().addresses.leader_moves() {
-        ids.extend(consumers_elsewhere(broker, group).await);
-        ids.sort_unstable();
-        ids.dedup();
-    }
-    ids
-}
-
-/// Returns the consumers of a group that the other members know.
-async fn consumers_elsewhere(broker: &Broker, group: &str) -> Vec<String> {
-    let command = RemotingCommand::request(MEMBER_CONSUMERS).with_ext("consumerGroup", group);
-    let answers = ask_members(broker, &command).await;
-    let lists = answers.into_iter().filter_map(|answer| {
-        let list: ConsumerListByGroup = body::decode(&answer.body).ok()?;
-        Some(list.consumer_id_list)
-    });
-    lists.flatten().collect()
+    broker.clients.consumers_of(group).await
 }
 
 /// Sends a request to all other members of the Raft group and returns their responses. Members that
@@ -288,17 +238,9 @@ pub(super) async fn ask_members(
         let request = (broker.node.store_host, command);
         broker.consensus().ask_member(member, request, deadline)
     };
-    let answers = join_all(other_members(broker).into_iter().map(ask)).await;
+    let answers = join_all(broker.node.other_members().into_iter().map(ask)).await;
     let answers = answers.into_iter();
     answers.filter_map(|answer| answer.ok().flatten()).collect()
-}
-
-/// Tells another member which consumers of a group this node knows.
-pub(crate) fn consumers_for_member(broker: &Broker, asked: &RemotingCommand) -> RemotingCommand {
-    let group = asked.ext_fields.text("consumerGroup");
-    let consumer_id_list = broker.sessions.consumer_ids(group);
-    RemotingCommand::response_to(asked, ResponseCode::SUCCESS)
-        .with_body(body::encode(&ConsumerListByGroup { consumer_id_list }))
 }
 
 /// Validates a subscription before its consumer starts.
@@ -378,9 +320,10 @@ fn language(client: &Client) -> &'static str {
 
 /// Relays a request for a consumer's running info.
 pub(super) async fn running_info(broker: &Arc<Broker>, request: &Request) -> Handled {
-    let mut command = RemotingCommand::request(RequestCode::GET_CONSUMER_RUNNING_INFO);
-    command.ext_fields = request.command.ext_fields.clone();
-    command.body = request.command.body.clone();
+    let command = Inspection::RunningInfo {
+        attributes: &relay::attributes(&request.command.ext_fields),
+        body: request.command.body.clone(),
+    };
     call_consumer(broker, request, command).await
 }
 
@@ -406,12 +349,11 @@ pub(super) async fn consumer_status(broker: &Arc<Broker>, request: &Request) -> 
         )));
     }
     let ask = |client: Client| async move {
-        let command = RemotingCommand::request(RequestCode::GET_CONSUMER_STATUS_FROM_CLIENT)
-            .with_ext("topic", topic)
-            .with_ext("group", group);
-        let answer = client.connection.call(command, STATUS_TIMEOUT).await?;
-        let told: ConsumerStatusBody = body::decode(&answer.body).ok()?;
-        Some((client.client_id, told.message_queue_table))
+        let told = client
+            .connection
+            .positions(group, topic, STATUS_TIMEOUT)
+            .await?;
+        Some((client.client_id, told))
     };
     let answers = join_all(clients.into_iter().map(ask)).await;
     let answer = ConsumerStatusBody {
@@ -432,17 +374,17 @@ pub(super) async fn consume_directly(broker: &Arc<Broker>, request: &Request) ->
     let message = find_old(broker, offset)
         .await?
         .ok_or_else(|| failed(format!("can not find message by the offset, {offset}")))?;
-    let mut command =
-        RemotingCommand::request(RequestCode::CONSUME_MESSAGE_DIRECTLY).with_body(message);
-    command.ext_fields = fields.clone();
-    command
-        .ext_fields
-        .insert("brokerName", &broker.config().broker_name);
+    let broker_name = broker.config().broker_name.clone();
+    let command = Inspection::ConsumeDirectly {
+        attributes: &relay::attributes(fields),
+        broker_name: &broker_name,
+        message,
+    };
     call_consumer(broker, request, command).await
 }
 
 /// Relays `command` to the client that `request` names, and returns the client's response.
-async fn call_consumer(broker: &Broker, request: &Request, command: RemotingCommand) -> Handled {
+async fn call_consumer(broker: &Broker, request: &Request, command: Inspection<'_>) -> Handled {
     let fields = &request.command.ext_fields;
     let group = fields.required_str("consumerGroup")?;
     let client_id = fields.get("clientId").unwrap_or_default();
@@ -458,12 +400,9 @@ async fn call_consumer(broker: &Broker, request: &Request, command: RemotingComm
         );
         return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
     }
-    let Some(mut answer) = client.connection.call(command, CALL_TIMEOUT).await else {
+    let Some(answer) = client.connection.inspect(command, CALL_TIMEOUT).await else {
         let remark = format!("consumer <{group}> <{client_id}> Timeout: {CALL_TIMEOUT:?}");
         return Err(Refusal::new(ResponseCode::CONSUME_MSG_TIMEOUT, remark));
     };
-    answer.opaque = request.command.opaque;
-    answer.serialize = request.command.serialize;
-    answer.flag = FLAG_RESPONSE;
-    Ok(answer)
+    Ok(relay::encode_report(&request.command, answer))
 }

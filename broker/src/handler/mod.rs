@@ -8,7 +8,6 @@ mod ha;
 #[cfg(test)]
 mod life_test;
 mod lock;
-mod lock_time;
 mod message;
 mod offset;
 pub(crate) mod pop;
@@ -24,9 +23,7 @@ mod timer;
 pub(crate) mod topic;
 pub(crate) mod transaction;
 
-pub(crate) use client::{MEMBER_CONSUMERS, consumers_for_member, notify_changed};
 pub(crate) use ha::{HaRuntimeInfo, NEWEST_MESSAGE};
-pub(crate) use lock_time::LockTime;
 pub(crate) use offset::update_one_way;
 pub(crate) use pull::KeptUnits;
 pub(crate) use reply::{PUSH_REPLY, push_for_leader};

@@ -11,11 +11,11 @@ use raftmq_remoting::{
     ExtFields, RemotingCommand, RequestCode, ResponseCode,
     properties::{PROPERTY_PUSH_REPLY_TIME, PROPERTY_REPLY_TO_CLIENT, Properties},
 };
-
+use raftmq_service::channel::ReplyMessage;
 use tokio::time::Instant;
 
 use super::{Handled, Refusal, Request, send};
-use crate::broker::Broker;
+use crate::{broker::Broker, relay};
 
 /// Request code by which the leader asks another member to push a reply. Not one of RocketMQ's;
 /// clients that send it get no response.
@@ -24,7 +24,7 @@ pub(crate) const PUSH_REPLY: RequestCode = RequestCode(0x5260);
 const PUSH_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Fields of 326, with their names in the V1 and V2 header of a reply.
-const FIELDS: [(&str, &str); 11] = [
+const FIELDS: [(&str, &str); 10] = [
     ("producerGroup", "a"),
     ("topic", "b"),
     ("defaultTopic", "c"),
@@ -35,7 +35,6 @@ const FIELDS: [(&str, &str); 11] = [
     ("flag", "h"),
     ("reconsumeTimes", "j"),
     ("unitMode", "k"),
-    ("properties", "i"),
 ];
 
 /// Pushes a reply to its requester and stores it.
@@ -96,25 +95,21 @@ async fn push(broker: &Broker, request: &Request, is_v1: bool) -> Result<(), Ref
     };
     let now_ms = broker.node.clock.now_ms();
     properties.set(PROPERTY_PUSH_REPLY_TIME, &now_ms.to_string());
-    let mut command = RemotingCommand::request(RequestCode::PUSH_REPLY_MESSAGE_TO_CLIENT)
-        .with_body(request.command.body.clone());
-    for (long, short) in FIELDS {
-        if let Some(value) = fields.get(if is_v1 { long } else { short }) {
-            command.ext_fields.insert(long, value);
-        }
-    }
-    command.ext_fields.insert("properties", properties.as_str());
-    // An address, not a host name: Java clients would resolve that first, delaying the reply.
-    command
-        .ext_fields
-        .insert("bornHost", request.caller.address);
-    command
-        .ext_fields
-        .insert("storeHost", broker.node.store_host);
-    command.ext_fields.insert("storeTimestamp", now_ms);
+    let attributes = FIELDS.into_iter().filter_map(|(long, short)| {
+        let value = fields.get(if is_v1 { long } else { short })?;
+        Some((long.to_owned(), value.to_owned()))
+    });
+    let reply = ReplyMessage {
+        attributes: attributes.collect(),
+        properties: properties.as_str().to_owned(),
+        body: request.command.body.clone(),
+        born_host: request.caller.address,
+        store_host: broker.node.store_host,
+        store_timestamp_ms: now_ms,
+    };
     let answer = match broker.sessions.producer(&client_id) {
-        Some(requester) => requester.connection.call(command, PUSH_TIMEOUT).await,
-        None => match push_elsewhere(broker, command).await {
+        Some(requester) => requester.connection.push_reply(&reply, PUSH_TIMEOUT).await,
+        None => match push_elsewhere(broker, &reply).await {
             None => {
                 let remark =
                     format!("push reply message fail, channel of <{client_id}> not found.");
@@ -124,7 +119,7 @@ async fn push(broker: &Broker, request: &Request, is_v1: bool) -> Result<(), Ref
         },
     };
     match answer {
-        Some(answer) if answer.code == ResponseCode::SUCCESS.0 => Ok(()),
+        Some(true) => Ok(()),
         _ => Err(failed(format!("push reply message to {client_id}fail."))),
     }
 }
@@ -138,8 +133,8 @@ pub(super) fn other_members(broker: &Broker) -> Vec<u64> {
 }
 
 /// Asks the other members to push a reply. Returns the response of the one the requester is connected to, if any.
-async fn push_elsewhere(broker: &Broker, mut command: RemotingCommand) -> Option<RemotingCommand> {
-    command.code = PUSH_REPLY.0;
+async fn push_elsewhere(broker: &Broker, reply: &ReplyMessage) -> Option<bool> {
+    let command = relay::encode_reply(PUSH_REPLY, reply);
     let deadline = Instant::now() + PUSH_TIMEOUT;
     let ask = |member| {
         let request = (broker.node.store_host, &command);
@@ -150,7 +145,7 @@ async fn push_elsewhere(broker: &Broker, mut command: RemotingCommand) -> Option
     while let Some(answer) = answers.next().await {
         // Members that do not know the requester, or run an older release, return none.
         if let Ok(Some(answer)) = answer {
-            return Some(answer);
+            return Some(answer.code == ResponseCode::SUCCESS.0);
         }
     }
     None
@@ -165,11 +160,14 @@ pub(crate) async fn push_for_leader(
     let properties = Properties::parse(asked.ext_fields.text("properties"));
     let client_id = properties.get(PROPERTY_REPLY_TO_CLIENT)?;
     let requester = broker.sessions.producer(client_id)?;
-    let mut command = asked.clone();
-    command.code = RequestCode::PUSH_REPLY_MESSAGE_TO_CLIENT.0;
-    let answer = requester.connection.call(command, PUSH_TIMEOUT).await?;
-    Some(RemotingCommand::response_to(
-        asked,
-        ResponseCode(answer.code),
-    ))
+    let reply = relay::decode_reply(asked)?;
+    let code = match requester
+        .connection
+        .push_reply(&reply, PUSH_TIMEOUT)
+        .await?
+    {
+        true => ResponseCode::SUCCESS,
+        false => ResponseCode::SYSTEM_ERROR,
+    };
+    Some(RemotingCommand::response_to(asked, code))
 }

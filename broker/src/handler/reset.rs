@@ -5,10 +5,11 @@
 use std::sync::Arc;
 
 use raftmq_remoting::{
-    ExtFields, LanguageCode, RemotingCommand, RequestCode, ResponseCode,
+    ExtFields, RemotingCommand, RequestCode, ResponseCode,
     body::{self, MessageQueue, ResetOffsetBody},
     code::version,
 };
+use raftmq_service::channel::{Notification, OffsetsReset};
 use raftmq_state::{Command, CommitMode, OffsetCommit};
 
 use super::{
@@ -245,39 +246,17 @@ fn tell_members(broker: &Broker, reset: &Reset<'_>, body: &ResetOffsetBody) {
             );
             continue;
         }
-        let is_cpp = client.language == LanguageCode::CPP.0;
-        let mut command = RemotingCommand::request(RequestCode::RESET_CONSUMER_CLIENT_OFFSET)
-            .with_ext("topic", reset.topic)
-            .with_ext("group", reset.group)
-            .with_ext("timestamp", reset.timestamp_ms)
-            .with_ext("isForce", reset.is_force)
-            .with_body(if is_cpp {
-                list_form(body)
-            } else {
-                body.encode()
-            });
-        command.mark_oneway();
-        client.connection.send(&command);
+        client
+            .connection
+            .notify(Notification::OffsetsReset(OffsetsReset {
+                group: reset.group,
+                topic: reset.topic,
+                timestamp_ms: Some(reset.timestamp_ms),
+                is_force: reset.is_force,
+                offsets: &body.offset_table,
+                language: client.language,
+            }));
     }
-}
-
-/// Encodes the body for C++ clients, as a list: they cannot read maps keyed by objects.
-fn list_form(body: &ResetOffsetBody) -> bytes::Bytes {
-    let rows: Vec<_> = body
-        .offset_table
-        .iter()
-        .map(|(queue, offset)| {
-            serde_json::json!({
-                "brokerName": queue.broker_name,
-                "offset": offset,
-                "queueId": queue.queue_id,
-                "topic": queue.topic,
-            })
-        })
-        .collect();
-    serde_json::json!({ "offsetTable": rows })
-        .to_string()
-        .into()
 }
 
 #[cfg(test)]
@@ -297,19 +276,5 @@ mod tests {
         let reset = Reset::parse(&fields).unwrap();
         assert_eq!((reset.queue_id, reset.offset), (None, None));
         assert!(reset.is_force && reset.timestamp_ms == -1);
-    }
-
-    #[test]
-    fn cpp_clients_get_a_list() {
-        let queue = MessageQueue {
-            broker_name: "b".into(),
-            queue_id: 1,
-            topic: "T".into(),
-        };
-        let body = ResetOffsetBody {
-            offset_table: vec![(queue, 7)],
-        };
-        let expected = r#"{"offsetTable":[{"brokerName":"b","offset":7,"queueId":1,"topic":"T"}]}"#;
-        assert_eq!(list_form(&body), expected);
     }
 }

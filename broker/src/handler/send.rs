@@ -23,9 +23,7 @@ use raftmq_state::EncodedCommand;
 
 pub(crate) use self::answer::{answer, reject};
 use super::{
-    Refusal,
-    lock::lock_time_ms,
-    timer,
+    Refusal, timer,
     topic::{broker_perm, ensure_topic_for_send},
     transaction,
 };
@@ -442,7 +440,7 @@ pub(crate) fn detour(
 /// there only to give it up; the queue locks of its group identify it.
 fn is_given_up(broker: &Broker, group: &str, request: &SendRequest<'_>) -> bool {
     // Before the state is locked below: this locks it too.
-    let now_ms = lock_time_ms(broker);
+    let now_ms = broker.locks.now_ms();
     let state = broker.machine.state();
     let group_max = state.group(group).map_or(16, |group| group.retry_max_times);
     let is_used_up = request.reconsume_times > request.max_reconsume_times.unwrap_or(group_max);

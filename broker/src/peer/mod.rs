@@ -1,6 +1,7 @@
 //! Requests between the members of a group, which travel on the Raft port. Each file has both ends of one subject: it
 //! encodes the questions of a service, and decodes them for the same service of the other member.
 
+pub(crate) mod clients;
 pub(crate) mod log;
 
 use std::{net::SocketAddr, sync::Arc};

@@ -4,11 +4,10 @@
 //! configuration, or if Raft has stopped, which ends the process. So nobody waits for their ends. A panic ends the
 //! process too.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftmq_service::{
-    clients::session::Sessions,
     membership::{formation, levels},
     node::Node,
     offsets::commits::OffsetCommits,
@@ -19,7 +18,7 @@ use raftmq_service::{
 use raftmq_store::Disk;
 use tokio::{
     task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval, sleep},
+    time::{MissedTickBehavior, interval},
 };
 
 use super::{disk_watch, reload};
@@ -29,9 +28,6 @@ use crate::{
     ha::{in_sync, relocation},
     handler, pops, retention, successor, transactions,
 };
-
-/// Interval between checks for silent clients.
-const SESSION_SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Tasks that are cancelled when the process stops.
 struct Tasks(JoinSet<()>);
@@ -77,7 +73,7 @@ pub(super) fn background_tasks(broker: &Broker, disk: &Arc<dyn Disk>) -> JoinSet
     tasks.spawn(successor::leave_full_disk(node()));
     tasks.spawn(relocation::run(node()));
     tasks.spawn(scrub::run(node()));
-    tasks.spawn(expire_sessions(node(), sessions()));
+    tasks.spawn(Arc::clone(&broker.clients).run());
     tasks.spawn(sample_stats(node(), stats()));
     tasks.spawn(disk_watch::run(node()));
     tasks.spawn(reload::run(node()));
@@ -119,13 +115,5 @@ async fn sample_stats(node: Arc<Node>, stats: Arc<Stats>) {
         ticks.tick().await;
         let local_ms = node.clock.now_ms() + node.clock.local_offset_ms();
         stats.sample(node.uptime_ms(), local_ms / MS_PER_DAY);
-    }
-}
-
-async fn expire_sessions(node: Arc<Node>, sessions: Arc<Sessions>) {
-    loop {
-        sleep(SESSION_SCAN_INTERVAL).await;
-        let changed = sessions.expire(Instant::now());
-        handler::notify_changed(&node, &sessions, changed);
     }
 }

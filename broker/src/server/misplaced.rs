@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::Connection;
-use crate::{broker::Broker, handler::notify_changed, host::random_number};
+use crate::{broker::Broker, host::random_number};
 
 /// How long another member must have led. kube-proxy needs up to a second to route clients there.
 const SETTLED: Duration = Duration::from_secs(2);
@@ -73,11 +73,7 @@ pub(super) fn forget_later(broker: &Arc<Broker>, connection: u64) {
     tokio::spawn(async move {
         sleep(REMEMBERED).await;
         if let Some(broker) = broker.upgrade() {
-            notify_changed(
-                &broker.node,
-                &broker.sessions,
-                broker.sessions.connection_closed(connection),
-            );
+            broker.clients.channel_closed(connection);
         }
     });
 }

@@ -13,7 +13,6 @@ use super::{
 use crate::framing::frame_io;
 use crate::{
     broker::Broker,
-    handler::notify_changed,
     limits::CONNECTIONS_MAX,
     net::{Accepted, Listener},
 };
@@ -78,11 +77,7 @@ pub(crate) async fn serve(
                 tracing::debug!(%peer, "the client reconnects to the leader");
                 misplaced::forget_later(&broker, id);
             } else {
-                notify_changed(
-                    &broker.node,
-                    &broker.sessions,
-                    broker.sessions.connection_closed(id),
-                );
+                broker.clients.channel_closed(id);
             }
             drop(open);
         }

@@ -45,9 +45,17 @@ impl ClientChannel for Idle {
         Box::pin(pending())
     }
 
-    fn send(&self, _: &RemotingCommand) {}
+    fn notify(&self, _: Notification<'_>) {}
 
-    fn call(&self, _: RemotingCommand, _: Duration) -> BoxFuture<'_, Option<RemotingCommand>> {
+    fn inspect(&self, _: Inspection<'_>, _: Duration) -> BoxFuture<'_, Option<Report>> {
+        Box::pin(ready(None))
+    }
+
+    fn positions(&self, _: &str, _: &str, _: Duration) -> BoxFuture<'_, Option<QueueOffsets>> {
+        Box::pin(ready(None))
+    }
+
+    fn push_reply(&self, _: &ReplyMessage, _: Duration) -> BoxFuture<'_, Option<bool>> {
         Box::pin(ready(None))
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// step of the wall clock nor a new leader whose clock is ahead expires a lock early. The lock of a
 /// disconnected client may last up to 60 s into a new term.
 #[derive(Debug, Default)]
-pub(crate) struct LockTime(Mutex<Option<Beginning>>);
+pub(super) struct LockClock(Mutex<Option<Beginning>>);
 
 #[derive(Clone, Copy, Debug)]
 struct Beginning {
@@ -18,7 +18,7 @@ struct Beginning {
     time_ms: u64,
 }
 
-impl LockTime {
+impl LockClock {
     /// Returns the current time; `None` if the clock has not started in that term.
     pub(super) fn now_ms(&self, term: u64) -> Option<u64> {
         let beginning = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -43,7 +43,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn locks_grow_old_by_the_time_that_passes_in_a_term() {
-        let time = LockTime::default();
+        let time = LockClock::default();
         assert_eq!(time.now_ms(1), None);
         time.begin(1, 5_000);
         tokio::time::advance(std::time::Duration::from_secs(7)).await;
