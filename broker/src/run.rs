@@ -38,11 +38,10 @@ pub use self::{
     survivor::{open_other_survivor, open_survivor},
 };
 pub(crate) use self::{
-    ports::{HTTP_PORT_DEFAULT, HTTP_PORT_TRIES},
+    ports::HTTP_PORT_DEFAULT,
     registration::name_servers,
     role::{Claim, check_promotion},
-    store::{checkpoint_folder, index_folder},
-    survivor::runs_without,
+    survivor::LocalSurvivors,
 };
 use raftmq_service::{node::Node, storage::disk_space};
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::source::SourceFile;
 
 /// Each of our crates, with those of our crates that it may use.
-pub(crate) const CRATES: [(&str, &[&str]); 18] = [
+pub(crate) const CRATES: [(&str, &[&str]); 19] = [
     ("broker/filter", &[]),
     ("broker/remoting", &[]),
     ("broker/state", &["raftmq-remoting"]),
@@ -55,6 +55,20 @@ pub(crate) const CRATES: [(&str, &[&str]); 18] = [
             "raftmq-telemetry",
         ],
     ),
+    (
+        "broker/tools",
+        &[
+            "raftmq-api",
+            "raftmq-cli",
+            "raftmq-client",
+            "raftmq-config",
+            "raftmq-host",
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-state",
+            "raftmq-store",
+        ],
+    ),
     ("operator", &["raftmq-api"]),
     (
         "broker",
@@ -73,6 +87,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 18] = [
             "raftmq-state",
             "raftmq-store",
             "raftmq-telemetry",
+            "raftmq-tools",
         ],
     ),
     (
@@ -201,7 +216,7 @@ pub(crate) const SEAMS: [Seam; 4] = [
                 "a small file of the name server, not of the log",
             ),
             (
-                "broker/src/cli/",
+                "broker/tools/",
                 "writes configuration for child processes, reads /proc",
             ),
         ],

@@ -1,55 +1,18 @@
 //! `raftmq broker`: reads the properties files and runs the broker until it is told to stop.
 
-use std::env;
-use std::io;
-use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
-use std::process::Command;
+use std::{env, io, os::unix::process::CommandExt as _, path::PathBuf, process::Command};
 
 use clap::Args;
+use raftmq_tools::{ConfigArgs, print, shutdown_signal};
 
-use super::print;
-use super::shutdown::shutdown_signal;
-use crate::RunError;
-use crate::config::{self, BrokerConfig, ConfigError, Warning};
-use crate::run::HTTP_PORT_DEFAULT;
+use crate::{
+    RunError,
+    config::{self, BrokerConfig, ConfigError},
+    run::HTTP_PORT_DEFAULT,
+};
 
 /// Environment variable for the name servers, the same as for RocketMQ's brokers.
 const NAMESRV_VARIABLE: &str = "NAMESRV_ADDR";
-
-/// How a broker is configured.
-#[derive(Debug, Args)]
-pub(crate) struct ConfigArgs {
-    /// Properties file, as for RocketMQ's mqbroker. Later files override the keys of earlier ones.
-    #[arg(
-        short,
-        long = "configFile",
-        visible_alias = "config",
-        value_name = "FILE"
-    )]
-    config: Vec<PathBuf>,
-    /// One key of the configuration, which overrides the files. May be given several times.
-    #[arg(long = "set", value_name = "KEY=VALUE")]
-    set: Vec<String>,
-    /// Refuse unknown keys and unusable values in the files, instead of ignoring the harmless ones with a warning.
-    #[arg(long)]
-    strict: bool,
-}
-
-impl ConfigArgs {
-    /// Loads the configuration, with warnings about it.
-    pub(super) fn load(&self) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
-        match self.strict {
-            true => BrokerConfig::load(&self.config, &self.set),
-            false => BrokerConfig::load_lenient(&self.config, &self.set),
-        }
-    }
-
-    /// Like [`Self::load`], for a broker that applies later changes to its files.
-    fn load_and_follow(&self) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
-        config::load_and_follow(&self.config, &self.set)
-    }
-}
 
 /// `raftmq broker`.
 #[derive(Debug, Args)]

@@ -1,50 +1,32 @@
-//! The command line of `raftmq`: defines the commands and runs them.
-
-mod admin;
-mod admin_client;
+//! The command line of `raftmq`: dispatches the commands, and has those that start a server. The others are in
+//! [`raftmq_cli`], [`raftmq_tools`] and [`raftmq_bench`].
 
 mod broker;
-mod config;
-mod doctor;
-mod end_guard;
-mod form;
-mod hand_over;
-mod local;
-mod log;
 mod namesrv;
 #[cfg(test)]
 mod page_test;
 mod port_keeper;
-mod promote;
-mod recover;
-mod shutdown;
-mod status;
-mod take_in;
 
 use std::ffi::OsStr;
 use std::fmt::Display;
-use std::io::{self, BufRead as _, IsTerminal, Write as _};
+use std::io::{self, IsTerminal, Write as _};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use tokio::runtime::Builder;
-use tracing_subscriber::EnvFilter;
-
-use self::admin::AdminCommand;
-use self::broker::BrokerArgs;
-use self::config::ConfigCommand;
-use self::doctor::DoctorArgs;
-use self::end_guard::EndGuardArgs;
-use self::hand_over::HandOverArgs;
-use self::local::LocalArgs;
-use self::log::LogCommand;
-use self::namesrv::NamesrvArgs;
-use self::port_keeper::PortKeeperArgs;
-use self::recover::RecoverArgs;
-use self::status::StatusArgs;
 use raftmq_bench::BenchCommand;
 use raftmq_cli::ClientCommand;
 use raftmq_host::usage::raise_open_files;
+use raftmq_tools::{
+    ToolCommand,
+    local::{self, LocalArgs},
+};
+use tokio::runtime::Builder;
+use tracing_subscriber::EnvFilter;
+
+use self::broker::BrokerArgs;
+use self::namesrv::NamesrvArgs;
+use self::port_keeper::PortKeeperArgs;
+use crate::run::LocalSurvivors;
 
 /// Environment variable for the log filter, in the syntax of `tracing_subscriber::EnvFilter`.
 const LOG_VARIABLE: &str = "RAFTMQ_LOG";
@@ -70,25 +52,8 @@ enum Command {
     Namesrv(NamesrvArgs),
     /// Keep the ports of a broker open for clients while its process restarts.
     PortKeeper(PortKeeperArgs),
-    /// Make another broker the leader if this one leads; for scripts that stop a machine or a pod.
-    HandOver(HandOverArgs),
-    /// Show what a broker knows about its group.
-    Status(StatusArgs),
-    /// Show a group of brokers and change its members.
-    #[command(subcommand)]
-    Admin(AdminCommand),
-    /// Let a broker that lost the end of its log vote again. Acknowledged messages may be lost.
-    EndGuard(EndGuardArgs),
-    /// Make a broker the only member of its group after most disks of the group are lost for good.
-    Recover(RecoverArgs),
-    /// Check the machine, the configuration and the group of a broker, and say what to change.
-    Doctor(DoctorArgs),
-    /// Read the log of a stopped broker.
-    #[command(subcommand)]
-    Log(LogCommand),
-    /// Convert properties files of RocketMQ.
-    #[command(subcommand)]
-    Config(ConfigCommand),
+    #[command(flatten)]
+    Tool(ToolCommand),
     /// Load a broker and measure it.
     #[command(subcommand)]
     Bench(BenchCommand),
@@ -110,14 +75,7 @@ pub fn main() -> ExitCode {
         | Command::PortKeeper(_)
         | Command::Bench(_)
         | Command::Client(_)
-        | Command::HandOver(_)
-        | Command::Status(_)
-        | Command::Admin(_)
-        | Command::EndGuard(_)
-        | Command::Recover(_)
-        | Command::Doctor(_)
-        | Command::Log(_)
-        | Command::Config(_) => Builder::new_current_thread(),
+        | Command::Tool(_) => Builder::new_current_thread(),
     };
     let runtime = match builder.enable_all().build() {
         Ok(runtime) => runtime,
@@ -126,14 +84,9 @@ pub fn main() -> ExitCode {
     let result = match command {
         Command::Local(args) => text(runtime.block_on(local::run(args))),
         Command::Bench(command) => text(runtime.block_on(raftmq_bench::run(&command))),
-        Command::HandOver(args) => text(runtime.block_on(hand_over::run(&args))),
-        Command::EndGuard(args) => text(end_guard::run(&args)),
-        Command::Recover(args) => text(runtime.block_on(recover::run(&args))),
-        Command::Doctor(args) => text(runtime.block_on(doctor::run(&args))),
-        Command::Log(command) => text(log::run(&command)),
-        Command::Config(command) => text(config::run(&command)),
-        Command::Status(args) => text(runtime.block_on(status::run(&args))),
-        Command::Admin(command) => text(runtime.block_on(admin::run(&command))),
+        Command::Tool(command) => {
+            text(runtime.block_on(raftmq_tools::run(&command, &LocalSurvivors)))
+        }
         Command::Client(command) => {
             let code = runtime.block_on(raftmq_cli::run(&command, CommandLine::command()));
             runtime.shutdown_background();
@@ -170,24 +123,6 @@ fn exit(result: &Result<(), String>) -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-/// Prints a line. `println!` panics when standard output is closed, and a panic aborts the process.
-fn print(line: impl Display) -> io::Result<()> {
-    writeln!(io::stdout(), "{line}")
-}
-
-/// Asks for confirmation by typing `word`. Without a terminal the answer is no.
-fn confirm(question: &str, word: &str) -> io::Result<bool> {
-    if !io::stdin().is_terminal() {
-        return Ok(false);
-    }
-    let mut output = io::stdout();
-    write!(output, "{question} Type {word} to continue: ")?;
-    output.flush()?;
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer)?;
-    Ok(answer.trim() == word)
 }
 
 /// Logs to standard error, in colour only on a terminal.

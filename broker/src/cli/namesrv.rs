@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use raftmq_tools::{print, shutdown_signal};
 
 use super::broker::ServerError;
-use super::print;
-use super::shutdown::shutdown_signal;
 use crate::config::NamesrvConfig;
 
 /// `raftmq namesrv`.

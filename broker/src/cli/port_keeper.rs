@@ -1,16 +1,19 @@
 //! `raftmq port-keeper`: runs beside a broker until it is told to stop.
 
-use std::fs;
-use std::io;
-use std::os::unix::fs::FileTypeExt as _;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::{
+    fs, io,
+    os::unix::fs::FileTypeExt as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use clap::Args;
+use raftmq_tools::shutdown_signal;
 
-use super::shutdown::shutdown_signal;
-use crate::net::{SocketListener, TcpNet};
-use crate::port_keeper;
+use crate::{
+    net::{SocketListener, TcpNet},
+    port_keeper,
+};
 
 /// `raftmq port-keeper`.
 #[derive(Debug, Args)]

@@ -14,8 +14,8 @@ use crate::{
     net::memory::MemoryNet,
     raft::group_of,
     run::{
-        runs_without,
         store::{adopt_folder_id, open_store},
+        survivor::runs_without,
     },
 };
 

@@ -6,6 +6,7 @@ use std::{io, path::Path, sync::Arc};
 use futures::future::join_all;
 use raftmq_replica::survivor::{Place, SurvivingLog, Survivor};
 use raftmq_store::{Disk, FORMAT_VERSION, Identity, LogConfig, Recovery, StoreError};
+use raftmq_tools::Survivors;
 
 use super::{
     RunError,
@@ -14,7 +15,7 @@ use super::{
 use crate::{
     config::BrokerConfig,
     ha::{Relation, look_at, relation},
-    host::{self, random_id},
+    host::{self, Host, random_id},
     net::Net,
 };
 
@@ -68,6 +69,25 @@ pub async fn open_other_survivor(
     open(place, disk).await
 }
 
+/// Gives `raftmq recover` the data folders and the network of this machine.
+pub(crate) struct LocalSurvivors;
+
+impl Survivors for LocalSurvivors {
+    type Error = RunError;
+
+    async fn open(&self, config: &mut BrokerConfig) -> Result<Survivor, RunError> {
+        open_survivor(config, &Host::of_this_machine().disk).await
+    }
+
+    async fn open_other(&self, config: &BrokerConfig, root: &Path) -> Result<Survivor, RunError> {
+        open_other_survivor(config, root, &Host::of_this_machine().disk).await
+    }
+
+    async fn runs_without(&self, config: &BrokerConfig, remains: &SurvivingLog) -> bool {
+        runs_without(config, &Host::of_this_machine().net, remains).await
+    }
+}
+
 /// Does the same as `raftmq recover --only-survivor` during a start, if `raftOnlySurvivor` names this data
 /// folder. The folder then gets a new incarnation, so that later starts do not repeat it. An interrupted
 /// recovery is completed.
@@ -118,7 +138,7 @@ async fn has_quorum(config: &BrokerConfig, net: &Arc<dyn Net>, remains: &Survivi
 
 /// Whether the group of a stopped broker needs no survivor: enough other voters run to elect a leader, or
 /// this is a slave and its master runs. They would lose what they have acknowledged since.
-pub(crate) async fn runs_without(
+pub(super) async fn runs_without(
     config: &BrokerConfig,
     net: &Arc<dyn Net>,
     remains: &SurvivingLog,

@@ -1,0 +1,40 @@
+//! The options that name the configuration of a broker.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use raftmq_config::{BrokerConfig, ConfigError, Warning};
+
+/// How a broker is configured.
+#[derive(Debug, Args)]
+pub struct ConfigArgs {
+    /// Properties file, as for RocketMQ's mqbroker. Later files override the keys of earlier ones.
+    #[arg(
+        short,
+        long = "configFile",
+        visible_alias = "config",
+        value_name = "FILE"
+    )]
+    config: Vec<PathBuf>,
+    /// One key of the configuration, which overrides the files. May be given several times.
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Refuse unknown keys and unusable values in the files, instead of ignoring the harmless ones with a warning.
+    #[arg(long)]
+    pub strict: bool,
+}
+
+impl ConfigArgs {
+    /// Loads the configuration, with warnings about it.
+    pub fn load(&self) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
+        match self.strict {
+            true => BrokerConfig::load(&self.config, &self.set),
+            false => BrokerConfig::load_lenient(&self.config, &self.set),
+        }
+    }
+
+    /// Like [`Self::load`], for a broker that applies later changes to its files.
+    pub fn load_and_follow(&self) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
+        raftmq_config::load_and_follow(&self.config, &self.set)
+    }
+}

@@ -1,0 +1,81 @@
+//! The commands of `raftmq` that know RaftMQ's own admin service, configuration files and data folders.
+//!
+//! | Works on | Commands |
+//! |---|---|
+//! | a running group, through its admin service | `status`, `admin`, `hand-over` |
+//! | the data folder of a stopped broker | `log`, `recover`, `end-guard` |
+//! | a machine and its configuration | `doctor`, `config`, `local` |
+//!
+//! The commands that need only RocketMQ's protocol, and so work on its clusters too, are in [`raftmq_cli`].
+
+mod admin;
+mod admin_client;
+mod config;
+mod config_args;
+mod defaults;
+mod doctor;
+mod end_guard;
+mod form;
+mod hand_over;
+pub mod local;
+mod log;
+mod promote;
+mod recover;
+mod shutdown;
+mod status;
+mod take_in;
+mod terminal;
+
+use std::error::Error;
+
+use clap::Subcommand;
+
+use self::{
+    admin::AdminCommand, config::ConfigCommand, doctor::DoctorArgs, end_guard::EndGuardArgs,
+    hand_over::HandOverArgs, log::LogCommand, recover::RecoverArgs, status::StatusArgs,
+};
+pub use self::{
+    config_args::ConfigArgs, recover::Survivors, shutdown::shutdown_signal, terminal::print,
+};
+
+/// Commands for groups, machines and data folders.
+#[derive(Debug, Subcommand)]
+pub enum ToolCommand {
+    /// Make another broker the leader if this one leads; for scripts that stop a machine or a pod.
+    HandOver(HandOverArgs),
+    /// Show what a broker knows about its group.
+    Status(StatusArgs),
+    /// Show a group of brokers and change its members.
+    #[command(subcommand)]
+    Admin(AdminCommand),
+    /// Let a broker that lost the end of its log vote again. Acknowledged messages may be lost.
+    EndGuard(EndGuardArgs),
+    /// Make a broker the only member of its group after most disks of the group are lost for good.
+    Recover(RecoverArgs),
+    /// Check the machine, the configuration and the group of a broker, and say what to change.
+    Doctor(DoctorArgs),
+    /// Read the log of a stopped broker.
+    #[command(subcommand)]
+    Log(LogCommand),
+    /// Convert properties files of RocketMQ.
+    #[command(subcommand)]
+    Config(ConfigCommand),
+}
+
+/// Runs a command.
+///
+/// # Errors
+/// When the command fails. The text of the error is meant for the user.
+pub async fn run(command: &ToolCommand, survivors: &impl Survivors) -> Result<(), Box<dyn Error>> {
+    match command {
+        ToolCommand::HandOver(args) => hand_over::run(args).await?,
+        ToolCommand::Status(args) => status::run(args).await?,
+        ToolCommand::Admin(command) => admin::run(command).await?,
+        ToolCommand::EndGuard(args) => end_guard::run(args)?,
+        ToolCommand::Recover(args) => recover::run(args, survivors).await?,
+        ToolCommand::Doctor(args) => doctor::run(args).await?,
+        ToolCommand::Log(command) => log::run(command)?,
+        ToolCommand::Config(command) => config::run(command)?,
+    }
+    Ok(())
+}

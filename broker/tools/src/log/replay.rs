@@ -1,0 +1,179 @@
+//! Recovers the queue offsets of messages. The log does not contain them: the state machine assigns them when it
+//! applies an entry. So the state is loaded from a checkpoint and the log replayed on top of it.
+
+use bytes::Bytes;
+use raftmq_replica::checkpoint::Restored;
+use raftmq_state::{EntryPosition, Output, State, visit_records};
+use raftmq_store::{EntryKind, EntryView, HEADER_BYTES, OfflineLog, StoreError};
+
+use super::folder::DataFolder;
+
+/// A stored message.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stored<'a> {
+    /// Its queue offset; `None` if unknown because earlier entries are damaged.
+    pub(super) queue_offset: Option<u64>,
+    /// Physical offset of its record.
+    pub(super) physical_offset: u64,
+    /// Its record, in which both offsets are 0.
+    pub(super) record: &'a [u8],
+}
+
+/// What is known of the state machine before the next entry.
+#[derive(Debug)]
+enum Known {
+    /// The complete state.
+    Now(Box<State>),
+    /// Nothing until this physical offset, where a checkpoint has the state.
+    From(u64, Box<State>),
+    /// Nothing, and no later checkpoint.
+    Nothing,
+}
+
+/// Replays a log through the state machine.
+#[derive(Debug)]
+pub(super) struct Replay<'a> {
+    folder: &'a DataFolder,
+    known: Known,
+    output: Output,
+}
+
+impl<'a> Replay<'a> {
+    /// Moves `log` to where messages stored at `from_ms` or later may begin. Unit: ms since 1970.
+    pub(super) fn begin(
+        folder: &'a DataFolder,
+        log: &mut OfflineLog,
+        from_ms: u64,
+    ) -> Result<Self, StoreError> {
+        let (first, end) = (log.physical(), log.files_end());
+        let is_earlier = |restored: &Restored| restored.last_store_timestamp_ms < from_ms;
+        let (earlier, _) = around(folder, is_earlier)?;
+        let in_log = |restored: &Restored| (first..=end).contains(&restored.position.end_physical);
+        let known = match earlier.filter(in_log) {
+            Some(restored) => {
+                log.go_to(&restored.position);
+                Known::Now(Box::new(restored.state))
+            }
+            None if log.purged().is_none() => Known::Now(Box::new(State::new())),
+            None => known_from(folder, first)?,
+        };
+        Ok(Self {
+            folder,
+            known,
+            output: Output::default(),
+        })
+    }
+
+    /// Discards the state, because entries before this physical offset are damaged.
+    pub(super) fn miss(&mut self, physical: u64) -> Result<(), StoreError> {
+        self.known = known_from(self.folder, physical)?;
+        Ok(())
+    }
+
+    /// Calls `visit` for the messages that the next entry stores. While the state is unknown, this
+    /// includes messages that were refused, for example because their topic was being deleted.
+    pub(super) fn apply(
+        &mut self,
+        entry: &EntryView<'_>,
+        mut visit: impl FnMut(Stored<'_>),
+    ) -> Result<(), StoreError> {
+        self.look_for_state(entry.physical_offset)?;
+        let begin = entry.physical_offset + HEADER_BYTES as u64;
+        if let Known::Now(state) = &mut self.known {
+            let payload = Bytes::copy_from_slice(entry.payload);
+            // The state counts entries from 1.
+            let index = entry.id.index + 1;
+            self.output.clear();
+            let applied = match entry.kind {
+                EntryKind::Blank | EntryKind::Membership => state.skip(index),
+                EntryKind::Normal => {
+                    let at = EntryPosition {
+                        index,
+                        payload_physical_offset: begin,
+                    };
+                    state.apply(at, &payload, &mut self.output)
+                }
+            };
+            if applied.is_ok() {
+                for unit in &self.output.appended {
+                    let at = (unit.physical_offset - begin) as usize;
+                    visit(Stored {
+                        queue_offset: Some(unit.queue_offset),
+                        physical_offset: unit.physical_offset,
+                        record: &payload[at..at + unit.size as usize],
+                    });
+                }
+                return Ok(());
+            }
+            // The entry was written by a later release. It is now partly applied, so the state is useless.
+            self.miss(begin + entry.payload.len() as u64)?;
+        }
+        if entry.kind == EntryKind::Normal {
+            let visited = visit_records(entry.payload, |position, record| {
+                visit(Stored {
+                    queue_offset: None,
+                    physical_offset: begin + position as u64,
+                    record,
+                });
+            });
+            visited.map_err(|error| StoreError::decode("an entry", error.to_string()))?;
+        }
+        Ok(())
+    }
+
+    /// Continues with the state of the next checkpoint once its position is reached.
+    fn look_for_state(&mut self, physical: u64) -> Result<(), StoreError> {
+        let Known::From(at, _) = &self.known else {
+            return Ok(());
+        };
+        if *at < physical {
+            // That position was in the damaged range.
+            self.known = known_from(self.folder, physical)?;
+        }
+        self.known = match std::mem::replace(&mut self.known, Known::Nothing) {
+            Known::From(at, state) if at == physical => Known::Now(state),
+            known => known,
+        };
+        Ok(())
+    }
+}
+
+/// Finds the next checkpoint after damage that ends at this physical offset.
+fn known_from(folder: &DataFolder, physical: u64) -> Result<Known, StoreError> {
+    let is_before = |restored: &Restored| restored.position.end_physical < physical;
+    let (_, next) = around(folder, is_before)?;
+    Ok(next.map_or(Known::Nothing, |restored| {
+        Known::From(restored.position.end_physical, Box::new(restored.state))
+    }))
+}
+
+/// Returns the last checkpoint for which `is_before` is true and the first for which it is false.
+/// Uses binary search, since there may be as many checkpoints as segments, each of them large.
+fn around(
+    folder: &DataFolder,
+    is_before: impl Fn(&Restored) -> bool,
+) -> Result<(Option<Restored>, Option<Restored>), StoreError> {
+    let mut indexes = folder.checkpoints()?;
+    let (mut before, mut after) = (None, None);
+    let (mut low, mut high) = (0, indexes.len());
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match folder.checkpoint(indexes[middle]) {
+            Ok(restored) if is_before(&restored) => {
+                before = Some(restored);
+                low = middle + 1;
+            }
+            Ok(restored) => {
+                after = Some(restored);
+                high = middle;
+            }
+            Err(error @ StoreError::Io { .. }) => return Err(error),
+            // The checkpoint is damaged.
+            Err(_) => {
+                indexes.remove(middle);
+                high -= 1;
+            }
+        }
+    }
+    Ok((before, after))
+}
