@@ -172,6 +172,12 @@ impl Broker {
         let upcoming_timers: Arc<Upcoming> = Arc::default();
         let routes = Arc::new(routes);
 
+        let registry: Arc<dyn raftmq_service::catalog::Registry> =
+            Arc::new(crate::peer::registry::NameServers {
+                node: Arc::clone(&node),
+                routes: Arc::clone(&routes),
+                told: Arc::clone(&told),
+            });
         // SLOT metadata
 
         let locks = Arc::new(LockService::new(Arc::clone(&node)));

@@ -1,6 +1,5 @@
 //! The composition root: opens the store, starts Raft, opens the ports, and stops in reverse.
 
-mod admin;
 mod disk_threads;
 mod disk_watch;
 mod error;
@@ -25,7 +24,6 @@ use raftmq_store::Disk;
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
 use self::{
-    admin::Admin,
     disk_threads::start_disk_threads,
     ports::{ClosedPorts, HttpPort, bind_raft},
     registration::{register, register_send_only},
@@ -186,7 +184,7 @@ pub(crate) async fn run_authorized(
     });
     forwards.begin(&broker);
     host.admin
-        .send_replace(Some(Arc::new(Admin(Arc::clone(&broker)))));
+        .send_replace(Some(Arc::new(http::Admin::local(&broker))));
     serve_until(broker, net, disk, client_ports, http, shutdown).await
 }
 
@@ -295,7 +293,7 @@ async fn serve_http(
     closing: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
     let metrics = Arc::clone(&broker.metrics);
-    let admin: Arc<dyn AdminOps> = Arc::new(Admin(Arc::clone(&broker)));
+    let admin: Arc<dyn AdminOps> = Arc::new(http::Admin::local(&broker));
     let pages = if broker.config().console_enable {
         let access = ConsoleAccess {
             admin: Arc::clone(&admin),

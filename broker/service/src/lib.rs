@@ -9,6 +9,7 @@
 //! clients describe: messages, names, subscriptions, and the settings of topics and groups.
 
 pub mod access;
+pub mod catalog;
 pub mod channel;
 pub mod clients;
 pub mod context;
@@ -27,5 +28,7 @@ pub mod pull;
 pub mod settings;
 pub mod stats;
 pub mod storage;
+#[cfg(test)]
+mod testing;
 pub mod timers;
 pub mod transactions;

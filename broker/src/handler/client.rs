@@ -45,49 +45,11 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a replica waits for the leader to create the groups of a heartbeat.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns a group's configuration, creating the group if it is missing and auto-creation is
-/// allowed. System groups need no configuration.
 pub(super) async fn find_or_create_group(
     broker: &Broker,
     group: &str,
 ) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
-    let known = broker.machine.state().group(group).cloned();
-    if let Some(config) = known {
-        return Ok(config);
-    }
-    // Not even a system group has a longer name. Statistics keep the names of those that pull.
-    if group.len() > NAME_BYTES_MAX {
-        let remark = format!(
-            "the name of the group has {} bytes, more than the limit of {NAME_BYTES_MAX}",
-            group.len()
-        );
-        return Err(Refusal::new(
-            ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST,
-            remark,
-        ));
-    }
-    let config = SubscriptionGroupConfig::new(group);
-    if name::is_system_group(group) {
-        return Ok(Arc::new(config));
-    }
-    let is_allowed = broker.config().auto_create_group && name::check_group(group).is_ok();
-    if is_allowed && broker.has_lost_master() {
-        // Created by the next heartbeat that a master receives.
-        return Ok(Arc::new(config));
-    }
-    if !is_allowed || !broker.is_serving() {
-        return Err(Refusal::group_not_exist(group));
-    }
-    propose(
-        &broker.node,
-        Command::PutGroup {
-            config,
-            only_if_absent: true,
-        },
-    )
-    .await?;
-    let created = broker.machine.state().group(group).cloned();
-    created.ok_or_else(|| Refusal::group_not_exist(group))
+    Ok(raftmq_service::catalog::find_or_create_group(&broker.node, group).await?)
 }
 
 /// Registers the client and its groups.
@@ -169,31 +131,12 @@ async fn create_groups(broker: &Broker, request: &Request, data: &HeartbeatData)
     await_routes(broker).await;
 }
 
-/// Creates a group and its retry topic, by whose route tools find the brokers of the group.
 pub(super) async fn create_group(
     broker: &Broker,
     group: &str,
     unit_mode: bool,
 ) -> Result<(), Refusal> {
-    let config = find_or_create_group(broker, group).await?;
-    let topic = name::retry_topic(group);
-    let is_missing = broker.machine.state().topic(&topic).is_none();
-    let queues = u32::try_from(config.retry_queue_nums).unwrap_or(0);
-    if is_missing && queues > 0 {
-        let config = TopicConfig {
-            topic_sys_flag: unit_flag(&topic, unit_mode),
-            ..TopicConfig::new(topic, queues, 6)
-        };
-        propose(
-            &broker.node,
-            Command::PutTopic {
-                config,
-                only_if_absent: true,
-            },
-        )
-        .await?;
-    }
-    Ok(())
+    Ok(raftmq_service::catalog::create_group(&broker.node, group, unit_mode).await?)
 }
 
 /// Removes a client from its groups.

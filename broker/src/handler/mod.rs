@@ -18,6 +18,7 @@ mod reply;
 mod reset;
 pub(crate) mod send;
 pub(crate) mod send_back;
+mod settings;
 mod stats;
 mod timer;
 pub(crate) mod topic;
@@ -285,8 +286,8 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
         RequestCode::VIEW_BROKER_STATS_DATA => stats::view(broker, request),
         RequestCode::GET_BROKER_RUNTIME_INFO => away(broker, request, admin::runtime_info).await,
         RequestCode::GET_ALL_DELAY_OFFSET => admin::delay_offsets(broker, request),
-        RequestCode::GET_BROKER_CONFIG => admin::config(broker, request),
-        RequestCode::UPDATE_BROKER_CONFIG => admin::update_config(broker, request).await,
+        RequestCode::GET_BROKER_CONFIG => settings::config(broker, request),
+        RequestCode::UPDATE_BROKER_CONFIG => settings::update_config(broker, request).await,
         RequestCode::GET_CONSUMER_RUNNING_INFO => client::running_info(broker, request).await,
         RequestCode::CONSUME_MESSAGE_DIRECTLY => client::consume_directly(broker, request).await,
         RequestCode::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => {
@@ -305,7 +306,7 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
         RequestCode::RESUME_CHECK_HALF_MESSAGE => transaction::resume_check(broker, request).await,
         RequestCode::CLEAN_EXPIRED_CONSUMEQUEUE
         | RequestCode::CLEAN_UNUSED_TOPIC
-        | RequestCode::DELETE_EXPIRED_COMMITLOG => admin::clean(broker, request),
+        | RequestCode::DELETE_EXPIRED_COMMITLOG => settings::clean(broker, request),
         code => Err(refused::refusal(code)),
     }
 }

@@ -16,11 +16,13 @@ use std::{
 use raftmq_remoting::{
     ExtFields, ResponseCode,
     body::{
-        self, DataVersion, PERM_INHERIT, PERM_READ, PERM_WRITE, RegisterBrokerBody, TopicConfig,
+        self, DataVersion, PERM_INHERIT, PERM_WRITE, RegisterBrokerBody, TopicConfig,
         TopicConfigSerializeWrapper, TopicList,
     },
     name,
 };
+use raftmq_service::catalog::{self, PERM_READ_WRITE};
+pub(super) use raftmq_service::catalog::{has_priorities, unit_flag};
 use raftmq_state::{Command, State, limits::QUEUES_PER_TOPIC_MAX};
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -31,18 +33,12 @@ use self::{
     system::{refuse_system_topic, system_topic_configs},
 };
 pub(super) use self::{
-    attributes::{has_priorities, marked, marked_change},
+    attributes::{marked, marked_change},
     deletion::{delete, delete_list, is_of_others, retry_topics_of_group},
 };
 use super::{Handled, Refusal, Request, propose, success};
 use crate::{broker::Broker, config::BrokerConfig, limits::NAMESRV_CONFIRM_TIMEOUT};
 
-/// Permission to read and write.
-const PERM_READ_WRITE: i32 = PERM_READ | PERM_WRITE;
-/// System flag of a topic created by producers in unit mode. Source: RocketMQ `TopicSysFlag`.
-const UNIT: i32 = 1;
-/// System flag of the retry topic of consumers in unit mode.
-const UNIT_SUBSCRIBED: i32 = 2;
 /// All permission bits.
 const PERM_ALL: i32 = PERM_READ_WRITE | PERM_INHERIT;
 /// Topics read per lock of the state; log entries are applied in between.
@@ -50,64 +46,17 @@ const TOPICS_AT_A_TIME: usize = 512;
 /// Most rows in one page of a table. Source: RocketMQ `splitMetadataSize`.
 const PAGE_ROWS_MAX: usize = 2000;
 
-/// Creates `topic` for a send if it is missing and auto-creation is allowed. It gets the settings
-/// of `default_topic` and up to the given number of queues.
 pub(crate) async fn ensure_topic_for_send(
     broker: &Broker,
     topic: &str,
-    (default_topic, default_queue_nums): (&str, i32),
+    default: (&str, i32),
     unit_mode: bool,
 ) -> Result<(), Refusal> {
-    let config = {
-        let state = broker.machine.state();
-        if state.topic(topic).is_some() {
-            return Ok(());
-        }
-        let auto_create = broker.config().auto_create_topic;
-        on_demand(
-            &state,
-            topic,
-            default_topic,
-            default_queue_nums,
-            auto_create,
-        )
-    };
-    match config {
-        Some(config) => {
-            let topic_sys_flag = unit_flag(topic, unit_mode);
-            let config = TopicConfig {
-                topic_sys_flag,
-                ..config
-            };
-            ensure_topic(broker, config).await
-        }
-        None => Err(Refusal::topic_not_exist(topic)),
-    }
+    Ok(catalog::ensure_topic_for_send(&broker.node, topic, default, unit_mode).await?)
 }
 
-/// Returns the system flag of a topic that a client creates by using it. Name servers list topics by it (311 to 313).
-pub(super) fn unit_flag(topic: &str, unit_mode: bool) -> i32 {
-    match (unit_mode, name::group_of_retry_topic(topic)) {
-        (false, _) => 0,
-        (true, None) => UNIT,
-        (true, Some(_)) => UNIT_SUBSCRIBED,
-    }
-}
-
-/// Creates a topic unless it exists.
 pub(crate) async fn ensure_topic(broker: &Broker, config: TopicConfig) -> Result<(), Refusal> {
-    if broker.machine.state().topic(&config.topic_name).is_some() {
-        return Ok(());
-    }
-    propose(
-        &broker.node,
-        Command::PutTopic {
-            config,
-            only_if_absent: true,
-        },
-    )
-    .await
-    .map(|_| ())
+    Ok(catalog::ensure_topic(&broker.node, config).await?)
 }
 
 /// Returns the topics as registered with the name servers. Changes made while they are read may or
@@ -358,44 +307,6 @@ pub(super) fn data_version(version: raftmq_state::DataVersion) -> DataVersion {
         state_version: signed(version.state_version),
         timestamp: signed(version.timestamp_ms),
     }
-}
-
-/// Returns the configuration of a missing topic for a send; `None` if it may not be created.
-fn on_demand(
-    state: &State,
-    topic: &str,
-    default_topic: &str,
-    default_queue_nums: i32,
-    auto_create: bool,
-) -> Option<TopicConfig> {
-    if let Some(group) = name::group_of_retry_topic(topic) {
-        let queues = state
-            .group(group)
-            .map_or(1, |group| group.retry_queue_nums.max(1));
-        return Some(TopicConfig::new(
-            topic,
-            queues.unsigned_abs(),
-            PERM_READ_WRITE,
-        ));
-    }
-    if name::is_dlq_topic(topic) {
-        return Some(TopicConfig::new(topic, 1, PERM_READ_WRITE));
-    }
-    if default_topic == name::AUTO_CREATE_TOPIC && !auto_create {
-        return None;
-    }
-    let model = &state.topic(default_topic)?.config;
-    if model.perm & PERM_INHERIT == 0 {
-        return None;
-    }
-    let queues = u32::try_from(default_queue_nums)
-        .unwrap_or(0)
-        .min(model.write_queue_nums)
-        .max(1);
-    Some(TopicConfig {
-        topic_filter_type: model.topic_filter_type.clone(),
-        ..TopicConfig::new(topic, queues, model.perm & !PERM_INHERIT)
-    })
 }
 
 fn check_name(broker: &Broker, topic: &str) -> Result<(), Refusal> {

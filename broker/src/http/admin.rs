@@ -1,6 +1,7 @@
 //! The interface of the HTTP port to the broker: status, health, topics and operations on the group.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,12 @@ use crate::status::{Member, RaftStatus};
 /// Arguments are checked for form before they arrive here; whether they fit the group is for the
 /// implementation to say.
 pub trait AdminOps: Send + Sync {
+    /// Returns the operations as the client at `address` may use them; `None` if all clients are treated alike. The
+    /// HTTP port asks for each request, except for probes.
+    fn for_peer(&self, _address: SocketAddr) -> Option<Arc<dyn AdminOps>> {
+        None
+    }
+
     /// The newest status of this node. The sender stays alive as long as the node runs.
     fn status(&self) -> watch::Receiver<Arc<RaftStatus>>;
 
@@ -181,4 +188,24 @@ pub enum AdminError {
     /// This node is broken and about to exit.
     #[error("{0}")]
     Fatal(String),
+}
+
+impl AdminError {
+    /// Begins the text of a denial. A variant for it would break programs that match on all variants.
+    const DENIED: &str = "access denied";
+
+    /// The caller may not do this. It is a kind of [`Self::Precondition`].
+    #[must_use]
+    pub fn permission_denied(reason: String) -> Self {
+        if reason.starts_with(Self::DENIED) {
+            return Self::Precondition(reason);
+        }
+        Self::Precondition(format!("{}: {reason}", Self::DENIED))
+    }
+
+    /// Whether this is an error of [`Self::permission_denied`].
+    #[must_use]
+    pub fn is_permission_denied(&self) -> bool {
+        matches!(self, Self::Precondition(reason) if reason.starts_with(Self::DENIED))
+    }
 }

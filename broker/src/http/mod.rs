@@ -3,6 +3,7 @@
 //!
 //! This module only reads and translates. Data and operations come from [`AdminOps`].
 
+mod adapter;
 mod admin;
 mod browsers;
 mod drain;
@@ -26,12 +27,14 @@ use axum::http::{StatusCode, header};
 use axum::middleware::from_fn;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post_service};
+use axum::serve::ListenerExt as _;
 use prometheus::TEXT_FORMAT;
 use raftmq_api::admin::admin_server::{AdminServer, SERVICE_NAME};
 use raftmq_host::{process::blocking, usage};
 use serde::Serialize;
 use tokio::sync::{oneshot, watch};
 
+pub(crate) use self::adapter::Admin;
 pub use self::admin::{AdminError, AdminOps, DrainStatus, LogEnd, Promotion};
 pub(crate) use self::startup::StartupServer;
 
@@ -74,7 +77,9 @@ pub async fn serve_on(
     let (listener, broken) = HttpListener::new(listener, Arc::clone(&metrics));
     let router = router(admin, metrics, &shutdown).merge(pages);
     let mut stopping = shutdown.clone();
-    let server = axum::serve(listener, router)
+    // Every request gets a `ConnectInfo<SocketAddr>`. For a listener of our own, axum offers that only after `tap_io`.
+    let service = router.into_make_service_with_connect_info::<SocketAddr>();
+    let server = axum::serve(listener.tap_io(|_| ()), service)
         .with_graceful_shutdown(async move { stopped(&mut stopping).await });
     tokio::select! {
         biased;

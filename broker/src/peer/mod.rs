@@ -3,6 +3,7 @@
 
 pub(crate) mod clients;
 pub(crate) mod log;
+pub(crate) mod registry;
 
 use std::{net::SocketAddr, sync::Arc};
 

@@ -2,14 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_remoting::{ResponseCode, body::TopicConfig};
+use raftmq_remoting::ResponseCode;
+use raftmq_service::catalog::{MESSAGE_TYPE, PRIORITY};
 
 use crate::handler::Refusal;
-
-/// The attribute for the type of messages in a topic.
-const MESSAGE_TYPE: &str = "message.type";
-/// Message type of topics whose messages have priorities.
-const PRIORITY: &str = "PRIORITY";
 
 /// Attributes a topic may have, with their values. Source: RocketMQ `TopicAttributes`, without the
 /// unsupported compaction and lite topics.
@@ -77,12 +73,6 @@ pub(super) fn checked_changes(changes: Vec<Change>) -> Result<BTreeMap<String, S
     Ok(marked(changes))
 }
 
-/// Whether pop consumers get messages with a higher priority first.
-pub(in crate::handler) fn has_priorities(config: &TopicConfig) -> bool {
-    let kind = config.attributes.get(MESSAGE_TYPE);
-    kind.is_some_and(|kind| kind == PRIORITY)
-}
-
 /// Collects changes in a table with one signed entry per key; the last change of a key wins.
 pub(in crate::handler) fn marked(
     changes: impl IntoIterator<Item = Change>,
@@ -123,15 +113,5 @@ mod tests {
             assert!(!is_taken(bad), "{bad}");
         }
         assert!(parse_change("message.type=FIFO").is_err());
-    }
-
-    #[test]
-    fn a_topic_has_priorities_when_its_type_says_so() {
-        let of_type = |kind: &str| TopicConfig {
-            attributes: BTreeMap::from([(MESSAGE_TYPE.to_owned(), kind.to_owned())]),
-            ..TopicConfig::default()
-        };
-        assert!(has_priorities(&of_type(PRIORITY)));
-        assert!(!has_priorities(&of_type("NORMAL")) && !has_priorities(&TopicConfig::default()));
     }
 }

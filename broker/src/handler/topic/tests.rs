@@ -15,18 +15,6 @@ fn topic(topic: &str, queues: u32, perm: i32) -> Command {
 }
 
 #[test]
-fn a_topic_is_created_after_its_model_only_when_allowed() {
-    let state = state_with(&[topic("TBW102", 8, 7), topic("plain", 8, 6)]);
-    let created = on_demand(&state, "T", "TBW102", 4, true).unwrap();
-    assert_eq!(created, TopicConfig::new("T", 4, 6));
-    let most = on_demand(&state, "T", "TBW102", 100, true).unwrap();
-    assert_eq!(most.write_queue_nums, 8);
-    assert_eq!(on_demand(&state, "T", "TBW102", 4, false), None);
-    assert_eq!(on_demand(&state, "T", "plain", 4, true), None);
-    assert_eq!(on_demand(&state, "T", "absent", 4, true), None);
-}
-
-#[test]
 fn the_model_follows_the_configuration_and_other_topics_of_the_system_stay() {
     let state = state_with(&[topic("TBW102", 8, 7), topic("SELF_TEST_TOPIC", 2, 6)]);
     let wanted = |queues| {
@@ -41,31 +29,6 @@ fn the_model_follows_the_configuration_and_other_topics_of_the_system_stay() {
     assert_eq!(wanted(16), [topic("TBW102", 16, 7)]);
     let absent = missing(&State::new(), vec![TopicConfig::new("T", 1, 6)]);
     assert_eq!(absent.len(), 1);
-}
-
-#[test]
-fn retry_and_dead_letter_topics_need_no_model() {
-    let config = SubscriptionGroupConfig {
-        retry_queue_nums: 3,
-        ..SubscriptionGroupConfig::new("g")
-    };
-    let state = state_with(&[Command::PutGroup {
-        config,
-        only_if_absent: false,
-    }]);
-    let retry = on_demand(&state, "%RETRY%g", "absent", 4, false).unwrap();
-    assert_eq!(retry, TopicConfig::new("%RETRY%g", 3, 6));
-    let dead = on_demand(&state, "%DLQ%g", "absent", 4, false).unwrap();
-    assert_eq!(dead, TopicConfig::new("%DLQ%g", 1, 6));
-}
-
-#[test]
-fn topics_of_clients_in_unit_mode_are_marked() {
-    assert_eq!((unit_flag("T", true), unit_flag("%RETRY%g", true)), (1, 2));
-    assert_eq!(
-        (unit_flag("T", false), unit_flag("%RETRY%g", false)),
-        (0, 0)
-    );
 }
 
 #[test]

@@ -1,13 +1,16 @@
 //! Connects the broker to the admin service and the probes of the HTTP port.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use raftmq_remoting::{
     RemotingCommand, ResponseCode,
     body::{SubscriptionGroupConfig, TopicConfig},
 };
-use raftmq_service::timers::schedule;
+use raftmq_service::{
+    access::{Authorized, Caller, Identity, Listener, Operation},
+    timers::schedule,
+};
 use tokio::sync::watch;
 
 use crate::{
@@ -28,12 +31,32 @@ use crate::{
 /// snapshot takes, and than the half second after which a leader hands over by itself.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
 
-/// Implements the admin service for a broker.
-pub(super) struct Admin(pub(super) Arc<Broker>);
+/// Implements the admin service of a broker for one caller.
+#[derive(Clone)]
+pub(crate) struct Admin {
+    broker: Arc<Broker>,
+    caller: Caller,
+}
 
 impl Admin {
+    pub(crate) fn new(broker: Arc<Broker>, caller: Caller) -> Self {
+        Self { broker, caller }
+    }
+
+    /// For calls from within this process. Those of clients go through [`AdminOps::for_peer`].
+    pub(crate) fn local(broker: &Arc<Broker>) -> Self {
+        let caller = broker.caller(Identity::Anonymous, broker.node.store_host, Listener::Admin);
+        Self::new(Arc::clone(broker), caller)
+    }
+
+    /// Passes the authorization point.
+    fn authorize<O: Operation>(&self, operation: O) -> Result<Authorized<'_, O>, AdminError> {
+        let authorized = self.caller.authorize(operation);
+        authorized.map_err(|error| AdminError::permission_denied(error.text))
+    }
+
     fn consensus(&self) -> &Consensus {
-        self.0.consensus()
+        self.broker.consensus()
     }
 
     fn error(&self, error: ChangeError) -> AdminError {
@@ -52,10 +75,10 @@ impl Admin {
     /// Fails unless a quorum confirms that this node leads. Its applied state then includes everything that
     /// any client was told.
     async fn check_leads(&self) -> Result<(), AdminError> {
-        if self.0.is_confirmed_leader().await {
+        if self.broker.is_confirmed_leader().await {
             return Ok(());
         }
-        if self.0.is_serving() {
+        if self.broker.is_serving() {
             let reason = "no quorum confirms that this node leads";
             return Err(AdminError::Unavailable(reason.to_owned()));
         }
@@ -64,12 +87,18 @@ impl Admin {
 }
 
 impl AdminOps for Admin {
+    fn for_peer(&self, address: SocketAddr) -> Option<Arc<dyn AdminOps>> {
+        let broker = Arc::clone(&self.broker);
+        let caller = broker.caller(Identity::Anonymous, address, Listener::Admin);
+        Some(Arc::new(Self::new(broker, caller)))
+    }
+
     fn status(&self) -> watch::Receiver<Arc<RaftStatus>> {
         self.consensus().status()
     }
 
     fn log(&self) -> LogReading {
-        let broker = &self.0;
+        let broker = &self.broker;
         let log = broker.machine.log();
         let (delayed_messages, pending_transactions, popped_messages) = {
             let state = broker.machine.state();
@@ -99,7 +128,7 @@ impl AdminOps for Admin {
     }
 
     fn log_end(&self) -> LogEnd {
-        let machine = &self.0.machine;
+        let machine = &self.broker.machine;
         let log = machine.log();
         LogEnd {
             term: log.last_id().map_or(0, |last| last.term),
@@ -109,13 +138,13 @@ impl AdminOps for Admin {
     }
 
     fn names(&self) -> BoxFuture<'_, NameReading> {
-        Box::pin(names::read(&self.0))
+        Box::pin(names::read(&self.broker))
     }
 
     fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
             let moved = match to {
-                None if self.0.is_serving() => successor::hand_over(&self.0.node).await,
+                None if self.broker.is_serving() => successor::hand_over(&self.broker.node).await,
                 to => self.consensus().transfer_leader(to).await,
             };
             moved.map(|_| ()).map_err(|error| self.error(error))
@@ -168,17 +197,17 @@ impl AdminOps for Admin {
     }
 
     fn promotion(&self) -> BoxFuture<'_, Result<Promotion, AdminError>> {
-        Box::pin(promote::look(&self.0))
+        Box::pin(promote::look(&self.broker))
     }
 
     fn promote(&self, without_master: bool) -> BoxFuture<'_, Result<bool, AdminError>> {
-        Box::pin(promote::promote(&self.0, without_master))
+        Box::pin(promote::promote(&self.broker, without_master))
     }
 
     fn topic(&self, topic: String) -> BoxFuture<'_, Result<Option<TopicConfig>, AdminError>> {
         Box::pin(async move {
             self.check_leads().await?;
-            let state = self.0.machine.state();
+            let state = self.broker.machine.state();
             Ok(state.topic(&topic).map(|topic| topic.config.clone()))
         })
     }
@@ -189,7 +218,7 @@ impl AdminOps for Admin {
     ) -> BoxFuture<'_, Result<Option<SubscriptionGroupConfig>, AdminError>> {
         Box::pin(async move {
             self.check_leads().await?;
-            let state = self.0.machine.state();
+            let state = self.broker.machine.state();
             Ok(state.group(&group).map(|group| (**group).clone()))
         })
     }
@@ -197,7 +226,7 @@ impl AdminOps for Admin {
     fn carry_out(&self, request: RemotingCommand) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
             self.check_leads().await?;
-            match server::call(&self.0, request).await {
+            match server::call(&self.broker, request).await {
                 Some(answer) => judge_answer(answer),
                 None => Err(AdminError::Unavailable(
                     "the request was not answered".to_owned(),
@@ -208,7 +237,7 @@ impl AdminOps for Admin {
 
     fn forget_route<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if self.0.forget_route(topic).await != Some(true) {
+            if self.broker.forget_route(topic).await != Some(true) {
                 tracing::info!(
                     topic,
                     "the route of the topic stays: other broker names have the topic, or may have it"
@@ -218,23 +247,28 @@ impl AdminOps for Admin {
     }
 
     fn drain(&self) -> Option<DrainStatus> {
-        self.0.drain.status()
+        self.broker.drain.status()
     }
 
     fn set_drain(&self, notice: Option<Duration>) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
             self.check_leads().await?;
-            let set = drain::set(&self.0.node, &self.0.drain, notice).await;
+            let set = drain::set(&self.broker.node, &self.broker.drain, notice).await;
             set.map_err(|refusal| AdminError::Unavailable(refusal.remark))
         })
     }
 
     fn config_hash(&self) -> String {
-        self.0.config().fingerprint()
+        self.broker.config().fingerprint()
     }
 
     fn followed(&self) -> Followed {
-        self.0.config().source.followed.clone().unwrap_or_default()
+        self.broker
+            .config()
+            .source
+            .followed
+            .clone()
+            .unwrap_or_default()
     }
 
     fn ready(&self) -> Result<(), String> {
@@ -252,7 +286,7 @@ impl AdminOps for Admin {
     fn live(&self) -> Result<(), String> {
         check_liveness(
             self.consensus().silent_for(),
-            self.0
+            self.broker
                 .machine
                 .log()
                 .oldest_unflushed_since()
