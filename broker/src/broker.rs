@@ -23,11 +23,12 @@ use raftmq_service::{
     access::{Authorizer, Caller, Identity, Listener},
     clients::{ClientService, session::Sessions},
     locks::LockService,
+    filter::FilterParser,
     messages::keys::Keys,
     node::{Node, disk_queue::DiskQueue},
     offsets::{commits::OffsetCommits, resets::Resets},
     pop::waits::PopWaits,
-    pull::selectors::Selectors,
+    pull::{PullParts, PullService, QueueReader},
     stats::Stats,
     timers::Upcoming,
 };
@@ -39,8 +40,6 @@ use crate::{
     console::History,
     drain::DrainKeeper,
     ha::{InSync, RoleKeeper},
-    handler::KeptUnits,
-    host::memory_bytes,
     long_poll::LongPoll,
     machine::Machine,
     metrics::Metrics,
@@ -76,8 +75,9 @@ pub struct Broker {
     pub sessions: Arc<Sessions>,
     /// Consumer offsets waiting to be committed in one batch.
     pub offset_commits: Arc<OffsetCommits>,
-    /// Parsed message filters of consumers.
-    pub(crate) selectors: Arc<Selectors>,
+    pub(crate) filters: Arc<FilterParser>,
+    pub(crate) reader: Arc<QueueReader>,
+    pub(crate) pull: PullService,
     /// Pops in flight, and pops waiting for messages.
     pub(crate) pop_waits: Arc<PopWaits>,
     /// Routes of topics across all brokers of the cluster.
@@ -96,8 +96,6 @@ pub struct Broker {
     pub stats: Arc<Stats>,
     /// Generates unique keys for messages that have none.
     pub(crate) unique_keys: UniqueKeys,
-    /// Memory available to this process. Unit: bytes.
-    pub(crate) memory_bytes: u64,
     /// Start of this process. Unit: ms since 1970.
     pub boot_timestamp_ms: u64,
     pub(crate) locks: Arc<LockService>,
@@ -116,8 +114,6 @@ pub struct Broker {
     pub(crate) held_bytes: AtomicUsize,
     /// The index of messages by key.
     pub(crate) keys: Arc<Keys>,
-    /// Cache of recently read consume queue units.
-    pub(crate) kept_units: Arc<KeptUnits>,
     /// Wakes retention when an administrator asks to delete expired files now.
     pub(crate) clean_asked: Arc<Notify>,
     /// Sends waiting for slaves to replicate them.
@@ -166,7 +162,8 @@ impl Broker {
         let sessions: Arc<Sessions> = Arc::default();
         let offset_commits: Arc<OffsetCommits> = Arc::default();
         let resets: Arc<Resets> = Arc::default();
-        let selectors: Arc<Selectors> = Arc::default();
+        let filters = Arc::new(FilterParser::new(Arc::clone(&node)));
+        let reader = Arc::new(QueueReader::new(Arc::clone(&node), Arc::clone(&budget)));
         let in_sync: Arc<InSync> = Arc::default();
         let told: Arc<Told> = Arc::default();
         let upcoming_timers: Arc<Upcoming> = Arc::default();
@@ -189,7 +186,16 @@ impl Broker {
 
         // SLOT produce
 
-        // SLOT pull
+        let pull = PullService::new(PullParts {
+            node: Arc::clone(&node),
+            reader: Arc::clone(&reader),
+            filters: Arc::clone(&filters),
+            long_poll: Arc::clone(&long_poll),
+            sessions: Arc::clone(&sessions),
+            resets: Arc::clone(&resets),
+            stats: Arc::clone(&stats),
+            commits: Arc::clone(&offset_commits),
+        });
 
         // SLOT pop
 
@@ -208,8 +214,8 @@ impl Broker {
             config_updates: DiskQueue::new(1, CONFIG_UPDATE_TIMEOUT),
             told,
             namesrv,
-            memory_bytes: memory_bytes(),
-            kept_units: Arc::default(),
+            pull,
+            reader,
             stats,
             locks,
             clients,
@@ -226,7 +232,7 @@ impl Broker {
             long_poll,
             offset_commits,
             resets,
-            selectors,
+            filters,
             pop_waits: Arc::default(),
             routes,
             next_connection: AtomicU64::new(1),

@@ -7,6 +7,7 @@ pub mod cli;
 mod console;
 mod drain;
 mod equal_keys;
+mod forwarding;
 #[doc(hidden)]
 pub mod fuzzing;
 mod ha;

@@ -107,7 +107,7 @@ pub async fn run_broker_on(
     config: BrokerConfig,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
-    run_authorized(host, Arc::new(OpenAccess), config, shutdown).await
+    Box::pin(run_authorized(host, Arc::new(OpenAccess), config, shutdown)).await
 }
 
 /// Like [`run_broker_on`], with these access rules.

@@ -14,6 +14,7 @@ pub mod channel;
 pub mod clients;
 pub mod context;
 pub mod error;
+pub mod filter;
 pub mod locks;
 pub mod lookup;
 pub mod membership;

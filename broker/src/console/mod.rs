@@ -12,6 +12,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use raftmq_console::{Access, MemberChange, Question, Recipient, Report, Settings};
 use raftmq_remoting::{RemotingCommand, body};
+use raftmq_service::access::{Identity, Listener};
 use raftmq_store::{StoreError, timer::TimerUnit};
 use tokio::{
     sync::watch,
@@ -137,11 +138,15 @@ impl Access for ConsoleAccess {
         request: RemotingCommand,
     ) -> BoxFuture<'_, Option<RemotingCommand>> {
         Box::pin(async move {
+            let address = self.broker.node.store_host;
+            let caller = self
+                .broker
+                .caller(Identity::Anonymous, address, Listener::Console);
             match whom {
-                Recipient::Usual => call(&self.broker, request).await,
+                Recipient::Usual => call(&self.broker, caller, request).await,
                 Recipient::Leader => {
                     let deadline = Instant::now() + LEADER_TIMEOUT;
-                    call_leader(&self.broker, request, deadline).await
+                    call_leader(&self.broker, caller, request, deadline).await
                 }
             }
         })

@@ -26,7 +26,6 @@ use super::{
     Handled, Refusal, Request,
     message::find_old,
     propose,
-    pull::filter::{ExpressionType, expression_type},
     success,
     topic::{await_routes, unit_flag},
 };
@@ -190,14 +189,7 @@ pub(super) async fn ask_members(
 pub(super) fn check_config(broker: &Broker, request: &Request) -> Handled {
     if !request.command.body.is_empty() {
         let config: CheckClientConfig = request.body()?;
-        let subscription = &config.subscription_data;
-        let kind = expression_type(broker, Some(&subscription.expression_type))?;
-        if kind == ExpressionType::Sql92
-            && let Err(error) = broker.selectors.get(&subscription.sub_string)
-        {
-            let code = ResponseCode::SUBSCRIPTION_PARSE_FAILED;
-            return Err(Refusal::new(code, error.to_string()));
-        }
+        broker.filters.check(&config.subscription_data)?;
     }
     Ok(success(request))
 }

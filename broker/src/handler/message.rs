@@ -10,17 +10,10 @@ use raftmq_remoting::{
     limits::PROPERTIES_BYTES_MAX,
     message::{MessageRecord, MessageView},
 };
+use raftmq_service::filter::{Filter, is_selected, wants};
 use raftmq_store::{StoreError, index::IndexUnit};
 
-use super::{
-    Handled, Refusal, Request,
-    offset::queue_number,
-    pull::{
-        filter::{Filter, filter_of_subscription},
-        read::{is_selected, wants},
-    },
-    success,
-};
+use super::{Handled, Refusal, Request, offset::queue_number, success};
 use crate::broker::Broker;
 
 /// Most units in one response to 321. `mqadmin` asks for 10 by default.
@@ -94,7 +87,7 @@ pub(super) fn query_consume_queue(broker: &Broker, request: &Request) -> Handled
         answer.filter_data = Some(match &answer.subscription_data {
             Some(subscription) => {
                 // An invalid subscription matches nothing.
-                filter = filter_of_subscription(broker, subscription).ok();
+                filter = broker.filters.of_subscription(subscription).ok();
                 "null".to_owned()
             }
             None => format!("{group}@{topic} is not online!"),

@@ -26,7 +26,6 @@ pub(crate) mod transaction;
 
 pub(crate) use ha::{HaRuntimeInfo, NEWEST_MESSAGE};
 pub(crate) use offset::update_one_way;
-pub(crate) use pull::KeptUnits;
 pub(crate) use reply::{PUSH_REPLY, push_for_leader};
 pub(crate) use reset::{MEMBER_RESET, reset_for_member};
 

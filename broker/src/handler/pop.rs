@@ -15,7 +15,7 @@ mod take;
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use raftmq_remoting::{RemotingCommand, ResponseCode, body::PERM_READ, pop::PopSource};
-use raftmq_service::{pop::waits::WaitKey, timers::half_kept_ms};
+use raftmq_service::{filter::Filter, pop::waits::WaitKey, timers::half_kept_ms};
 use raftmq_state::State;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -24,10 +24,6 @@ use super::{
     Handled, Refusal, Request,
     client::find_or_create_group,
     offset::bounds_of,
-    pull::{
-        Parked,
-        filter::{Filter, filter_of_expression},
-    },
     success,
     topic::{broker_perm, has_priorities},
 };
@@ -89,7 +85,7 @@ pub(super) async fn pop(broker: &Arc<Broker>, request: &Request) -> Handled {
     let Some(waiter) = wait(broker, &pop, key) else {
         return Ok(empty(request, ResponseCode::POLLING_FULL));
     };
-    let _parked = Parked::new(broker);
+    let _parked = broker.reader.parked();
     let mut role = broker.consensus().role();
     loop {
         role.borrow_and_update();
@@ -230,7 +226,9 @@ async fn prepare<'a>(broker: &Arc<Broker>, request: &'a Request) -> Result<Pop<'
     check_group(broker, group).await?;
     let filter = match fields.text("exp") {
         "" => Filter::default(),
-        text => filter_of_expression(broker, topic, fields.get("expType"), text)?,
+        text => broker
+            .filters
+            .of_expression(topic, fields.get("expType"), text)?,
     };
     let poll_max = request.context.deadline.map_or(POLL_MAX, |deadline| {
         let left = deadline.saturating_duration_since(Instant::now());
@@ -365,7 +363,7 @@ pub(super) async fn notification(broker: &Arc<Broker>, request: &Request) -> Han
     let Some(waiter) = wait(broker, &pop, key_of(&pop)) else {
         return Ok(answer(false, true));
     };
-    let _parked = Parked::new(broker);
+    let _parked = broker.reader.parked();
     loop {
         let mut told = pin!(waiter.wake.notified());
         told.as_mut().enable();

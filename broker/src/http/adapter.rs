@@ -226,7 +226,7 @@ impl AdminOps for Admin {
     fn carry_out(&self, request: RemotingCommand) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
             self.check_leads().await?;
-            match server::call(&self.broker, request).await {
+            match server::call(&self.broker, self.caller.clone(), request).await {
                 Some(answer) => judge_answer(answer),
                 None => Err(AdminError::Unavailable(
                     "the request was not answered".to_owned(),

@@ -10,10 +10,7 @@ use std::{
 };
 
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_service::{
-    access::{Identity, Listener},
-    context::Context,
-};
+use raftmq_service::{access::Caller, context::Context};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep, timeout_at},
@@ -23,6 +20,7 @@ use super::{Connection, InFlight};
 use crate::{
     broker::Broker,
     budget::{Holder, Shown},
+    forwarding,
     ha::in_sync::{self, Wanted},
     handler::{self, Refusal, Request, send},
     proposer::SubmitError,
@@ -222,11 +220,12 @@ async fn attempt_until(
 /// is cancelled, for example because a browser disconnects.
 pub(crate) async fn call(
     broker: &Arc<Broker>,
+    caller: Caller,
     command: RemotingCommand,
 ) -> Option<RemotingCommand> {
     let broker = Arc::clone(broker);
     let handled = tokio::spawn(async move {
-        let request = own_request(&broker, command);
+        let request = own_request(&broker, caller, command);
         handle(&broker, &request, Instant::now()).await
     });
     // Without an answer, the process is stopping.
@@ -237,10 +236,11 @@ pub(crate) async fn call(
 /// leader.
 pub(crate) async fn call_leader(
     broker: &Arc<Broker>,
+    caller: Caller,
     command: RemotingCommand,
     deadline: Instant,
 ) -> Option<RemotingCommand> {
-    let request = own_request(broker, command);
+    let request = own_request(broker, caller, command);
     if broker.is_serving() {
         return Some(handler::handle(broker, &request).await);
     }
@@ -250,14 +250,10 @@ pub(crate) async fn call_leader(
     }
 }
 
-fn own_request(broker: &Broker, command: RemotingCommand) -> Request {
+fn own_request(broker: &Broker, caller: Caller, command: RemotingCommand) -> Request {
     Request {
         command,
-        caller: broker.caller(
-            Identity::Anonymous,
-            broker.node.store_host,
-            Listener::Console,
-        ),
+        caller,
         // An account of its own, so that a search of the console does not hold up forwarded requests.
         context: Context::detached(broker.budget.account(), None),
     }
@@ -340,10 +336,8 @@ enum Forwarded {
 }
 
 async fn forward(broker: &Broker, request: &Request, deadline: Instant) -> Forwarded {
-    let consensus = broker.consensus();
-    let result = consensus
-        .forward(request.caller.address, &request.command, deadline)
-        .await;
+    let (caller, command) = (&request.caller, &request.command);
+    let result = forwarding::to_leader(&broker.node, caller, command, deadline).await;
     let forwards = &broker.metrics.requests.forwards_total;
     match result {
         Ok(response) => {

@@ -19,6 +19,7 @@ use crate::{
     broker::Broker,
     budget::{Account, Holder, NoRoom},
     console::{self, CHANGE_MEMBERS},
+    forwarding,
     framing::intake::REQUEST_COST_BYTES,
     ha::{hand_over, join, turn},
     handler::{self, Refusal, Request},
@@ -104,9 +105,10 @@ impl ForwardHandler for ForwardedRequests {
                 let busy = Refusal::from(NoRoom::Busy).response(&command);
                 return ForwardOutcome::Handled((!command.is_oneway()).then(|| Box::new(busy)));
             };
+            let (identity, listener) = forwarding::origin_of(&command, broker.node.machine.level());
             let request = Request {
                 command,
-                caller: broker.caller(Identity::Anonymous, peer, Listener::Remoting),
+                caller: broker.caller(identity, peer, listener),
                 context: Context::detached(Arc::clone(&broker.forwarded), Some(deadline)),
             };
             match serve(&broker, &request).await {

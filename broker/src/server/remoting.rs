@@ -90,7 +90,7 @@ pub(crate) async fn serve(
         stopped(shutdown.clone()).await;
         // Other ports may close long before the broker stops.
         if entrance.is_none() {
-            broker.long_poll.close();
+            broker.pull.close();
         }
     };
     let drained_too_slowly = async {

@@ -4,19 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use raftmq_remoting::{ResponseCode, body::PERM_READ};
+use raftmq_service::{filter::Filter, pull::read::Range};
 
 use super::{MESSAGES_MAX, Pop, check_group, check_topic, empty, sources, take::leave_unwanted};
 use crate::{
     broker::Broker,
-    handler::{
-        Handled, Refusal, Request,
-        offset::bounds_of,
-        pull::{
-            filter::Filter,
-            read::{Range, look_at},
-        },
-        topic::broker_perm,
-    },
+    handler::{Handled, Refusal, Request, offset::bounds_of, topic::broker_perm},
 };
 
 /// Reads each queue from the group's offset, which does not move.
@@ -43,7 +36,7 @@ pub(in crate::handler) async fn peek(broker: &Arc<Broker>, request: &Request) ->
             messages_max: wanted,
             bytes_max: bytes_max - body.len(),
         };
-        let mut found = look_at(broker, range).await?;
+        let mut found = broker.reader.look_at(range).await?;
         if found.chosen.is_empty() {
             continue;
         }
@@ -51,7 +44,7 @@ pub(in crate::handler) async fn peek(broker: &Arc<Broker>, request: &Request) ->
             .context
             .reserve(&broker.metrics, body.len() + found.bytes())
             .await?;
-        found.read(broker).await?;
+        found.read(&broker.node).await?;
         leave_unwanted(broker, &pop, &source, &mut found, wanted);
         messages += found.messages;
         body.extend_from_slice(&found.body);

@@ -10,7 +10,12 @@ use raftmq_remoting::{
     pop::{ORDERED_REVIVE_QUEUE_ID, OffsetInfo, OrderCountInfo, PopSource, ReceiptHandle},
     properties::{PROPERTY_ORIGIN_GROUP, PROPERTY_POP_CK, PROPERTY_RETRY_TOPIC},
 };
-use raftmq_service::{node::purged, pop::waits::QueueGuard};
+use raftmq_service::{
+    filter::selected_at_a_time,
+    node::purged,
+    pop::waits::QueueGuard,
+    pull::read::{Found, Range},
+};
 use raftmq_state::{
     Command, CommitMode, OffsetCommit, Places, Pop as PopCommand, PopPart, PopTake, Reject, Reply,
 };
@@ -23,16 +28,7 @@ use tokio::{
 use super::{Pop, Source, ahead::begin_again, sources};
 use crate::{
     broker::Broker,
-    handler::{
-        Refusal, Request,
-        client::create_group,
-        offset, propose,
-        pull::{
-            filter::selected_at_a_time,
-            read::{Found, Range, look_at},
-        },
-        send::reject,
-    },
+    handler::{Refusal, Request, client::create_group, offset, propose, send::reject},
     long_poll::TagFilter,
 };
 
@@ -201,7 +197,7 @@ async fn choose<'a>(
         messages_max: selector.map_or(wanted, |selector| selected_at_a_time(selector)),
         bytes_max: bytes_max.saturating_sub(batch.bytes),
     };
-    let mut found = look_at(broker, range).await?;
+    let mut found = broker.reader.look_at(range).await?;
     if found.next < begin {
         return back_to_end(broker, pop, &source, found.max).await;
     }
@@ -217,7 +213,7 @@ async fn choose<'a>(
         )
         .await;
         room.unwrap_or(Err(crate::budget::NoRoom::Busy))?;
-        found.read(broker).await?;
+        found.read(&broker.node).await?;
     }
     // A new group that begins with the oldest message has a claim to the purged ones too.
     let skips = found.skips_purged() || expected.is_none() && begin > 0 && begin == found.min;

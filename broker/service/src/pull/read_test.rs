@@ -38,22 +38,10 @@ fn runs_end_at_gaps_and_at_the_longest_span() {
 
 #[test]
 fn an_empty_queue_moves_only_consumers_that_are_somewhere_else() {
-    assert_eq!(
-        Status::NoMessageInQueue.code(0),
-        ResponseCode::PULL_NOT_FOUND
-    );
-    assert_eq!(
-        Status::NoMessageInQueue.code(7),
-        ResponseCode::PULL_OFFSET_MOVED
-    );
-    assert_eq!(
-        Status::OffsetOverflowOne.code(7),
-        ResponseCode::PULL_NOT_FOUND
-    );
-    assert_eq!(
-        Status::OffsetOverflowBadly.code(7),
-        ResponseCode::PULL_OFFSET_MOVED
-    );
+    assert_eq!(Status::NoMessageInQueue.outcome(0), Outcome::AtEnd);
+    assert_eq!(Status::NoMessageInQueue.outcome(7), Outcome::Moved);
+    assert_eq!(Status::OffsetOverflowOne.outcome(7), Outcome::AtEnd);
+    assert_eq!(Status::OffsetOverflowBadly.outcome(7), Outcome::Moved);
 }
 
 #[test]

@@ -1,19 +1,27 @@
 //! Reads for pulls: units from the consume queue, records from the log, and RocketMQ's status for the outcome.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use prometheus::IntGauge;
 use raftmq_filter::Selector;
-use raftmq_remoting::{
-    ResponseCode,
-    message::{MESSAGE_BYTES_MIN, MessageView, patch_physical_offset, patch_queue_offset, views},
-    properties::iter_properties,
+use raftmq_host::{
+    budget::{Budget, Holder, Shown},
+    framing::intake::REQUEST_COST_BYTES,
 };
+use raftmq_remoting::message::{
+    MESSAGE_BYTES_MIN, MessageView, patch_physical_offset, patch_queue_offset, views,
+};
+use raftmq_replica::{long_poll::TagFilter, machine::Machine};
 use raftmq_store::{CachedReader, CommitLog, StoreError, index::IndexUnit};
 use tokio::task::coop::consume_budget;
 
-use super::{KeptUnits, Pull, Refusal, Target};
-use crate::{broker::Broker, long_poll::TagFilter, machine::Machine};
+use super::units::KeptUnits;
+use crate::{
+    error::{Cause, Error},
+    filter::{is_selected, wants},
+    node::Node,
+};
 
 /// Units examined for one pull. Beyond that the consumer is told where to continue, so that a
 /// filter that matches nothing cannot keep a task busy.
@@ -26,16 +34,13 @@ const READ_GAP_MAX: u64 = 4 << 10;
 const READ_SPAN_MAX: u64 = 512 << 10;
 /// Most that one read takes from the page cache on its own task, while the other tasks of the thread wait. Unit: bytes.
 const LOAD_BYTES_MAX: u64 = 1 << 20;
-/// Largest product of a selector's and the properties' length at which each name is looked up by
-/// scanning the properties. Beyond it a hash map is faster, and the work no longer grows with both.
-const SCANNED_BYTES_MAX: usize = 256 << 10;
 
 /// Units of a queue with their queue offsets.
 type Chosen = Vec<(u64, IndexUnit)>;
 
-/// Status of a read. The names are RocketMQ's and are sent as remark.
+/// Status of a read. The names are RocketMQ's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::handler) enum Status {
+pub enum Status {
     Found,
     NoMatchedMessage,
     MessageWasRemoving,
@@ -46,9 +51,20 @@ pub(in crate::handler) enum Status {
     OffsetReset,
 }
 
+/// What a consumer does after a pull.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Messages,
+    /// There may be more to read at once.
+    PullAgain,
+    AtEnd,
+    /// Its offset is not valid: it drops what it has fetched, and continues at another.
+    Moved,
+}
+
 /// Result of examining a queue, and of the read that may follow.
 #[derive(Debug)]
-pub(in crate::handler) struct Found {
+pub struct Found {
     pub status: Status,
     /// Offset at which the consumer continues.
     pub next: u64,
@@ -68,55 +84,75 @@ pub(in crate::handler) struct Found {
     pub last_physical_offset: u64,
 }
 
-/// Chooses messages for one response, starting at the offset of `pull`. Runs inline when all units
-/// are in memory, otherwise on a thread that may block on the disk. Reads no messages.
-pub(super) async fn look(
-    broker: &Broker,
-    pull: &Pull<'_>,
-    target: &Target,
-) -> Result<Found, Refusal> {
-    let range = Range {
-        queue: target.queue,
-        filter: target.filter.clone(),
-        offset: pull.offset,
-        messages_max: pull.messages_max,
-        bytes_max: pull.bytes_max,
-    };
-    look_at(broker, range).await
-}
-
 /// The part of a queue to read.
 #[derive(Debug)]
-pub(in crate::handler) struct Range {
+pub struct Range {
     /// Internal number of the queue.
-    pub(in crate::handler) queue: u32,
-    pub(in crate::handler) filter: TagFilter,
+    pub queue: u32,
+    pub filter: TagFilter,
     /// Offset to start at.
-    pub(in crate::handler) offset: i64,
-    pub(in crate::handler) messages_max: usize,
+    pub offset: i64,
+    pub messages_max: usize,
     /// Limit on the total size; one message is always chosen.
-    pub(in crate::handler) bytes_max: usize,
+    pub bytes_max: usize,
 }
 
-/// Like [`look`], for a range.
-pub(in crate::handler) async fn look_at(broker: &Broker, range: Range) -> Result<Found, Refusal> {
-    let wanted = Wanted {
-        machine: Arc::clone(&broker.machine),
-        kept: Arc::clone(&broker.kept_units),
-        range,
-    };
-    if let Some(found) = wanted.look(Reach::Memory)? {
-        return Ok(found);
+/// Reads queues for pulls and pops.
+#[derive(Debug)]
+pub struct QueueReader {
+    node: Arc<Node>,
+    budget: Arc<Budget>,
+    kept: Arc<KeptUnits>,
+}
+
+impl QueueReader {
+    pub fn new(node: Arc<Node>, budget: Arc<Budget>) -> Self {
+        let kept = Arc::default();
+        Self { node, budget, kept }
     }
-    let look = broker
-        .node
-        .cold_reads
-        .run(move || wanted.look(Reach::Anywhere));
-    // Only a look restricted to memory returns `None`.
-    look.await??.ok_or_else(|| {
-        let remark = "a read of the disk did not look there";
-        Refusal::new(ResponseCode::SYSTEM_ERROR, remark)
-    })
+
+    /// Chooses messages for one response. Runs inline when all units are in memory, otherwise on a thread that may
+    /// block on the disk. Reads no messages.
+    pub async fn look_at(&self, range: Range) -> Result<Found, Error> {
+        let wanted = Wanted {
+            machine: Arc::clone(&self.node.machine),
+            kept: Arc::clone(&self.kept),
+            range,
+        };
+        if let Some(found) = wanted.look(Reach::Memory)? {
+            return Ok(found);
+        }
+        let look = self
+            .node
+            .cold_reads
+            .run(move || wanted.look(Reach::Anywhere));
+        // Only a look restricted to memory returns `None`.
+        look.await??
+            .ok_or_else(|| Error::new(Cause::Internal, "a read of the disk did not look there"))
+    }
+
+    /// Counts a call as waiting for messages until the result is dropped.
+    pub fn parked(&self) -> Parked<'_> {
+        let gauge = &self.node.metrics.requests.parked_pulls;
+        gauge.inc();
+        Parked {
+            gauge,
+            _shown: self.budget.show(Holder::Parked, REQUEST_COST_BYTES),
+        }
+    }
+}
+
+/// See [`QueueReader::parked`].
+#[derive(Debug)]
+pub struct Parked<'a> {
+    gauge: &'a IntGauge,
+    _shown: Shown,
+}
+
+impl Drop for Parked<'_> {
+    fn drop(&mut self) {
+        self.gauge.dec();
+    }
 }
 
 /// Where a read may look for units.
@@ -311,60 +347,33 @@ fn run_length(units: &[(u64, IndexUnit)]) -> usize {
     1 + units.windows(2).take_while(|pair| is_near(pair)).count()
 }
 
-/// Whether a selector matches a message. As in RocketMQ, an empty property counts as missing.
-pub(in crate::handler) fn is_selected(selector: &Selector, view: &MessageView<'_>) -> bool {
-    let is_value = |value: &&str| !value.is_empty();
-    if selector.text_bytes() * view.properties().len() <= SCANNED_BYTES_MAX {
-        return selector.matches(|name| view.property(name).filter(is_value));
-    }
-    // The last value of a name wins, as when scanning.
-    let properties: HashMap<&str, &str> = iter_properties(view.properties()).collect();
-    selector.matches(|name| properties.get(name).copied().filter(is_value))
-}
-
 impl Status {
-    /// Returns RocketMQ's name of the status.
-    pub(super) fn name(self) -> &'static str {
+    /// Returns what this means for a consumer at `offset`.
+    pub(super) fn outcome(self, offset: i64) -> Outcome {
         match self {
-            Self::Found => "FOUND",
-            Self::NoMatchedMessage => "NO_MATCHED_MESSAGE",
-            Self::MessageWasRemoving => "MESSAGE_WAS_REMOVING",
-            Self::NoMessageInQueue => "NO_MESSAGE_IN_QUEUE",
-            Self::OffsetOverflowOne => "OFFSET_OVERFLOW_ONE",
-            Self::OffsetOverflowBadly => "OFFSET_OVERFLOW_BADLY",
-            Self::OffsetTooSmall => "OFFSET_TOO_SMALL",
-            Self::OffsetReset => "OFFSET_RESET",
-        }
-    }
-
-    /// Returns the response code to a pull at `offset`.
-    pub(super) fn code(self, offset: i64) -> ResponseCode {
-        match self {
-            Self::Found => ResponseCode::SUCCESS,
-            Self::NoMatchedMessage | Self::MessageWasRemoving => {
-                ResponseCode::PULL_RETRY_IMMEDIATELY
-            }
-            Self::NoMessageInQueue if offset == 0 => ResponseCode::PULL_NOT_FOUND,
-            Self::OffsetOverflowOne => ResponseCode::PULL_NOT_FOUND,
+            Self::Found => Outcome::Messages,
+            Self::NoMatchedMessage | Self::MessageWasRemoving => Outcome::PullAgain,
+            Self::NoMessageInQueue if offset == 0 => Outcome::AtEnd,
+            Self::OffsetOverflowOne => Outcome::AtEnd,
             Self::NoMessageInQueue
             | Self::OffsetOverflowBadly
             | Self::OffsetTooSmall
-            | Self::OffsetReset => ResponseCode::PULL_OFFSET_MOVED,
+            | Self::OffsetReset => Outcome::Moved,
         }
     }
 }
 
 impl Found {
     /// Returns the result for a group that was reset and continues at `offset`.
-    pub(super) fn reset(broker: &Broker, target: &Target, offset: u64) -> Self {
-        let (min, max) = broker.machine.index().bounds(target.queue);
+    pub(super) fn reset(node: &Node, queue: u32, offset: u64) -> Self {
+        let (min, max) = node.machine.index().bounds(queue);
         Self {
             status: Status::OffsetReset,
             next: offset,
             min,
             max,
             chosen: Vec::new(),
-            queue: target.queue,
+            queue,
             messages: 0,
             body: Bytes::new(),
             last_physical_offset: 0,
@@ -372,7 +381,7 @@ impl Found {
     }
 
     /// Whether `next` lies behind messages that this node has purged.
-    pub(in crate::handler) fn skips_purged(&self) -> bool {
+    pub fn skips_purged(&self) -> bool {
         matches!(
             self.status,
             Status::OffsetTooSmall | Status::MessageWasRemoving
@@ -380,26 +389,26 @@ impl Found {
     }
 
     /// Total size of the chosen records.
-    pub(in crate::handler) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let sizes = self.chosen.iter().map(|(_, unit)| unit.size as usize);
         sizes.sum()
     }
 
-    /// Reads the chosen records, like [`look`] on another thread if the disk is needed.
-    pub(in crate::handler) async fn read(&mut self, broker: &Broker) -> Result<(), Refusal> {
+    /// Reads the chosen records, on another thread if the disk is needed.
+    pub async fn read(&mut self, node: &Node) -> Result<(), Error> {
         let mut body = BytesMut::with_capacity(self.bytes());
         let chosen = std::mem::take(&mut self.chosen);
         self.messages = chosen.len();
         self.last_physical_offset = chosen.last().map_or(0, |(_, unit)| unit.physical_offset);
         let from = chosen.first().map_or(0, |(queue_offset, _)| *queue_offset);
-        let cold_reads = &broker.node.cold_reads;
+        let cold_reads = &node.cold_reads;
         // A miss starts the kernel's readahead, which would get around the limit of that queue.
         let load_bytes_max = if cold_reads.is_congested() {
             0
         } else {
             LOAD_BYTES_MAX
         };
-        let mut reader = CachedReader::new(broker.machine.log(), load_bytes_max);
+        let mut reader = CachedReader::new(node.machine.log(), load_bytes_max);
         let cached = copy_cached(&mut reader, &chosen, &mut body);
         let copied = if cached == chosen.len() {
             // A pop may read thousands of queues in a row: each 4 KiB counts as one operation of the task.
@@ -408,7 +417,7 @@ impl Found {
             }
             Ok(body)
         } else {
-            let machine = Arc::clone(&broker.machine);
+            let machine = Arc::clone(&node.machine);
             let rest = move || copy_records(machine.log(), &chosen[cached..], body);
             cold_reads.run(rest).await?
         };
@@ -416,7 +425,7 @@ impl Found {
             Ok(body) => self.body = body.freeze(),
             // Retention deleted them between the look and the read.
             Err(StoreError::OutOfRange { .. }) => {
-                let (machine, queue) = (Arc::clone(&broker.machine), self.queue);
+                let (machine, queue) = (Arc::clone(&node.machine), self.queue);
                 let bounds = cold_reads.run(move || machine.bounds_in_log(queue));
                 self.status = Status::MessageWasRemoving;
                 self.next = bounds.await?.0.max(from);
@@ -429,16 +438,12 @@ impl Found {
     }
 
     /// Keeps up to `most` records that match the selector. The next pull starts at the first record not examined.
-    pub(in crate::handler) fn keep_matching(&mut self, selector: &Selector, most: usize) {
+    pub fn keep_matching(&mut self, selector: &Selector, most: usize) {
         self.keep(|view| is_selected(selector, view), most);
     }
 
     /// Keeps up to `most` records for which `is_wanted` returns true.
-    pub(in crate::handler) fn keep(
-        &mut self,
-        is_wanted: impl Fn(&MessageView<'_>) -> bool,
-        most: usize,
-    ) {
+    pub fn keep(&mut self, is_wanted: impl Fn(&MessageView<'_>) -> bool, most: usize) {
         let mut body = BytesMut::new();
         let (mut kept, mut at) = (0, 0);
         self.last_physical_offset = 0;
@@ -468,28 +473,21 @@ impl Found {
     }
 
     /// Whether the response would reset the consumer's offset.
-    pub(super) fn is_moved(&self, pull: &Pull<'_>) -> bool {
-        self.status.code(pull.offset) == ResponseCode::PULL_OFFSET_MOVED
+    pub(super) fn is_moved(&self, offset: i64) -> bool {
+        self.status.outcome(offset) == Outcome::Moved
     }
 
     /// Whether waiting may help: the consumer is at the end of the queue, or ahead of a lagging replica.
-    pub(super) fn may_wait(&self, broker: &Broker, pull: &Pull<'_>) -> bool {
-        let is_ahead = self.is_moved(pull) && pull.offset > 0 && self.next <= self.max;
-        match self.status.code(pull.offset) {
-            ResponseCode::PULL_NOT_FOUND => true,
-            ResponseCode::PULL_OFFSET_MOVED => {
-                is_ahead && self.status != Status::OffsetTooSmall && !broker.is_serving()
+    pub(super) fn may_wait(&self, node: &Node, offset: i64) -> bool {
+        let is_ahead = self.is_moved(offset) && offset > 0 && self.next <= self.max;
+        match self.status.outcome(offset) {
+            Outcome::AtEnd => true,
+            Outcome::Moved => {
+                is_ahead && self.status != Status::OffsetTooSmall && !node.is_serving()
             }
             _ => false,
         }
     }
-}
-
-/// Whether the filter matches a tags code.
-pub(in crate::handler) fn wants(filter: &TagFilter, tags_code: i64) -> bool {
-    filter
-        .as_ref()
-        .is_none_or(|codes| codes.binary_search(&tags_code).is_ok())
 }
 
 #[cfg(test)]

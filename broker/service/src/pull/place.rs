@@ -1,0 +1,92 @@
+//! Where a consumer continues if not at the offset that it asks for: outside of its queue, or after a reset.
+//!
+//! After a reset, the leader ignores commits for the queue until it has told the consumer in the answer to a pull:
+//! until then they are of offsets from before. Other members therefore forward their clients' pulls to the leader, but
+//! only while the leader has announced a reset.
+
+use tokio::time::sleep;
+
+use super::{Call, Found, NO_LEADER_PAUSE, Pull, PullForwarder, Pulled, Status, Target};
+use crate::node::purged;
+
+impl<F: PullForwarder> Call<'_, F> {
+    /// Returns where a group that commits its offsets here continues after an invalid offset; `None` for the default.
+    pub(super) fn place_of_member(&self, found: &Found) -> Option<u64> {
+        let Pull { group, topic, .. } = self.pull;
+        if !self.commits_offsets() {
+            return None;
+        }
+        let state = self.parts.node.machine.state();
+        match u64::try_from(self.pull.offset) {
+            // Java's orderly consumers before 5.0 send a negative offset when they do not know their group's.
+            Err(_) => {
+                let committed = state.consumer_offset(group, topic, self.queue_id())?;
+                Some(committed.max(found.min))
+            }
+            // The offset is from a deleted topic of the same name, so the consumer starts at the beginning. The end,
+            // the default for offsets beyond it, would skip the messages sent so far.
+            Ok(offset) => {
+                let is_of_former = state.is_of_former_topic(group, topic, self.queue_id(), offset);
+                is_of_former.then_some(found.min)
+            }
+        }
+    }
+
+    /// Whether the group commits its offsets to this broker.
+    pub(super) fn commits_offsets(&self) -> bool {
+        let members = || self.parts.sessions.consumer_group(self.pull.group);
+        self.pull.commits_offsets || members().is_some_and(|members| members.commits_offsets())
+    }
+
+    /// Keeps a consumer at its offset while another voter may have the messages that were purged here.
+    pub(super) async fn stay_unless_gone(&self, found: &mut Found) {
+        let Pull { group, topic, .. } = self.pull;
+        let (node, queue_id) = (&self.parts.node, self.queue_id());
+        if !node.is_serving() || !purged::consumer_may_skip(node, topic, queue_id).await {
+            sleep(NO_LEADER_PAUSE).await;
+            found.status = Status::MessageWasRemoving;
+            found.next = u64::try_from(self.pull.offset).unwrap_or(0);
+            return;
+        }
+        // A new group has missed nothing.
+        let committed = node.machine.state().consumer_offset(group, topic, queue_id);
+        let skipped = committed.map_or(0, |committed| found.next.saturating_sub(committed));
+        node.metrics.log.messages_skipped_total.inc_by(skipped);
+    }
+
+    /// Returns the answer for a consumer that does not know yet that its group was reset.
+    pub(super) async fn tell_of_reset(&self, target: &Target) -> Option<Pulled<F::Answer>> {
+        if !self.is_reset() {
+            return None;
+        }
+        if self.parts.node.is_serving() {
+            // The offset sent along with the pull is from before the reset, so it is not committed.
+            let found = Found::reset(&self.parts.node, target.queue, self.take_reset()?);
+            return Some(self.answer(target, found));
+        }
+        let Some(answer) = self.ask_leader().await else {
+            // No pull waits for messages here until the leader has been asked.
+            sleep(NO_LEADER_PAUSE).await;
+            return None;
+        };
+        self.take_reset();
+        Some(answer)
+    }
+
+    /// Whether the group was reset and the consumer of this queue has not been told yet.
+    pub(super) fn is_reset(&self) -> bool {
+        let (Pull { group, topic, .. }, resets) = (self.pull, &self.parts.resets);
+        resets.is_waiting(|| Some(self.term()), group, topic, self.queue_id())
+    }
+
+    /// Removes and returns the offset at which the group continues.
+    fn take_reset(&self) -> Option<u64> {
+        let (Pull { group, topic, .. }, resets) = (self.pull, &self.parts.resets);
+        resets.take(|| Some(self.term()), group, topic, self.queue_id())
+    }
+
+    /// The current term. A reset announced by the leader of an earlier term no longer counts.
+    fn term(&self) -> u64 {
+        self.parts.node.consensus.role_now().term
+    }
+}

@@ -1,0 +1,117 @@
+//! Carries the caller of a request to the leader, which authorizes it like one of its own.
+//!
+//! The address travels in the frame between brokers. Identity and listener travel in a header field, unless they are
+//! those of an ordinary client. Members below [`LEVEL`] pass on whatever a client has written into that field, so it is
+//! neither sent nor believed until the group has that level.
+
+use std::borrow::Cow;
+
+use raftmq_remoting::RemotingCommand;
+use raftmq_replica::raft::ForwardError;
+use raftmq_service::{
+    access::{Caller, Identity, Listener},
+    node::Node,
+};
+use tokio::time::Instant;
+
+const LEVEL: u8 = 4;
+/// Name of the field. Its value is the identity, a space, and the listener.
+const CALLER: &str = "raftmqCaller";
+const ORDINARY: (Identity, Listener) = (Identity::Anonymous, Listener::Remoting);
+
+/// Has the leader handle a client's request.
+pub(crate) async fn to_leader(
+    node: &Node,
+    caller: &Caller,
+    command: &RemotingCommand,
+    deadline: Instant,
+) -> Result<Option<RemotingCommand>, ForwardError> {
+    let command = stamped(command, caller, node.machine.level());
+    node.consensus
+        .forward(caller.address, &command, deadline)
+        .await
+}
+
+fn stamped<'a>(
+    command: &'a RemotingCommand,
+    caller: &Caller,
+    level: u8,
+) -> Cow<'a, RemotingCommand> {
+    let mut command = Cow::Borrowed(command);
+    while command.ext_fields.contains(CALLER) {
+        command.to_mut().ext_fields.remove(CALLER);
+    }
+    if level < LEVEL || (&caller.identity, &caller.listener) == (&ORDINARY.0, &ORDINARY.1) {
+        return command;
+    }
+    let identity = match caller.identity {
+        Identity::Anonymous => "anonymous",
+        Identity::Member => "member",
+    };
+    let (listener, name) = match &caller.listener {
+        Listener::Remoting => ("remoting", ""),
+        Listener::External(name) => ("external:", &**name),
+        Listener::Admin => ("admin", ""),
+        Listener::Console => ("console", ""),
+        Listener::Raft => ("raft", ""),
+    };
+    let fields = &mut command.to_mut().ext_fields;
+    fields.insert(CALLER, format_args!("{identity} {listener}{name}"));
+    command
+}
+
+/// Returns who has made a forwarded request, and where, in a group of this feature level.
+pub(crate) fn origin_of(command: &RemotingCommand, level: u8) -> (Identity, Listener) {
+    let field = command.ext_fields.get(CALLER).filter(|_| level >= LEVEL);
+    field.and_then(parse).unwrap_or(ORDINARY)
+}
+
+fn parse(field: &str) -> Option<(Identity, Listener)> {
+    let (identity, listener) = field.split_once(' ')?;
+    let identity = match identity {
+        "anonymous" => Identity::Anonymous,
+        "member" => Identity::Member,
+        _ => return None,
+    };
+    let listener = match listener {
+        "remoting" => Listener::Remoting,
+        "admin" => Listener::Admin,
+        "console" => Listener::Console,
+        "raft" => Listener::Raft,
+        other => Listener::External(other.strip_prefix("external:")?.into()),
+    };
+    Some((identity, listener))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use raftmq_remoting::RequestCode;
+    use raftmq_service::access::OpenAccess;
+
+    use super::*;
+
+    #[test]
+    fn the_leader_sees_the_real_caller_whatever_the_client_has_written() {
+        let plain = RemotingCommand::request(RequestCode::SEND_MESSAGE);
+        let forged = plain.clone().with_ext(CALLER, "member raft");
+        assert_eq!(origin_of(&forged, LEVEL - 1), ORDINARY);
+        let outside = Listener::External("from outside".into());
+        for listener in [
+            Listener::Remoting,
+            outside,
+            Listener::Admin,
+            Listener::Console,
+        ] {
+            let (rules, address) = (Arc::new(OpenAccess), "10.0.0.1:9".parse().unwrap());
+            let caller = Caller::new(rules, Identity::Anonymous, address, listener.clone());
+            for command in [&plain, &forged] {
+                let seen = origin_of(&stamped(command, &caller, LEVEL), LEVEL);
+                assert_eq!(seen, (Identity::Anonymous, listener.clone()));
+                let for_older = stamped(command, &caller, LEVEL - 1);
+                assert!(for_older.ext_fields.is_empty());
+            }
+        }
+    }
+}
