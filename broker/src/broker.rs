@@ -29,6 +29,7 @@ use raftmq_service::{
     offsets::{commits::OffsetCommits, resets::Resets},
     pop::waits::PopWaits,
     pull::{PullParts, PullService, QueueReader},
+    replication::InSync,
     stats::Stats,
     timers::Upcoming,
 };
@@ -39,7 +40,7 @@ use crate::{
     config::BrokerConfig,
     console::History,
     drain::DrainKeeper,
-    ha::{InSync, RoleKeeper},
+    ha::RoleKeeper,
     long_poll::LongPoll,
     machine::Machine,
     metrics::Metrics,

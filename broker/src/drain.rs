@@ -24,7 +24,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub(crate) use self::keeper::{DrainKeeper, check_send};
+pub(crate) use self::keeper::DrainKeeper;
 use raftmq_service::{
     clients::session::{ConsumerGroup, Sessions},
     node::Node,

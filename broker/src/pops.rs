@@ -23,6 +23,7 @@ use raftmq_remoting::{
 use raftmq_service::{
     node::{Node, purged},
     pop::waits::PopWaits,
+    produce::dead_letter,
 };
 use raftmq_state::{
     Command, CommitMode, DuePop, OffsetCommit, Pop, PopQueue, PopRetry, Reply, RetriedMessage,
@@ -30,7 +31,7 @@ use raftmq_state::{
 use raftmq_store::StoreError;
 use tokio::time::{Instant, sleep};
 
-use crate::handler::{Refusal, pop::ahead::Ahead, propose, send::reject, send_back::dead_letter};
+use crate::handler::{Refusal, pop::ahead::Ahead, propose, send::reject};
 
 /// Messages and bytes read and stored in one batch.
 const RETRY_MESSAGES_MAX: usize = 256;

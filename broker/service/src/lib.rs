@@ -26,6 +26,7 @@ pub mod offsets;
 pub mod pop;
 pub mod produce;
 pub mod pull;
+pub mod replication;
 pub mod settings;
 pub mod stats;
 pub mod storage;

@@ -12,7 +12,7 @@ pub(crate) async fn take(broker: &Arc<Broker>, part: HaRole) {
     }
     tracing::info!(%part, "the role of this broker has changed");
     // Count the slaves in sync before sends depend on it.
-    broker.in_sync.look(broker);
+    broker.in_sync.look(&broker.node);
     let changed = Arc::clone(broker);
     let change = blocking(move || {
         let Ok(()) = changed.node.live_config.change(|config| {

@@ -2,7 +2,7 @@
 //! group and commits alone; its slaves are learners.
 //!
 //! A slave finds its master through the name servers or `haMasterAddress`, and asks to join (`join`,
-//! `slave`). `SYNC_MASTER` waits for slaves before it acknowledges a send (`in_sync`, `waiting`, `silence`).
+//! `slave`). `SYNC_MASTER` waits for slaves before it acknowledges a send ([`raftmq_service::replication`]).
 //! `run/role.rs` reconciles the configuration file with the data folder before Raft starts. A slave takes its
 //! master's place when an administrator promotes it (`promote`, `hand_over`, `turn`). The roles persist
 //! across restarts (`part`, `follow`).
@@ -10,23 +10,17 @@
 pub(crate) mod find;
 pub(crate) mod follow;
 pub(crate) mod hand_over;
-pub(crate) mod in_sync;
 pub(crate) mod join;
 pub(crate) mod master;
 pub(crate) mod part;
 pub(crate) mod promote;
 pub(crate) mod relocation;
-mod silence;
 pub(crate) mod slave;
 pub(crate) mod turn;
-mod waiting;
 
 use std::{io, sync::Arc};
 
-pub(crate) use self::{
-    part::{HaRole, RoleKeeper},
-    waiting::InSync,
-};
+pub(crate) use self::part::{HaRole, RoleKeeper};
 use crate::{
     config::BrokerConfig,
     net::Net,

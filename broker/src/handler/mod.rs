@@ -5,6 +5,7 @@ mod admin;
 mod client;
 mod group;
 mod ha;
+pub(crate) mod in_sync;
 #[cfg(test)]
 mod life_test;
 mod lock;

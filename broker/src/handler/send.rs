@@ -19,7 +19,7 @@ use raftmq_remoting::{
     properties::{self, Properties},
     sys_flag, tags,
 };
-use raftmq_state::EncodedCommand;
+use raftmq_state::{Drain, EncodedCommand};
 
 pub(crate) use self::answer::{answer, reject};
 use super::{
@@ -27,9 +27,7 @@ use super::{
     topic::{broker_perm, ensure_topic_for_send},
     transaction,
 };
-use crate::{
-    broker::Broker, config::BrokerConfig, drain::check_send, ha::in_sync, host::random_number,
-};
+use crate::{broker::Broker, config::BrokerConfig, host::random_number};
 
 /// Header of the three send requests, in either spelling.
 #[derive(Debug)]
@@ -139,7 +137,7 @@ pub(crate) fn prepare(
     check_broker(&config, queues)?;
     check_queue(&mut request, queues, peer)?;
     check_message(&config, &request, &command.body)?;
-    let replicas = in_sync::demand(broker, &config, request.properties)?;
+    let replicas = broker.in_sync.demand(&config, request.properties)?;
     let mut preparation = if request.batch {
         batch::prepare(broker, &request, &command.body, peer).map(Preparation::Ready)
     } else {
@@ -166,6 +164,17 @@ pub(crate) async fn create_topic(
     let request = SendRequest::parse(RequestCode(command.code), &command.ext_fields)?;
     let model = (request.default_topic, request.default_topic_queue_nums);
     ensure_topic_for_send(broker, topic, model, request.unit_mode).await
+}
+
+/// Refuses a message to `topic` when the broker name accepts no new ones. Retries are not new messages.
+fn check_send(broker_name: &str, drain: Option<Drain>, topic: &str) -> Result<(), Refusal> {
+    let is_closed = drain == Some(Drain::Closed);
+    if !is_closed || name::is_retry_topic(topic) || name::is_dlq_topic(topic) {
+        return Ok(());
+    }
+    // With this response code, clients try another broker name.
+    let remark = format!("{broker_name} is being drained, and sending message is forbidden");
+    Err(Refusal::new(ResponseCode::NO_PERMISSION, remark))
 }
 
 /// Without write permission in `brokerPermission`, producers stop sending here once they have

@@ -7,35 +7,18 @@ use raftmq_remoting::{
     ResponseCode,
     body::{PERM_WRITE, TopicConfig},
     code::version,
-    message::MessageRecord,
-    message_id, name,
-    properties::{
-        PROPERTY_DELAY_TIME_LEVEL, PROPERTY_DLQ_ORIGIN_MESSAGE_ID, PROPERTY_DLQ_ORIGIN_TOPIC,
-        PROPERTY_ORIGIN_MESSAGE_ID, PROPERTY_RETRY_TOPIC, PROPERTY_TAGS,
-        PROPERTY_WAIT_STORE_MSG_OK,
-    },
+    name,
+    properties::{PROPERTY_RETRY_TOPIC, PROPERTY_TAGS},
     tags::tags_code,
 };
-use raftmq_service::node::Node;
+use raftmq_service::produce::retry::{Next, next_of, next_record};
 use raftmq_state::{Command, Reply};
 
 use super::{
     Handled, Refusal, Request, client::find_or_create_group, message::find_record, propose, send,
-    success, timer, topic::broker_perm,
+    success, topic::broker_perm,
 };
 use crate::broker::Broker;
-
-/// Delay level of the first retry: 10 s.
-const FIRST_DELAY_LEVEL: i32 = 3;
-
-/// Where a returned message is stored next.
-#[derive(Debug, PartialEq, Eq)]
-enum Next {
-    /// In the retry topic, after this delay level.
-    Retry { delay_level: i32 },
-    /// In the dead-letter topic.
-    DeadLetter,
-}
 
 /// Accepts a message back from a consumer.
 pub(super) async fn send_back(broker: &Arc<Broker>, request: &Request) -> Handled {
@@ -98,18 +81,6 @@ fn check_broker(broker: &Broker) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn next_of(reconsume_times: i32, max: i32, delay_level: i32) -> Next {
-    if reconsume_times >= max || delay_level < 0 {
-        Next::DeadLetter
-    } else if delay_level == 0 {
-        Next::Retry {
-            delay_level: FIRST_DELAY_LEVEL.saturating_add(reconsume_times),
-        }
-    } else {
-        Next::Retry { delay_level }
-    }
-}
-
 /// Returns the number of queues of `topic`, creating it with `queues` if it is missing.
 async fn writable_queues(broker: &Broker, topic: &str, queues: u32) -> Result<u32, Refusal> {
     let find = || {
@@ -143,70 +114,4 @@ async fn writable_queues(broker: &Broker, topic: &str, queues: u32) -> Result<u3
         return Err(Refusal::new(ResponseCode::NO_PERMISSION, remark));
     }
     Ok(config.write_queue_nums.max(1))
-}
-
-/// Converts a message to the form stored in a group's dead-letter topic. Its origin is its current
-/// topic, unless it has been sent back before.
-pub(crate) fn dead_letter(node: &Node, message: MessageRecord, topic: String) -> MessageRecord {
-    next_record(node, message, &Next::DeadLetter, topic, 0)
-}
-
-/// Builds the record to store next. It keeps its original topic and message id over all retries.
-fn next_record(
-    node: &Node,
-    mut message: MessageRecord,
-    next: &Next,
-    topic: String,
-    queue_id: u32,
-) -> MessageRecord {
-    let stored_id = message_id::encode(message.store_host, message.physical_offset);
-    let properties = &mut message.properties;
-    let origin_topic = properties
-        .get(PROPERTY_RETRY_TOPIC)
-        .unwrap_or(&message.topic)
-        .to_owned();
-    let origin_id = properties
-        .get(PROPERTY_ORIGIN_MESSAGE_ID)
-        .filter(|id| !id.is_empty());
-    let origin_id = origin_id.map_or(stored_id, str::to_owned);
-    properties.set(PROPERTY_RETRY_TOPIC, &origin_topic);
-    properties.set(PROPERTY_ORIGIN_MESSAGE_ID, &origin_id);
-    properties.set(PROPERTY_WAIT_STORE_MSG_OK, "false");
-    match next {
-        Next::Retry { delay_level } => {
-            properties.set(PROPERTY_DELAY_TIME_LEVEL, &delay_level.to_string());
-        }
-        Next::DeadLetter => {
-            properties.remove(PROPERTY_DELAY_TIME_LEVEL);
-            timer::forget(properties);
-            properties.set(PROPERTY_DLQ_ORIGIN_TOPIC, &origin_topic);
-            properties.set(PROPERTY_DLQ_ORIGIN_MESSAGE_ID, &origin_id);
-        }
-    }
-    MessageRecord {
-        topic,
-        queue_id,
-        queue_offset: 0,
-        physical_offset: 0,
-        store_timestamp_ms: 0,
-        store_host: node.store_host,
-        reconsume_times: message.reconsume_times.saturating_add(1),
-        prepared_transaction_offset: 0,
-        ..message
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retries_wait_longer_each_time_and_end_in_the_dead_letter_topic() {
-        assert_eq!(next_of(0, 16, 0), Next::Retry { delay_level: 3 });
-        assert_eq!(next_of(15, 16, 0), Next::Retry { delay_level: 18 });
-        assert_eq!(next_of(16, 16, 0), Next::DeadLetter);
-        assert_eq!(next_of(2, 16, 5), Next::Retry { delay_level: 5 });
-        assert_eq!(next_of(0, 16, -1), Next::DeadLetter);
-        assert_eq!(next_of(0, 0, 0), Next::DeadLetter);
-    }
 }

@@ -35,7 +35,7 @@ use super::{
 };
 use crate::{
     broker::Broker,
-    ha::in_sync::{self, Wanted},
+    handler::in_sync::{self, Wanted},
 };
 
 /// Feature level that half messages need.
@@ -191,7 +191,9 @@ pub(super) async fn end(broker: &Arc<Broker>, request: &Request) -> Handled {
     let whole = match end.decision {
         TRANSACTION_COMMIT => {
             send::check_disk(broker, half.body.len())?;
-            replicas = in_sync::demand(broker, &broker.config(), half.properties.as_str())?;
+            replicas = broker
+                .in_sync
+                .demand(&broker.config(), half.properties.as_str())?;
             Some(whole(broker, half, half_offset)?)
         }
         _ => {

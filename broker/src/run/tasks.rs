@@ -11,6 +11,7 @@ use raftmq_service::{
     membership::{formation, levels},
     node::Node,
     offsets::commits::OffsetCommits,
+    replication,
     stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
     storage::{disk_space, scrub},
     timers::{self, schedule},
@@ -23,10 +24,8 @@ use tokio::{
 
 use super::{disk_watch, reload};
 use crate::{
-    broker::Broker,
-    drain, equal_keys,
-    ha::{in_sync, relocation},
-    handler, pops, retention, successor, transactions,
+    broker::Broker, drain, equal_keys, ha::relocation, handler, pops, retention, successor,
+    transactions,
 };
 
 /// Tasks that are cancelled when the process stops.
@@ -58,7 +57,7 @@ pub(super) fn background_tasks(broker: &Broker, disk: &Arc<dyn Disk>) -> JoinSet
     tasks.spawn(transactions::run_for_leader(node(), sessions()));
     tasks.spawn(formation::run(node(), config.store_root.clone(), disk()));
     tasks.spawn(pops::run(node(), Arc::clone(&broker.pop_waits)));
-    tasks.spawn(in_sync::run(node(), Arc::clone(&broker.in_sync)));
+    tasks.spawn(replication::run(node(), Arc::clone(&broker.in_sync)));
     tasks.spawn(levels::run(node()));
     let backlog = drain::Backlog {
         node: node(),

@@ -21,8 +21,11 @@ use crate::{
     broker::Broker,
     budget::{Holder, Shown},
     forwarding,
-    ha::in_sync::{self, Wanted},
-    handler::{self, Refusal, Request, send},
+    handler::{
+        self, Refusal, Request,
+        in_sync::{self, Wanted},
+        send,
+    },
     proposer::SubmitError,
     raft::ForwardError,
     refusal::{after_unknown_outcome, leader_gone, may_follow_a_refusal, no_leader, understood},

@@ -10,6 +10,7 @@
 //! again each time that window has passed.
 
 mod damaged;
+pub(crate) mod delay;
 mod rounds;
 pub mod schedule;
 mod shown;

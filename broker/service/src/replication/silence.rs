@@ -1,12 +1,11 @@
 //! Tracks slaves that were silent and answer again. One of them may have been promoted meanwhile, and the
 //! others may follow it soon; what they confirm now would then be lost. So a `SYNC_MASTER` counts them only
-//! after it has checked for a successor (`master`).
+//! after it has checked for a successor.
 
 use std::{collections::BTreeMap, time::Duration};
 
+use raftmq_replica::raft::Replica;
 use tokio::time::Instant;
-
-use crate::raft::Replica;
 
 /// A slave that was silent for less cannot have followed another master: a promotion takes longer.
 const SILENCE: Duration = Duration::from_secs(2);

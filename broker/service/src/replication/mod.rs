@@ -1,30 +1,29 @@
 //! Synchronous replication: `SYNC_MASTER` acknowledges sends once slaves have them too.
 //!
 //! The master commits alone, so a message is stored and readable before its slaves have it. A send that the
-//! slaves do not confirm in time is answered with 12 (FLUSH_SLAVE_TIMEOUT): stored, but only here.
+//! slaves do not confirm in time is reported as stored, but only here.
+
+mod silence;
+mod waiting;
 
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use raftmq_remoting::{
-    RemotingCommand, ResponseCode,
-    properties::{PROPERTY_WAIT_STORE_MSG_OK, find_property},
-};
-use raftmq_service::node::Node;
+use raftmq_config::{BrokerConfig, BrokerRole, InSyncRule};
+use raftmq_remoting::properties::{PROPERTY_WAIT_STORE_MSG_OK, find_property};
+use raftmq_replica::{proposer::Outcome, raft::Replica};
 use tokio::{
     sync::oneshot,
     time::{Instant, MissedTickBehavior, interval},
 };
 
-use super::{silence::Silences, waiting::InSync};
+use self::silence::Silences;
+pub use self::waiting::InSync;
 use crate::{
-    broker::Broker,
-    config::{BrokerConfig, BrokerRole, InSyncRule},
-    proposer::Outcome,
-    raft::Replica,
-    refusal::Refusal,
+    error::{Cause, Error},
+    node::Node,
 };
 
 /// Interval at which the slaves in sync are counted and overdue sends are answered.
@@ -32,22 +31,61 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl InSync {
     /// Counts the brokers in sync, so that the count is valid for the first send.
-    pub(crate) fn look(&self, broker: &Broker) {
-        let status = broker.consensus().status().borrow().clone();
+    pub fn look(&self, node: &Node) {
+        let status = node.consensus.status().borrow().clone();
         let replicas = status.peers.iter().map(|peer| Replica {
             id: peer.id,
             matched: peer.matched_index,
             heard: peer.answers.then(Instant::now),
         });
         let replicas: Vec<_> = replicas.collect();
-        let count = count_in_sync(&broker.node, &replicas);
+        let count = count_in_sync(node, &replicas);
         self.count.store(count, Ordering::Relaxed);
+    }
+
+    /// Returns how many brokers must have a message with these properties before it is acknowledged. `None` means
+    /// that this one is enough, as in every role except `SYNC_MASTER`.
+    ///
+    /// As in RocketMQ, this applies to messages from producers and to commits of transactions. Messages that
+    /// consumers send back, and delayed and timer messages that fall due, are stored with `WAIT=false`.
+    ///
+    /// # Errors
+    /// When too few brokers are in sync. The message must not be stored then.
+    pub fn demand(&self, config: &BrokerConfig, properties: &str) -> Result<Option<usize>, Error> {
+        let Some(rule) = config.in_sync_rule() else {
+            return Ok(None);
+        };
+        if find_property(properties, PROPERTY_WAIT_STORE_MSG_OK) == Some("false") {
+            return Ok(None);
+        }
+        let in_sync = self.count.load(Ordering::Relaxed).max(1);
+        let Some(needed) = brokers_needed(rule, in_sync) else {
+            let text = "in-sync replicas not enough";
+            return Err(Error::new(Cause::NotEnoughReplicas, text));
+        };
+        Ok(usize::try_from(needed).ok().filter(|needed| *needed > 1))
+    }
+
+    /// Calls `done` once enough brokers have the message, or with false if the slaves take too long.
+    pub fn hold(&self, node: &Node, wanted: Wanted, done: impl FnOnce(bool) + Send + 'static) {
+        let deadline = wanted.started + Duration::from_millis(node.config().ha.slave_timeout_ms);
+        self.wait(wanted.brokers, wanted.entry, deadline, Box::new(done));
+    }
+
+    /// Like [`Self::hold`], as a future.
+    pub async fn held(&self, node: &Node, wanted: Wanted) -> bool {
+        let (sender, receiver) = oneshot::channel();
+        self.hold(node, wanted, |is_in_sync| {
+            // The task may have been cancelled with its connection.
+            let _ = sender.send(is_in_sync);
+        });
+        receiver.await.unwrap_or(false)
     }
 }
 
 /// Follows the slaves of a `SYNC_MASTER` for as long as the process runs. In any other role it waits until
 /// the broker becomes one.
-pub(crate) async fn run(node: Arc<Node>, in_sync: Arc<InSync>) {
+pub async fn run(node: Arc<Node>, in_sync: Arc<InSync>) {
     if node.config().enable_dledger_commit_log {
         return;
     }
@@ -104,48 +142,21 @@ fn brokers_needed(rule: InSyncRule, in_sync: u32) -> Option<u32> {
     (needed <= in_sync).then_some(needed)
 }
 
-/// Returns how many brokers must have a message with these properties before it is acknowledged. `None` means
-/// that this one is enough, as in every role except `SYNC_MASTER`.
-///
-/// As in RocketMQ, this applies to messages from producers and to commits of transactions. Messages that
-/// consumers send back, and delayed and timer messages that fall due, are stored with `WAIT=false`.
-///
-/// # Errors
-/// When too few brokers are in sync. The message must not be stored then.
-pub(crate) fn demand(
-    broker: &Broker,
-    config: &BrokerConfig,
-    properties: &str,
-) -> Result<Option<usize>, Refusal> {
-    let Some(rule) = config.in_sync_rule() else {
-        return Ok(None);
-    };
-    if find_property(properties, PROPERTY_WAIT_STORE_MSG_OK) == Some("false") {
-        return Ok(None);
-    }
-    let in_sync = broker.in_sync.count.load(Ordering::Relaxed).max(1);
-    let Some(needed) = brokers_needed(rule, in_sync) else {
-        let remark = "in-sync replicas not enough";
-        return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
-    };
-    Ok(usize::try_from(needed).ok().filter(|needed| *needed > 1))
-}
-
-/// The replication that the response to a send waits for.
+/// The replication that a send waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub struct Wanted {
     /// Number of brokers that must have the message, including this one.
-    pub(crate) brokers: usize,
+    brokers: usize,
     /// Index of the message's log entry.
-    pub(crate) entry: u64,
+    entry: u64,
     /// When the request arrived.
-    pub(crate) started: Instant,
+    started: Instant,
 }
 
 impl Wanted {
     /// Returns what to wait for after a message with this outcome, which arrived at `started`. `None` if
     /// there is nothing to wait for, or the message was not stored.
-    pub(crate) fn of(brokers: Option<usize>, outcome: &Outcome, started: Instant) -> Option<Self> {
+    pub fn of(brokers: Option<usize>, outcome: &Outcome, started: Instant) -> Option<Self> {
         let applied = outcome.as_ref().ok()?;
         Some(Self {
             brokers: brokers?,
@@ -155,62 +166,15 @@ impl Wanted {
     }
 }
 
-/// Passes `response`, the response to a send, to `finish` once enough brokers have the message. If the slaves
-/// take too long, its code becomes 12 (FLUSH_SLAVE_TIMEOUT).
-pub(crate) fn hold(
-    broker: Arc<Broker>,
-    wanted: Wanted,
-    mut response: RemotingCommand,
-    finish: impl FnOnce(&Broker, RemotingCommand) + Send + 'static,
-) {
-    if response.code != ResponseCode::SUCCESS.0 {
-        return finish(&broker, response);
-    }
-    let timeout = Duration::from_millis(broker.config().ha.slave_timeout_ms);
-    let told = Arc::clone(&broker);
-    let done = move |is_in_sync: bool| {
-        if !is_in_sync {
-            response.code = ResponseCode::FLUSH_SLAVE_TIMEOUT.0;
-            response = response.with_remark("stored, but not enough slaves confirmed it in time");
-        }
-        finish(&told, response);
-    };
-    let Wanted {
-        brokers,
-        entry,
-        started,
-    } = wanted;
-    broker
-        .in_sync
-        .wait(brokers, entry, started + timeout, Box::new(done));
-}
-
-/// Like [`hold`], as a future.
-pub(crate) async fn held(
-    broker: &Arc<Broker>,
-    wanted: Wanted,
-    response: RemotingCommand,
-) -> Option<RemotingCommand> {
-    let (sender, receiver) = oneshot::channel();
-    hold(Arc::clone(broker), wanted, response, |_, response| {
-        // The task may have been cancelled with its connection.
-        let _ = sender.send(response);
-    });
-    receiver.await.ok()
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::{Mutex, atomic::AtomicUsize};
 
     use proptest::prelude::*;
+    use raftmq_replica::proposer::{Applied, SubmitError};
     use raftmq_state::Reply;
 
-    use super::*;
-    use crate::{
-        ha::waiting::Done,
-        proposer::{Applied, SubmitError},
-    };
+    use super::{waiting::Done, *};
 
     fn replicas(matched: &[Option<u64>]) -> Vec<Replica> {
         let replica = |matched: &Option<u64>| Replica {

@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
+use raftmq_replica::raft::Replica;
 use tokio::{
     sync::Notify,
     time::{Instant, timeout},
 };
 
 use super::silence::Silences;
-use crate::raft::Replica;
 
 /// Called with whether enough slaves have the message.
 pub(super) type Done = Box<dyn FnOnce(bool) + Send>;
@@ -77,7 +77,7 @@ impl Progress {
 
 /// Owns its lock, which is held for short reads and updates only.
 #[derive(Default)]
-pub(crate) struct InSync {
+pub struct InSync {
     progress: Mutex<Progress>,
     /// Number of brokers in sync, including this one.
     pub(super) count: AtomicU32,
@@ -135,18 +135,18 @@ impl InSync {
     }
 
     /// Signals that this broker may have become a `SYNC_MASTER`.
-    pub(crate) fn begin(&self) {
+    pub fn begin(&self) {
         self.begins.notify_one();
     }
 
     /// Waits up to `most` until a silent slave answers again. Returns whether one does. It counts as in sync
     /// only after the next check for a successor, see [`Self::note_look`].
-    pub(crate) async fn slave_returns(&self, most: Duration) -> bool {
+    pub async fn slave_returns(&self, most: Duration) -> bool {
         timeout(most, self.returns.notified()).await.is_ok()
     }
 
     /// Records a check for a successor that began at `begun` and found none.
-    pub(crate) fn note_look(&self, begun: Instant) {
+    pub fn note_look(&self, begun: Instant) {
         self.with(|progress| progress.looked = Some(begun));
     }
 

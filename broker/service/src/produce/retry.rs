@@ -1,0 +1,102 @@
+//! What becomes of a message that was not consumed: a retry, or a dead letter.
+
+use raftmq_remoting::{
+    message::MessageRecord,
+    message_id,
+    properties::{
+        PROPERTY_DELAY_TIME_LEVEL, PROPERTY_DLQ_ORIGIN_MESSAGE_ID, PROPERTY_DLQ_ORIGIN_TOPIC,
+        PROPERTY_ORIGIN_MESSAGE_ID, PROPERTY_RETRY_TOPIC, PROPERTY_WAIT_STORE_MSG_OK,
+    },
+};
+
+use crate::{node::Node, timers::delay};
+
+/// Delay level of the first retry: 10 s.
+const FIRST_DELAY_LEVEL: i32 = 3;
+
+/// Where a returned message is stored next.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Next {
+    /// In the retry topic, after this delay level.
+    Retry { delay_level: i32 },
+    /// In the dead-letter topic.
+    DeadLetter,
+}
+
+pub fn next_of(reconsume_times: i32, max: i32, delay_level: i32) -> Next {
+    if reconsume_times >= max || delay_level < 0 {
+        Next::DeadLetter
+    } else if delay_level == 0 {
+        Next::Retry {
+            delay_level: FIRST_DELAY_LEVEL.saturating_add(reconsume_times),
+        }
+    } else {
+        Next::Retry { delay_level }
+    }
+}
+
+/// Converts a message to the form stored in a group's dead-letter topic. Its origin is its current
+/// topic, unless it has been sent back before.
+pub fn dead_letter(node: &Node, message: MessageRecord, topic: String) -> MessageRecord {
+    next_record(node, message, &Next::DeadLetter, topic, 0)
+}
+
+/// Builds the record to store next. It keeps its original topic and message id over all retries.
+pub fn next_record(
+    node: &Node,
+    mut message: MessageRecord,
+    next: &Next,
+    topic: String,
+    queue_id: u32,
+) -> MessageRecord {
+    let stored_id = message_id::encode(message.store_host, message.physical_offset);
+    let properties = &mut message.properties;
+    let origin_topic = properties
+        .get(PROPERTY_RETRY_TOPIC)
+        .unwrap_or(&message.topic)
+        .to_owned();
+    let origin_id = properties
+        .get(PROPERTY_ORIGIN_MESSAGE_ID)
+        .filter(|id| !id.is_empty());
+    let origin_id = origin_id.map_or(stored_id, str::to_owned);
+    properties.set(PROPERTY_RETRY_TOPIC, &origin_topic);
+    properties.set(PROPERTY_ORIGIN_MESSAGE_ID, &origin_id);
+    properties.set(PROPERTY_WAIT_STORE_MSG_OK, "false");
+    match next {
+        Next::Retry { delay_level } => {
+            properties.set(PROPERTY_DELAY_TIME_LEVEL, &delay_level.to_string());
+        }
+        Next::DeadLetter => {
+            properties.remove(PROPERTY_DELAY_TIME_LEVEL);
+            delay::forget(properties);
+            properties.set(PROPERTY_DLQ_ORIGIN_TOPIC, &origin_topic);
+            properties.set(PROPERTY_DLQ_ORIGIN_MESSAGE_ID, &origin_id);
+        }
+    }
+    MessageRecord {
+        topic,
+        queue_id,
+        queue_offset: 0,
+        physical_offset: 0,
+        store_timestamp_ms: 0,
+        store_host: node.store_host,
+        reconsume_times: message.reconsume_times.saturating_add(1),
+        prepared_transaction_offset: 0,
+        ..message
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retries_wait_longer_each_time_and_end_in_the_dead_letter_topic() {
+        assert_eq!(next_of(0, 16, 0), Next::Retry { delay_level: 3 });
+        assert_eq!(next_of(15, 16, 0), Next::Retry { delay_level: 18 });
+        assert_eq!(next_of(16, 16, 0), Next::DeadLetter);
+        assert_eq!(next_of(2, 16, 5), Next::Retry { delay_level: 5 });
+        assert_eq!(next_of(0, 16, -1), Next::DeadLetter);
+        assert_eq!(next_of(0, 0, 0), Next::DeadLetter);
+    }
+}
