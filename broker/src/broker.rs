@@ -22,12 +22,12 @@ use arc_swap::Guard;
 use raftmq_service::{
     access::{Authorizer, Caller, Identity, Listener},
     clients::{ClientService, session::Sessions},
-    locks::LockService,
     filter::FilterParser,
+    locks::LockService,
     messages::keys::Keys,
     node::{Node, disk_queue::DiskQueue},
     offsets::{commits::OffsetCommits, resets::Resets},
-    pop::waits::PopWaits,
+    pop::{PopParts, PopService},
     pull::{PullParts, PullService, QueueReader},
     replication::InSync,
     stats::Stats,
@@ -77,10 +77,8 @@ pub struct Broker {
     /// Consumer offsets waiting to be committed in one batch.
     pub offset_commits: Arc<OffsetCommits>,
     pub(crate) filters: Arc<FilterParser>,
-    pub(crate) reader: Arc<QueueReader>,
     pub(crate) pull: PullService,
-    /// Pops in flight, and pops waiting for messages.
-    pub(crate) pop_waits: Arc<PopWaits>,
+    pub(crate) pop: Arc<PopService>,
     /// Routes of topics across all brokers of the cluster.
     pub(crate) routes: Arc<Routes>,
     /// Topic changes that the name servers have confirmed.
@@ -198,7 +196,16 @@ impl Broker {
             commits: Arc::clone(&offset_commits),
         });
 
-        // SLOT pop
+        let pop = Arc::new(PopService::new(PopParts {
+            node: Arc::clone(&node),
+            reader: Arc::clone(&reader),
+            filters: Arc::clone(&filters),
+            long_poll: Arc::clone(&long_poll),
+            clients: Arc::clone(&clients),
+            registry: Arc::clone(&registry),
+            resets: Arc::clone(&resets),
+            stats: Arc::clone(&stats),
+        }));
 
         // SLOT membership
 
@@ -216,7 +223,6 @@ impl Broker {
             told,
             namesrv,
             pull,
-            reader,
             stats,
             locks,
             clients,
@@ -234,7 +240,7 @@ impl Broker {
             offset_commits,
             resets,
             filters,
-            pop_waits: Arc::default(),
+            pop,
             routes,
             next_connection: AtomicU64::new(1),
             metrics,

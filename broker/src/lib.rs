@@ -16,7 +16,6 @@ pub mod host;
 pub mod http;
 mod names;
 mod peer;
-mod pops;
 mod port_keeper;
 mod refusal;
 mod relay;

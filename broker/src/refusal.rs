@@ -159,13 +159,16 @@ impl From<Error> for Refusal {
             Cause::Forbidden => ResponseCode::NO_PERMISSION,
             Cause::InvalidArgument => ResponseCode::INVALID_PARAMETER,
             Cause::InvalidMessage => ResponseCode::MESSAGE_ILLEGAL,
+            Cause::InvalidReceipt => ResponseCode::SYSTEM_ERROR,
             Cause::InvalidFilter => ResponseCode::SUBSCRIPTION_PARSE_FAILED,
             Cause::InvalidSubscription => ResponseCode::FILTER_DATA_NOT_EXIST,
             Cause::SubscriptionNotFound => ResponseCode::SUBSCRIPTION_NOT_EXIST,
             Cause::SubscriptionOutdated => ResponseCode::SUBSCRIPTION_NOT_LATEST,
             Cause::TopicNotFound => ResponseCode::TOPIC_NOT_EXIST,
+            Cause::QueueNotFound => ResponseCode::INVALID_PARAMETER,
             Cause::GroupNotFound => ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST,
             Cause::MessageNotFound => ResponseCode::SYSTEM_ERROR,
+            Cause::NotInFlight => ResponseCode::NO_MESSAGE,
             Cause::ClientNotFound => ResponseCode::SYSTEM_ERROR,
         };
         Self::new(code, error.text)

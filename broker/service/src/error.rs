@@ -38,6 +38,8 @@ pub enum Cause {
     Forbidden,
     InvalidArgument,
     InvalidMessage,
+    /// The receipt of a popped message cannot be parsed.
+    InvalidReceipt,
     /// The filter in the request cannot be parsed.
     InvalidFilter,
     /// The filter that the consumer has registered cannot be parsed.
@@ -46,8 +48,11 @@ pub enum Cause {
     /// The consumer has a newer subscription than it has registered.
     SubscriptionOutdated,
     TopicNotFound,
+    QueueNotFound,
     GroupNotFound,
     MessageNotFound,
+    /// The group does not hold this message, or no longer does.
+    NotInFlight,
     /// No such client is connected.
     ClientNotFound,
 }

@@ -25,8 +25,7 @@ use tokio::time::Instant;
 use super::{
     Handled, Refusal, Request,
     message::find_old,
-    propose,
-    success,
+    propose, success,
     topic::{await_routes, unit_flag},
 };
 use crate::{

@@ -14,9 +14,7 @@ use raftmq_state::Command;
 use serde::Deserialize;
 
 use super::{
-    Handled, Refusal, Request,
-    pop::assignment,
-    propose, success,
+    Handled, Refusal, Request, propose, success,
     topic::{data_version, is_of_others, marked, marked_change, page, retry_topics_of_group},
 };
 use crate::broker::Broker;
@@ -119,7 +117,7 @@ async fn delete_one(broker: &Broker, group: &str, clean_offset: bool) -> Result<
     if is_own {
         propose(&broker.node, Command::DeleteTopic { topic: retry }).await?;
     }
-    assignment::forget(broker, group).await
+    Ok(raftmq_service::pop::forget_request_modes(&broker.node, group).await?)
 }
 
 /// 201: the configuration of all groups, or of one page.

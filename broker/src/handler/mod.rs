@@ -11,7 +11,7 @@ mod life_test;
 mod lock;
 mod message;
 mod offset;
-pub(crate) mod pop;
+mod pop;
 mod pull;
 mod query;
 mod refused;
@@ -297,11 +297,9 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
         RequestCode::EXCHANGE_BROKER_HA_INFO => ha::exchange(broker, request),
         RequestCode::SET_MESSAGE_REQUEST_MODE => pop::assignment::set_mode(broker, request).await,
         RequestCode::GET_ALL_MESSAGE_REQUEST_MODE => pop::assignment::modes(broker, request),
-        RequestCode::PEEK_MESSAGE => pop::peek::peek(broker, request).await,
+        RequestCode::PEEK_MESSAGE => pop::peek(broker, request).await,
         RequestCode::POLLING_INFO => pop::polling_info(broker, request),
-        // `mqadmin exportPopRecord` moves popped messages from RocketMQ's RocksDB store to the file
-        // store before a downgrade. Here, as in RocketMQ by default, there is only one store.
-        RequestCode::POP_ROLLBACK => Ok(success(request)),
+        RequestCode::POP_ROLLBACK => pop::roll_back(broker, request),
         RequestCode::RECALL_MESSAGE => timer::recall(broker, request).await,
         RequestCode::RESUME_CHECK_HALF_MESSAGE => transaction::resume_check(broker, request).await,
         RequestCode::CLEAN_EXPIRED_CONSUMEQUEUE

@@ -24,8 +24,7 @@ use tokio::{
 
 use super::{disk_watch, reload};
 use crate::{
-    broker::Broker, drain, equal_keys, ha::relocation, handler, pops, retention, successor,
-    transactions,
+    broker::Broker, drain, equal_keys, ha::relocation, handler, retention, successor, transactions,
 };
 
 /// Tasks that are cancelled when the process stops.
@@ -56,7 +55,7 @@ pub(super) fn background_tasks(broker: &Broker, disk: &Arc<dyn Disk>) -> JoinSet
     tasks.spawn(transactions::run(node(), sessions()));
     tasks.spawn(transactions::run_for_leader(node(), sessions()));
     tasks.spawn(formation::run(node(), config.store_root.clone(), disk()));
-    tasks.spawn(pops::run(node(), Arc::clone(&broker.pop_waits)));
+    tasks.spawn(Arc::clone(&broker.pop).run());
     tasks.spawn(replication::run(node(), Arc::clone(&broker.in_sync)));
     tasks.spawn(levels::run(node()));
     let backlog = drain::Backlog {

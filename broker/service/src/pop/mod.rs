@@ -1,6 +1,79 @@
 //! Consumption with acknowledgements of single messages.
+//!
+//! A pop reads the queues from the group's consumer offsets on, chooses messages and proposes to take exactly those.
+//! They are delivered once the command is applied: the group's offsets are then past them, and the replicated state
+//! records them as in flight. Only one pop of a group reads a queue at a time. That merely saves work, since a
+//! proposal based on an outdated offset takes nothing.
 
+mod ahead;
+mod assignment;
+mod checks;
 mod modes;
-pub mod waits;
+mod peek;
+mod polling;
+mod popped;
+mod receipt;
+mod redelivery;
+mod request;
+mod sources;
+mod take;
+mod waits;
 
-pub use modes::forget_request_modes;
+use std::sync::Arc;
+
+use raftmq_replica::long_poll::LongPoll;
+
+use self::waits::PopWaits;
+pub use self::{
+    assignment::{Assignment, QueryAssignment},
+    modes::{ListRequestModes, RequestMode, SetRequestMode, forget_request_modes},
+    peek::{PeekMessages, Peeked},
+    polling::Polled,
+    popped::{Popped, PoppedQueue},
+    receipt::{
+        AckMessage, AckMessages, ChangeInvisibleTime, OffsetSet, QueueAck, Receipt, Renewed,
+    },
+    request::{
+        AwaitMessages, CountWaitingPops, Expression, PopMessages, Queues, RollBackPops, Start,
+    },
+};
+use crate::{
+    access::Authorized, catalog::Registry, clients::ClientService, filter::FilterParser,
+    node::Node, offsets::resets::Resets, pull::QueueReader, stats::Stats,
+};
+
+/// What a [`PopService`] is built from.
+#[derive(Debug)]
+pub struct PopParts {
+    pub node: Arc<Node>,
+    pub reader: Arc<QueueReader>,
+    pub filters: Arc<FilterParser>,
+    pub long_poll: Arc<LongPoll>,
+    pub clients: Arc<ClientService>,
+    pub registry: Arc<dyn Registry>,
+    pub resets: Arc<Resets>,
+    pub stats: Arc<Stats>,
+}
+
+/// Serves pops, their acknowledgements and the assignment of queues.
+#[derive(Debug)]
+pub struct PopService {
+    parts: PopParts,
+    waits: PopWaits,
+}
+
+impl PopService {
+    pub fn new(parts: PopParts) -> Self {
+        let waits = PopWaits::default();
+        Self { parts, waits }
+    }
+
+    /// Redelivers the messages that were not acknowledged in time.
+    pub async fn run(self: Arc<Self>) {
+        redelivery::run(&self.parts.node, &self.waits).await;
+    }
+
+    /// Does nothing. `mqadmin exportPopRecord` moves popped messages from RocketMQ's RocksDB store to the file store
+    /// before a downgrade. Here, as in RocketMQ by default, there is only one store.
+    pub fn roll_back(&self, _: Authorized<'_, RollBackPops>) {}
+}

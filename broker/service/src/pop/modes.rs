@@ -1,11 +1,125 @@
 //! Whether a group pops or pulls a topic. The modes are stored in the replicated key-value table.
 
+use raftmq_remoting::{
+    body::{self, MessageRequestMode},
+    name,
+};
 use raftmq_state::{Command, State};
 
-use crate::{error::Error, node::Node};
+use super::{PopService, checks::check_level};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    catalog::find_or_create_group,
+    error::{Cause, Error},
+    node::Node,
+};
 
 /// Namespace of the modes in the key-value table.
 const MODES: &str = "messageRequestMode";
+const PULL: &str = "PULL";
+const POP: &str = "POP";
+
+/// How a consumer fetches messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestMode {
+    Pull,
+    /// It also pops the queues of this many other consumers; of all, if that is not positive.
+    Pop {
+        others: i32,
+    },
+}
+
+impl RequestMode {
+    /// Returns RocketMQ's name of the mode.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Pull => PULL,
+            Self::Pop { .. } => POP,
+        }
+    }
+}
+
+/// Sets whether a group pops or pulls a topic.
+#[derive(Debug)]
+pub struct SetRequestMode(pub MessageRequestMode);
+
+impl Operation for SetRequestMode {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Update)]
+    }
+}
+
+/// Asks for all modes that were set.
+#[derive(Debug)]
+pub struct ListRequestModes;
+
+impl Operation for ListRequestModes {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Get)]
+    }
+}
+
+impl PopService {
+    pub async fn set_request_mode(
+        &self,
+        request: Authorized<'_, SetRequestMode>,
+    ) -> Result<(), Error> {
+        let node = &self.parts.node;
+        let SetRequestMode(mode) = request.into_inner();
+        let (topic, group) = (&mode.topic, &mode.consumer_group);
+        if name::is_retry_topic(topic) {
+            let text = "retry topic is not allowed to set mode";
+            return Err(Error::new(Cause::Forbidden, text));
+        }
+        if node.machine.state().topic(topic).is_none() {
+            return Err(Error::topic_not_found(topic));
+        }
+        // A consumer sets the mode before its first heartbeat.
+        find_or_create_group(node, group).await?;
+        match mode.mode.as_str() {
+            POP => check_level(node)?,
+            PULL => {}
+            other => {
+                let text = format!("mode must be PULL or POP, not '{other}'");
+                return Err(Error::new(Cause::InvalidArgument, text));
+            }
+        }
+        let value = String::from_utf8_lossy(&body::encode(&mode)).into_owned();
+        let command = Command::PutKv {
+            namespace: MODES.to_owned(),
+            key: key_of(topic, group),
+            value,
+        };
+        node.propose(command).await?;
+        Ok(())
+    }
+
+    pub fn request_modes(&self, _: Authorized<'_, ListRequestModes>) -> Vec<MessageRequestMode> {
+        let state = self.parts.node.machine.state();
+        let stored = state.key_values.iter(MODES);
+        stored.filter_map(|(_, text)| decoded(text)).collect()
+    }
+}
+
+pub(super) fn mode_of(state: &State, topic: &str, group: &str) -> RequestMode {
+    let stored = state.key_values.get(MODES, &key_of(topic, group));
+    match stored.and_then(decoded) {
+        Some(stored) if stored.mode == POP => RequestMode::Pop {
+            others: stored.pop_share_queue_num,
+        },
+        _ => RequestMode::Pull,
+    }
+}
+
+fn decoded(text: &str) -> Option<MessageRequestMode> {
+    // It was encoded when it was stored.
+    body::decode(text.as_bytes()).ok()
+}
+
+fn key_of(topic: &str, group: &str) -> String {
+    // Neither name can contain `@`.
+    format!("{topic}@{group}")
+}
 
 /// Deletes the modes of a deleted topic or group, since the key-value table has limited room.
 pub async fn forget_request_modes(node: &Node, name: &str) -> Result<(), Error> {
@@ -28,4 +142,31 @@ fn keys_with(state: &State, name: &str) -> Vec<String> {
     };
     let keys = state.key_values.iter(MODES).map(|(key, _)| key);
     keys.filter(|key| is_gone(key)).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmq_remoting::body::TopicConfig;
+
+    use super::*;
+    use crate::testing::state_with;
+
+    #[test]
+    fn modes_go_with_their_topic_or_their_group() {
+        let mut commands = vec![Command::PutTopic {
+            config: TopicConfig::new("there", 1, 6),
+            only_if_absent: false,
+        }];
+        for (topic, group) in [("there", "g"), ("there", "h"), ("gone", "g")] {
+            commands.push(Command::PutKv {
+                namespace: MODES.to_owned(),
+                key: key_of(topic, group),
+                value: "{}".to_owned(),
+            });
+        }
+        let state = state_with(&commands);
+        assert_eq!(keys_with(&state, "there"), [""; 0]);
+        assert_eq!(keys_with(&state, "gone"), ["gone@g"]);
+        assert_eq!(keys_with(&state, "g"), ["gone@g", "there@g"]);
+    }
 }

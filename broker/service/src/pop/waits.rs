@@ -13,11 +13,11 @@ use tokio::sync::Notify;
 
 /// What a pop waits for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct WaitKey {
+pub(super) struct WaitKey {
     pub group: String,
     pub topic: String,
-    /// Queue id; -1 means all queues.
-    pub queue_id: i32,
+    /// `None` for all queues.
+    pub queue_id: Option<u32>,
 }
 
 #[derive(Debug, Default)]
@@ -37,20 +37,20 @@ struct Inner {
 
 /// Owns its lock, which is held for map operations only.
 #[derive(Debug, Default)]
-pub struct PopWaits {
+pub(super) struct PopWaits {
     inner: Mutex<Inner>,
 }
 
 /// Exclusive access of one pop to a queue, within its group. Released on drop.
 #[derive(Debug)]
-pub struct QueueGuard<'a> {
+pub(super) struct QueueGuard<'a> {
     waits: &'a PopWaits,
     key: (String, u32),
 }
 
 /// Registration of a waiting pop. Removed on drop.
 #[derive(Debug)]
-pub struct Waiter<'a> {
+pub(super) struct Waiter<'a> {
     waits: &'a PopWaits,
     key: WaitKey,
     pub wake: Arc<Notify>,
@@ -63,7 +63,7 @@ impl PopWaits {
 
     /// Locks a queue for one pop. Returns `None` if another pop of the group is reading it; that one will
     /// notify `wake`.
-    pub fn enter(
+    pub(super) fn enter(
         &self,
         group: &str,
         queue: u32,
@@ -86,7 +86,7 @@ impl PopWaits {
 
     /// Registers a pop that waits for messages in `queues`. Returns `None` if `members_max` pops already wait
     /// for the same queues, or `all_max` in total.
-    pub fn wait(
+    pub(super) fn wait(
         &self,
         key: WaitKey,
         queues: Vec<u32>,
@@ -125,7 +125,7 @@ impl PopWaits {
     }
 
     /// Returns the number of pops waiting for the same queues.
-    pub fn waiting(&self, key: &WaitKey) -> usize {
+    pub(super) fn waiting(&self, key: &WaitKey) -> usize {
         self.lock()
             .waiting
             .get(key)
@@ -133,11 +133,11 @@ impl PopWaits {
     }
 
     /// Wakes one pop for each kind of wait on a topic. Used when its retry topic is new and not watched yet.
-    pub fn wake(&self, group: &str, topic: &str) {
+    pub(super) fn wake(&self, group: &str, topic: &str) {
         let first = WaitKey {
             group: group.to_owned(),
             topic: topic.to_owned(),
-            queue_id: i32::MIN,
+            queue_id: None,
         };
         let inner = self.lock();
         let from = inner.waiting.range(first..);
@@ -185,7 +185,7 @@ mod tests {
         WaitKey {
             group: "g".to_owned(),
             topic: "T".to_owned(),
-            queue_id: -1,
+            queue_id: None,
         }
     }
 

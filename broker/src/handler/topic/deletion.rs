@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::system::refuse_system_topic;
 use crate::{
     broker::Broker,
-    handler::{Handled, Refusal, Request, pop::assignment, propose, success},
+    handler::{Handled, Refusal, Request, propose, success},
 };
 
 /// 215: deletes a topic.
@@ -65,7 +65,7 @@ async fn delete_one(broker: &Broker, topic: &str) -> Result<(), Refusal> {
     for topic in doomed {
         propose(&broker.node, Command::DeleteTopic { topic }).await?;
     }
-    assignment::forget(broker, topic).await
+    Ok(raftmq_service::pop::forget_request_modes(&broker.node, topic).await?)
 }
 
 /// Returns the topics that only hold retries of messages popped from `topic`.

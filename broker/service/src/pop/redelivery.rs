@@ -11,7 +11,6 @@ use std::{sync::Arc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
 use raftmq_remoting::{
-    ResponseCode,
     body::TopicConfig,
     message::MessageRecord,
     name,
@@ -20,18 +19,18 @@ use raftmq_remoting::{
     },
     tags::tags_code,
 };
-use raftmq_service::{
-    node::{Node, purged},
-    pop::waits::PopWaits,
-    produce::dead_letter,
-};
 use raftmq_state::{
     Command, CommitMode, DuePop, OffsetCommit, Pop, PopQueue, PopRetry, Reply, RetriedMessage,
 };
 use raftmq_store::StoreError;
 use tokio::time::{Instant, sleep};
 
-use crate::handler::{Refusal, pop::ahead::Ahead, propose, send::reject};
+use super::{ahead::Ahead, waits::PopWaits};
+use crate::{
+    error::{Cause, Error},
+    node::{Node, purged},
+    produce::dead_letter,
+};
 
 /// Messages and bytes read and stored in one batch.
 const RETRY_MESSAGES_MAX: usize = 256;
@@ -74,14 +73,14 @@ impl Passed {
 }
 
 /// Redelivers popped messages for as long as the process runs. Idle while this node does not lead.
-pub(crate) async fn run(node: Arc<Node>, waits: Arc<PopWaits>) {
+pub(super) async fn run(node: &Arc<Node>, waits: &PopWaits) {
     let mut changes = node.machine.pop_changes();
     let mut passed = Passed::default();
     let mut ahead = Ahead::default();
     loop {
         node.until_serving().await;
         changes.borrow_and_update();
-        ahead.end(&node).await;
+        ahead.end(node).await;
         let now_ms = node.clock.now_ms();
         // A full disk accepts no messages, so these are late.
         let has_space = node.accepts_message(RETRY_BYTES_MAX);
@@ -102,7 +101,7 @@ pub(crate) async fn run(node: Arc<Node>, waits: Arc<PopWaits>) {
                 CHECK_INTERVAL.min(Duration::from_millis(left))
             })
         } else {
-            let (failed, is_refused) = retry_all(&node, &waits, due).await;
+            let (failed, is_refused) = retry_all(node, waits, due).await;
             passed.add(failed, now_ms);
             if !is_refused {
                 continue;
@@ -147,12 +146,12 @@ async fn retry_all(node: &Arc<Node>, waits: &PopWaits, due: Vec<DuePop>) -> (usi
             return (count, true);
         }
         let done = retry(node, waits, &queue, found).await;
-        if let Err(refusal) = &done {
+        if let Err(error) = &done {
             let PopQueue { group, topic, .. } = &*queue;
             tracing::debug!(
                 group,
                 topic,
-                remark = refusal.remark,
+                %error,
                 "failed to redeliver popped messages"
             );
         }
@@ -206,7 +205,7 @@ async fn retry(
     waits: &PopWaits,
     queue: &PopQueue,
     found: Vec<Found>,
-) -> Result<usize, Refusal> {
+) -> Result<usize, Error> {
     let mut destinations = Destinations::new(node, queue);
     // The outcome of each message, with its queue offset and deadline.
     let mut tried = Vec::with_capacity(found.len());
@@ -249,8 +248,8 @@ async fn retry(
     }));
     let taken = match node.proposer.propose(command.encode()).await? {
         Reply::Popped { taken } => taken,
-        Reply::Rejected { reason } => return Err(reject(reason, &queue.topic)),
-        _ => return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, "unexpected reply")),
+        Reply::Rejected { reason } => return Err(Error::rejected(reason, &queue.topic)),
+        _ => return Err(Error::new(Cause::Internal, "unexpected reply")),
     };
     // The retry topic may be new, so that no pop watches it yet.
     waits.wake(&queue.group, &destinations.popped);
@@ -350,7 +349,7 @@ impl<'a> Destinations<'a> {
         }
     }
 
-    async fn topic(&mut self, next: Next) -> Result<String, Refusal> {
+    async fn topic(&mut self, next: Next) -> Result<String, Error> {
         let is_dead = next == Next::DeadLetter;
         let topic = match is_dead {
             true => name::dlq_topic(&self.group),
@@ -366,7 +365,7 @@ impl<'a> Destinations<'a> {
     }
 }
 
-async fn create(node: &Node, group: &str, topic: &str, is_dead: bool) -> Result<(), Refusal> {
+async fn create(node: &Node, group: &str, topic: &str, is_dead: bool) -> Result<(), Error> {
     if node.machine.state().topic(topic).is_some() {
         return Ok(());
     }
@@ -374,7 +373,7 @@ async fn create(node: &Node, group: &str, topic: &str, is_dead: bool) -> Result<
         config: TopicConfig::new(topic.to_owned(), 1, 6),
         only_if_absent: true,
     };
-    propose(node, create).await?;
+    node.propose(create).await?;
     if !is_dead {
         // So that tools show the waiting messages as lag from the start.
         let begin = OffsetCommit {
@@ -385,7 +384,7 @@ async fn create(node: &Node, group: &str, topic: &str, is_dead: bool) -> Result<
             mode: CommitMode::Max,
         };
         let commits = vec![begin];
-        propose(node, Command::CommitOffsets { commits }).await?;
+        node.propose(Command::CommitOffsets { commits }).await?;
     }
     Ok(())
 }
@@ -398,7 +397,7 @@ fn again(
     topic: String,
     popped: &str,
     next: Next,
-) -> Result<(i64, Bytes), Refusal> {
+) -> Result<(i64, Bytes), Error> {
     let tags_code = tags_code(record.properties.get(PROPERTY_TAGS));
     let plain = record.properties.clone();
     let mut record = match next {
@@ -419,8 +418,8 @@ fn again(
         record.properties = plain;
         bytes.clear();
         record.encode(&mut bytes).map_err(|error| {
-            let remark = format!("a popped message cannot be stored again: {error}");
-            Refusal::new(ResponseCode::MESSAGE_ILLEGAL, remark)
+            let text = format!("a popped message cannot be stored again: {error}");
+            Error::new(Cause::InvalidMessage, text)
         })?;
     }
     Ok((tags_code, bytes.freeze()))

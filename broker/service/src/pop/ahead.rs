@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftmq_service::node::Node;
 use raftmq_state::{Command, DuePop, Pop, PopChange};
 use tokio::time::Instant;
 
-use crate::handler::propose;
+use crate::node::Node;
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,7 +18,7 @@ const MESSAGES_MAX: usize = 256;
 
 /// What a leader has observed of messages popped ahead of its clock, except orderly ones.
 #[derive(Debug, Default)]
-pub(crate) struct Ahead {
+pub(super) struct Ahead {
     looked: Option<Instant>,
     /// When such messages were first seen. They were popped before that.
     since: Option<Instant>,
@@ -28,7 +27,7 @@ pub(crate) struct Ahead {
 impl Ahead {
     /// Makes such messages visible once their invisible time has passed since they were first seen.
     /// Until then consumers can acknowledge them as usual.
-    pub(crate) async fn end(&mut self, node: &Node) {
+    pub(super) async fn end(&mut self, node: &Node) {
         if !self.looks() {
             return;
         }
@@ -88,11 +87,11 @@ pub(super) async fn begin_again(node: &Node, queue: (&str, &str, u32)) {
 async fn propose_all(node: &Node, changes: Vec<PopChange>) {
     let all = changes
         .into_iter()
-        .map(|change| propose(node, Command::Pop(Pop::Change(change))));
-    for refusal in join_all(all).await.into_iter().filter_map(Result::err) {
+        .map(|change| node.propose(Command::Pop(Pop::Change(change))));
+    for error in join_all(all).await.into_iter().filter_map(Result::err) {
         // Usually the message was acknowledged meanwhile.
         tracing::debug!(
-            remark = refusal.remark,
+            %error,
             "failed to restart the invisible time of a popped message"
         );
     }

@@ -1,0 +1,209 @@
+//! Pops and notifications, which wait until there are messages.
+
+use std::{pin::pin, time::Duration};
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{
+    AwaitMessages, CountWaitingPops, PopMessages, PopService, Popped, Queues,
+    checks::{Pop, check_pop},
+    sources::{begin_of, is_held_up, sources},
+    waits::{WaitKey, Waiter},
+};
+use crate::{
+    access::Authorized,
+    context::Context,
+    error::{Cause, Error},
+    lookup::bounds_of,
+    node::Node,
+};
+
+/// Interval at which a parked pop looks again, as for pulls.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Outcome of a call that may wait for messages.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Polled<T> {
+    Found(T),
+    /// The time is up, or the consumer should ask another broker.
+    Nothing,
+    /// There are no messages, and too many calls wait already.
+    TooManyWaiting,
+}
+
+impl PopService {
+    pub async fn pop(
+        &self,
+        request: Authorized<'_, PopMessages<'_>>,
+        context: &Context,
+    ) -> Result<Polled<Popped>, Error> {
+        let node = &self.parts.node;
+        let pop = check_pop(&self.parts, request.caller(), &request, context).await?;
+        let is_last = pop.wait.is_zero();
+        if let Some(popped) = self.take(context, &pop, None, is_last).await? {
+            return Ok(Polled::Found(popped));
+        }
+        if is_last {
+            return Ok(Polled::Nothing);
+        }
+        let deadline = Instant::now() + pop.wait;
+        let Some(waiter) = self.wait(&pop) else {
+            return Ok(Polled::TooManyWaiting);
+        };
+        let _parked = self.parts.reader.parked();
+        let mut role = node.consensus.role();
+        loop {
+            role.borrow_and_update();
+            // Registered before the look, so that a message arriving in between wakes it.
+            let mut told = pin!(waiter.wake.notified());
+            told.as_mut().enable();
+            if self.is_over(context) {
+                break;
+            }
+            let left = deadline.saturating_duration_since(Instant::now());
+            let is_last = left.is_zero();
+            match self.take(context, &pop, Some(&waiter.wake), is_last).await {
+                Ok(Some(popped)) => return Ok(Polled::Found(popped)),
+                Ok(None) if is_last => break,
+                Ok(None) => {}
+                // The client's next pop finds the new leader.
+                Err(error) if is_unavailable(error.cause) => break,
+                Err(error) => return Err(error),
+            }
+            tokio::select! {
+                biased;
+                () = &mut told => {}
+                // An error means that Raft has ended, and the role stays as it was.
+                changed = role.changed() => if changed.is_err() { break },
+                () = context.leaving() => {}
+                () = sleep(left.min(look_again(node, &pop))) => {}
+            }
+        }
+        Ok(Polled::Nothing)
+    }
+
+    /// Tells whether there are messages for a group, without taking any.
+    pub async fn await_messages(
+        &self,
+        request: Authorized<'_, AwaitMessages<'_>>,
+        context: &Context,
+    ) -> Result<Polled<()>, Error> {
+        let pop = check_pop(&self.parts, request.caller(), &request.0, context).await?;
+        if self.has_message(&pop).await? {
+            return Ok(Polled::Found(()));
+        }
+        if pop.wait.is_zero() {
+            return Ok(Polled::Nothing);
+        }
+        let deadline = Instant::now() + pop.wait;
+        let Some(waiter) = self.wait(&pop) else {
+            return Ok(Polled::TooManyWaiting);
+        };
+        let _parked = self.parts.reader.parked();
+        loop {
+            let mut told = pin!(waiter.wake.notified());
+            told.as_mut().enable();
+            let left = deadline.saturating_duration_since(Instant::now());
+            if self.has_message(&pop).await? {
+                return Ok(Polled::Found(()));
+            }
+            if left.is_zero() || self.is_over(context) {
+                return Ok(Polled::Nothing);
+            }
+            // A timeout is a reason to look again, too.
+            let _ = timeout(left.min(RECHECK_INTERVAL), told).await;
+        }
+    }
+
+    pub fn count_waiting(
+        &self,
+        request: Authorized<'_, CountWaitingPops<'_>>,
+    ) -> Result<usize, Error> {
+        let CountWaitingPops(queues) = request.into_inner();
+        if self
+            .parts
+            .node
+            .machine
+            .state()
+            .topic(queues.topic)
+            .is_none()
+        {
+            return Err(Error::topic_not_found(queues.topic));
+        }
+        Ok(self.waits.waiting(&key_of(queues)))
+    }
+
+    /// Whether any queue has messages after the group's offset.
+    async fn has_message(&self, pop: &Pop<'_>) -> Result<bool, Error> {
+        let node = &self.parts.node;
+        for source in sources(node, pop.queues, pop.order.is_some()) {
+            let (_, begin) = begin_of(&self.parts, pop, &source).await?;
+            if is_held_up(node, pop, &source) {
+                continue;
+            }
+            if begin < bounds_of(node, source.queue).await?.1 {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether to stop waiting: the client has gone, or this broker no longer serves pops.
+    fn is_over(&self, context: &Context) -> bool {
+        let is_gone = context.is_abandoned() || context.is_leaving();
+        is_gone || self.parts.long_poll.is_closed() || !self.parts.node.is_serving()
+    }
+
+    fn wait(&self, pop: &Pop<'_>) -> Option<Waiter<'_>> {
+        let node = &self.parts.node;
+        let mut queues: Vec<u32> = sources(node, pop.queues, pop.order.is_some())
+            .iter()
+            .map(|source| source.queue)
+            .collect();
+        // The order of the queues varies, and pops that wait for the same queues share a watch.
+        queues.sort_unstable();
+        let pops = &node.config().pops;
+        let limits = (pops.polling_size as usize, pops.polling_size_all as usize);
+        let waiter = self
+            .waits
+            .wait(key_of(pop.queues), queues, &self.parts.long_poll, limits);
+        if waiter.is_none() {
+            node.metrics.limit_reached("pop_polling_size");
+        }
+        waiter
+    }
+}
+
+/// Returns when a parked pop should look again. An orderly pop does so when the first of its queues becomes free.
+fn look_again(node: &Node, pop: &Pop<'_>) -> Duration {
+    let Some(attempt_id) = pop.order else {
+        return RECHECK_INTERVAL;
+    };
+    let now_ms = node.clock.now_ms();
+    let sources = sources(node, pop.queues, pop.order.is_some());
+    let state = node.machine.state();
+    let until = sources.iter().filter_map(|source| {
+        let queue = (pop.queues.group, source.topic.as_str(), source.queue_id);
+        state.offsets.ordered.until_ms(queue, attempt_id, now_ms)
+    });
+    let left = until
+        .min()
+        .map(|until| Duration::from_millis(until - now_ms));
+    left.map_or(RECHECK_INTERVAL, |left| left.min(RECHECK_INTERVAL))
+}
+
+/// Whether this node cannot serve pops now, and has done nothing.
+fn is_unavailable(cause: Cause) -> bool {
+    matches!(
+        cause,
+        Cause::NotLeader | Cause::ShuttingDown | Cause::DiskFull
+    )
+}
+
+fn key_of(queues: Queues<'_>) -> WaitKey {
+    WaitKey {
+        group: queues.group.to_owned(),
+        topic: queues.topic.to_owned(),
+        queue_id: queues.queue_id,
+    }
+}

@@ -1,0 +1,185 @@
+//! The queues that a pop reads, their order, and the group's position in each.
+
+use std::sync::Arc;
+
+use raftmq_host::process::random_number;
+use raftmq_remoting::{
+    message::{MessageView, views},
+    name,
+    pop::PopSource,
+    properties::{PROPERTY_ORIGIN_GROUP, PROPERTY_RETRY_TOPIC},
+};
+use raftmq_state::State;
+
+use super::{PopParts, Queues, Start, checks::Pop};
+use crate::{catalog::has_priorities, error::Error, lookup, node::Node, pull::read::Found};
+
+/// Group attribute: percentage of pops that go by priority.
+const PRIORITY_FACTOR: &str = "priority.factor";
+
+/// A queue to pop from.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub kind: PopSource,
+    pub topic: String,
+    pub queue_id: u32,
+    /// Internal number of the queue.
+    pub queue: u32,
+}
+
+/// Whether a pop reads queues by priority. An orderly one does not, as in RocketMQ. `chance`: random, 0 to 99.
+fn is_by_priority(state: &State, queues: Queues<'_>, is_ordered: bool, chance: u64) -> bool {
+    let topic = state.topic(queues.topic);
+    let factor = || {
+        let group = state.group(queues.group)?;
+        group.attributes.get(PRIORITY_FACTOR)?.parse::<u64>().ok()
+    };
+    !is_ordered
+        && topic.is_some_and(|topic| has_priorities(&topic.config))
+        && chance < factor().unwrap_or(100)
+}
+
+/// Returns the queues of a pop: those of the topic, starting at a random one or the highest priority, and those of its
+/// retry topics. These come first now and then, so that a busy topic does not starve them.
+pub(super) fn sources(node: &Node, queues: Queues<'_>, is_ordered: bool) -> Vec<Source> {
+    let chance = random_number();
+    let state = node.machine.state();
+    let of_topic = |kind: PopSource| {
+        let topic = kind.topic(queues.topic, queues.group);
+        let numbers = state.topic(&topic).map(|found| {
+            let shown = found.config.read_queue_nums as usize;
+            found.queues.iter().take(shown).map(|queue| queue.number)
+        });
+        let sources = numbers.into_iter().flatten().zip(0..);
+        let sources = sources.map(|(queue, queue_id)| Source {
+            kind,
+            topic: topic.clone(),
+            queue_id,
+            queue,
+        });
+        sources.collect::<Vec<_>>()
+    };
+    let mut own = of_topic(PopSource::Topic);
+    let is_by_priority = is_by_priority(&state, queues, is_ordered, (chance >> 32) % 100);
+    match queues.queue_id {
+        Some(queue_id) => own.retain(|source| source.queue_id == queue_id),
+        None if own.is_empty() => {}
+        None if is_by_priority => own.reverse(),
+        None => {
+            let first = chance / 100 % own.len() as u64;
+            own.rotate_left(usize::try_from(first).unwrap_or(0));
+        }
+    }
+    if is_ordered {
+        return own;
+    }
+    let mut retries = of_topic(PopSource::RetryV1);
+    retries.extend(of_topic(PopSource::RetryV2));
+    let are_retries_first = chance % 100 < u64::from(node.config().pops.from_retry_probability);
+    if are_retries_first && !is_by_priority {
+        retries.extend(own);
+        retries
+    } else {
+        own.extend(retries);
+        own
+    }
+}
+
+/// Returns the group's consumer offset in a queue, and where a pop begins: there, or where a new group starts.
+pub(super) async fn begin_of(
+    parts: &PopParts,
+    pop: &Pop<'_>,
+    source: &Source,
+) -> Result<(Option<u64>, u64), Error> {
+    let (node, group) = (&parts.node, pop.queues.group);
+    // A pop needs no notice of a reset, which has already set the offset.
+    let term = || node.serving_term();
+    parts
+        .resets
+        .take(term, group, &source.topic, source.queue_id);
+    let committed = node
+        .machine
+        .state()
+        .consumer_offset(group, &source.topic, source.queue_id);
+    if let Some(offset) = committed {
+        return Ok((Some(offset), offset));
+    }
+    let (min, max) = lookup::bounds_of(node, source.queue).await?;
+    if source.kind != PopSource::Topic || pop.start == Start::Oldest {
+        return Ok((None, min));
+    }
+    let (reader, queue) = (Arc::clone(node), source.queue);
+    let is_young = node
+        .cold_reads
+        .run(move || lookup::is_young(&reader, queue));
+    // As in RocketMQ: start at the newest message.
+    let begin = if is_young.await?? {
+        0
+    } else {
+        max.saturating_sub(1)
+    };
+    Ok((None, begin))
+}
+
+/// Whether the group holds orderly messages of the queue, which block further ones.
+pub(super) fn is_held_up(node: &Node, pop: &Pop<'_>, source: &Source) -> bool {
+    let now_ms = node.clock.now_ms();
+    let queue = (pop.queues.group, source.topic.as_str(), source.queue_id);
+    pop.order.is_some_and(|attempt_id| {
+        let state = node.machine.state();
+        let ordered = &state.offsets.ordered;
+        ordered.until_ms(queue, attempt_id, now_ms).is_some()
+    })
+}
+
+/// Drops messages that lie in one of the group's queues but must not be delivered to it.
+pub(super) fn leave_unwanted(
+    node: &Node,
+    group: &str,
+    source: &Source,
+    found: &mut Found,
+    most: usize,
+) {
+    if source.kind == PopSource::Topic {
+        return;
+    }
+    // `%RETRY%a_b_c` holds retries of topic `b_c` for group `a`, of topic `c` for group `a_b`, and
+    // everything group `a_b_c` pulls: messages it sent back have no origin group.
+    let puller = name::group_of_retry_topic(&source.topic);
+    let has_puller = puller.is_some_and(|group| node.machine.state().group(group).is_some());
+    let is_meant = |view: &MessageView<'_>| match view.property(PROPERTY_ORIGIN_GROUP) {
+        Some(origin) => origin == group,
+        None => !has_puller || view.property(PROPERTY_RETRY_TOPIC).is_none(),
+    };
+    if !views(&found.body).flatten().all(|view| is_meant(&view)) {
+        found.keep(is_meant, most);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmq_remoting::body::TopicConfig;
+    use raftmq_state::Command;
+
+    use super::*;
+    use crate::testing::state_with;
+
+    #[test]
+    fn a_pop_in_order_does_not_go_by_priority() {
+        let mut config = TopicConfig::new("T", 4, 6);
+        let kind = ("message.type".to_owned(), "PRIORITY".to_owned());
+        config.attributes.extend([kind]);
+        let put = Command::PutTopic {
+            config,
+            only_if_absent: false,
+        };
+        let state = state_with(&[put]);
+        let queues = Queues {
+            group: "g",
+            topic: "T",
+            queue_id: None,
+        };
+        assert!(is_by_priority(&state, queues, false, 99));
+        assert!(!is_by_priority(&state, queues, true, 0));
+    }
+}

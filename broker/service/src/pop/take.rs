@@ -1,0 +1,318 @@
+//! One attempt of a pop: choosing messages, and proposing to take them.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use raftmq_host::budget::NoRoom;
+use raftmq_remoting::{message::views, pop::PopSource};
+use raftmq_replica::long_poll::TagFilter;
+use raftmq_state::{
+    Command, CommitMode, OffsetCommit, Places, Pop as PopCommand, PopPart, PopTake, Reject, Reply,
+};
+use tokio::{
+    sync::Notify,
+    task::yield_now,
+    time::{Instant, timeout},
+};
+
+use super::{
+    PopParts, PopService, Popped, PoppedQueue,
+    ahead::begin_again,
+    checks::Pop,
+    sources::{Source, begin_of, is_held_up, leave_unwanted, sources},
+    waits::QueueGuard,
+};
+use crate::{
+    catalog::create_group,
+    context::Context,
+    error::{Cause, Error},
+    filter::selected_at_a_time,
+    node::{Node, purged},
+    pull::read::Range,
+};
+
+/// Number of unwanted messages from which the group's offset is moved past them even if none is
+/// wanted. Scanning fewer again the next time costs less than a log entry.
+const SKIPPED_MAX: u64 = 32;
+/// Most looks in one attempt, each starting where the previous one moved the group's offset. The
+/// next pop or wake-up continues from there.
+const ATTEMPTS_MAX: usize = 64;
+/// How long a client that does not read its responses may block a queue for the rest of its group.
+const ROOM_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The messages chosen from one queue.
+struct Chosen<'a> {
+    source: Source,
+    part: PopPart,
+    /// Offset at which the look began.
+    begin: u64,
+    offsets: Vec<u64>,
+    body: Bytes,
+    _guard: QueueGuard<'a>,
+}
+
+/// The messages chosen so far.
+#[derive(Default)]
+struct Batch<'a> {
+    chosen: Vec<Chosen<'a>>,
+    messages: usize,
+    bytes: usize,
+    /// Messages left after the chosen ones.
+    rest: u64,
+    /// Whether there is more to look at once the offsets have moved.
+    is_moving: bool,
+}
+
+impl PopService {
+    /// Takes messages if there are any. Notifies `wake` when a busy queue becomes free. The last
+    /// attempt moves the group's offset past all unwanted messages.
+    pub(super) async fn take(
+        &self,
+        context: &Context,
+        pop: &Pop<'_>,
+        wake: Option<&Arc<Notify>>,
+        is_last: bool,
+    ) -> Result<Option<Popped>, Error> {
+        let (parts, node) = (&self.parts, &self.parts.node);
+        for _ in 0..ATTEMPTS_MAX {
+            let mut batch = Batch::default();
+            for source in sources(node, pop.queues, pop.order.is_some()) {
+                if batch.messages >= pop.messages_max {
+                    break;
+                }
+                let Some(guard) = self.waits.enter(pop.queues.group, source.queue, wake) else {
+                    continue;
+                };
+                if is_held_up(node, pop, &source) {
+                    let queue = (pop.queues.group, source.topic.as_str(), source.queue_id);
+                    begin_again(node, queue).await;
+                    continue;
+                }
+                choose(parts, context, pop, source, guard, is_last, &mut batch).await?;
+            }
+            // Take nothing for a client that has disconnected, or whose forwarding replica has given up.
+            let deadline = context.deadline;
+            let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
+            if batch.chosen.is_empty() || is_late || context.is_abandoned() {
+                break;
+            }
+            let is_moving = batch.is_moving;
+            let wanted = batch.messages;
+            if batch
+                .chosen
+                .iter()
+                .any(|chosen| chosen.part.expected.is_none())
+            {
+                // A group behind a proxy sends no heartbeat, which would do this. The pop itself does not need it.
+                let _ = Box::pin(create_group(node, pop.queues.group, false)).await;
+            }
+            let popped_ms = node.clock.now_ms();
+            propose_take(node, pop, popped_ms, &mut batch).await?;
+            if batch.messages > 0 {
+                return Ok(Some(deliver(parts, pop, popped_ms, batch)));
+            }
+            // The proposal was based on an outdated offset: try again.
+            if !is_moving && wanted == 0 {
+                break;
+            }
+            yield_now().await;
+        }
+        context.release();
+        Ok(None)
+    }
+}
+
+/// Adds the messages a queue has for the group.
+async fn choose<'a>(
+    parts: &PopParts,
+    context: &Context,
+    pop: &Pop<'_>,
+    source: Source,
+    guard: QueueGuard<'a>,
+    is_last: bool,
+    batch: &mut Batch<'a>,
+) -> Result<(), Error> {
+    let node = &parts.node;
+    let (expected, begin) = begin_of(parts, pop, &source).await?;
+    let is_retry = source.kind != PopSource::Topic;
+    let selector = pop.filter.selector.as_ref().filter(|_| !is_retry);
+    let tags: TagFilter = pop.filter.tags.clone().filter(|_| !is_retry);
+    let bytes_max = node.config().max_transfer_bytes_on_message_in_memory as usize;
+    let wanted = pop.messages_max - batch.messages;
+    let range = Range {
+        queue: source.queue,
+        filter: tags,
+        offset: i64::try_from(begin).unwrap_or(i64::MAX),
+        messages_max: selector.map_or(wanted, |selector| selected_at_a_time(selector)),
+        bytes_max: bytes_max.saturating_sub(batch.bytes),
+    };
+    let mut found = parts.reader.look_at(range).await?;
+    if found.next < begin {
+        return back_to_end(node, pop, &source, found.max).await;
+    }
+    if !found.chosen.is_empty() {
+        let bytes = batch.bytes + found.bytes();
+        if batch.messages > 0 && bytes > bytes_max {
+            batch.rest += found.max - begin;
+            return Ok(());
+        }
+        let room = timeout(ROOM_TIMEOUT, context.reserve(&node.metrics, bytes)).await;
+        room.unwrap_or(Err(NoRoom::Busy))?;
+        found.read(node).await?;
+    }
+    // A new group that begins with the oldest message has a claim to the purged ones too.
+    let skips = found.skips_purged() || expected.is_none() && begin > 0 && begin == found.min;
+    let missed = expected.map_or(0, |offset| found.next.saturating_sub(offset));
+    if skips && !Box::pin(skip_purged(node, &source, missed)).await {
+        return Ok(());
+    }
+    if let Some(selector) = selector {
+        found.keep_matching(selector, wanted);
+    }
+    leave_unwanted(node, pop.queues.group, &source, &mut found, wanted);
+    let offsets: Vec<u64> = views(&found.body)
+        .filter_map(|view| Some(view.ok()?.queue_offset()))
+        .collect();
+    let has_more = offsets.is_empty() && found.next > begin && found.next < found.max;
+    let is_worth_it = !offsets.is_empty()
+        || expected.is_none()
+        || has_more
+        || found.next - begin >= SKIPPED_MAX
+        || is_last && found.next > begin;
+    if !is_worth_it {
+        return Ok(());
+    }
+    batch.is_moving |= has_more;
+    batch.messages += offsets.len();
+    batch.bytes += found.body.len();
+    batch.rest += found.max.saturating_sub(found.next);
+    batch.chosen.push(Chosen {
+        part: PopPart {
+            topic: source.topic.clone(),
+            queue_id: source.queue_id,
+            expected,
+            next: found.next,
+            places: Places::of(offsets.iter().copied()),
+        },
+        begin,
+        offsets,
+        body: found.body,
+        source,
+        _guard: guard,
+    });
+    Ok(())
+}
+
+/// Returns whether a group may go on behind purged messages, and then counts the `missed` ones.
+async fn skip_purged(node: &Arc<Node>, source: &Source, missed: u64) -> bool {
+    let may = purged::consumer_may_skip(node, &source.topic, source.queue_id).await;
+    if may {
+        node.metrics.log.messages_skipped_total.inc_by(missed);
+    }
+    may
+}
+
+/// Moves the group's offset back to the end of the queue, after it was set beyond.
+async fn back_to_end(node: &Node, pop: &Pop<'_>, source: &Source, end: u64) -> Result<(), Error> {
+    let commits = vec![OffsetCommit {
+        group: pop.queues.group.to_owned(),
+        topic: source.topic.clone(),
+        queue_id: source.queue_id,
+        offset: end,
+        mode: CommitMode::Set,
+    }];
+    node.propose(Command::CommitOffsets { commits }).await?;
+    Ok(())
+}
+
+/// Proposes to take the chosen messages, and keeps those that the group was given.
+async fn propose_take(
+    node: &Node,
+    pop: &Pop<'_>,
+    popped_ms: u64,
+    batch: &mut Batch<'_>,
+) -> Result<(), Error> {
+    let take = PopCommand::Take(PopTake {
+        group: pop.queues.group.to_owned(),
+        popped_ms,
+        invisible_ms: pop.invisible_ms,
+        order: pop.order.map(str::to_owned),
+        parts: batch
+            .chosen
+            .iter()
+            .map(|chosen| chosen.part.clone())
+            .collect(),
+    });
+    if !node.accepts_metadata() {
+        return Err(Error::disk_full());
+    }
+    let command = Command::Pop(take).encode();
+    let taken = match node.proposer.propose(command).await? {
+        Reply::Popped { taken } => taken,
+        Reply::Rejected {
+            reason: Reject::LimitReached,
+        } => {
+            node.metrics.limit_reached("popped_messages");
+            let text = format!(
+                "group {}, or all groups together, have too many popped messages: acknowledge some, or wait until \
+                 their invisible time is over",
+                pop.queues.group
+            );
+            return Err(Error::new(Cause::LimitReached, text));
+        }
+        Reply::Rejected { reason } => return Err(Error::rejected(reason, pop.queues.topic)),
+        _ => return Err(Error::new(Cause::Internal, "unexpected reply")),
+    };
+    let mut each = taken.iter();
+    batch.chosen.retain(|_| each.next() == Some(&true));
+    batch.messages = batch.chosen.iter().map(|chosen| chosen.offsets.len()).sum();
+    Ok(())
+}
+
+/// Builds the result from the messages that the group was given, and counts them.
+fn deliver(parts: &PopParts, pop: &Pop<'_>, popped_ms: u64, batch: Batch<'_>) -> Popped {
+    let (node, group, topic) = (&parts.node, pop.queues.group, pop.queues.topic);
+    let mut popped = Popped {
+        popped_ms,
+        invisible_ms: pop.invisible_ms,
+        is_ordered: pop.order.is_some(),
+        rest: batch.rest,
+        queues: Vec::with_capacity(batch.chosen.len()),
+    };
+    for chosen in batch.chosen {
+        if chosen.offsets.is_empty() {
+            continue;
+        }
+        let mut queue = PoppedQueue {
+            source: chosen.source.kind,
+            queue_id: chosen.source.queue_id,
+            begin: chosen.begin,
+            offsets: chosen.offsets,
+            earlier_deliveries: match popped.is_ordered {
+                true => earlier_deliveries(node, group, &chosen.source),
+                false => Vec::new(),
+            },
+            records: chosen.body,
+        };
+        if queue.source != PopSource::Topic {
+            queue.records = popped.restored(&node.config().broker_name, &queue, topic);
+        }
+        popped.queues.push(queue);
+    }
+    let (messages, bytes) = (batch.messages, popped.bytes());
+    parts.stats.messages_pulled(group, topic, messages, bytes);
+    let requests = &node.metrics.requests;
+    requests.messages_pulled_total.inc_by(messages as u64);
+    requests.messages_pulled_bytes_total.inc_by(bytes as u64);
+    node.metrics.pops.popped_total.inc_by(messages as u64);
+    popped
+}
+
+fn earlier_deliveries(node: &Node, group: &str, source: &Source) -> Vec<(u64, u32)> {
+    let state = node.machine.state();
+    let ordered = &state.offsets.ordered;
+    let messages = ordered.messages(group, &source.topic, source.queue_id);
+    let given = messages.iter().filter(|message| !message.is_acked);
+    let times = given.map(|message| (message.queue_offset, message.times));
+    times.collect()
+}
