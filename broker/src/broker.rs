@@ -21,15 +21,18 @@ use std::{
 use arc_swap::Guard;
 use raftmq_service::{
     access::{Authorizer, Caller, Identity, Listener},
+    catalog::Registry,
     clients::{ClientService, session::Sessions},
     filter::FilterParser,
     locks::LockService,
     messages::keys::Keys,
+    metadata::MetadataService,
     node::{Node, disk_queue::DiskQueue},
     offsets::{commits::OffsetCommits, resets::Resets},
     pop::{PopParts, PopService},
     pull::{PullParts, PullService, QueueReader},
     replication::InSync,
+    settings::SettingsService,
     stats::Stats,
     timers::Upcoming,
 };
@@ -45,7 +48,7 @@ use crate::{
     machine::Machine,
     metrics::Metrics,
     namesrv::{NameServer, Routes, Told},
-    peer::PeerClient,
+    peer::{PeerClient, registry::NameServers},
     proposer::Proposer,
     raft::Consensus,
     unique_keys::UniqueKeys,
@@ -56,8 +59,6 @@ use crate::{
 const SEARCHES_MAX: usize = 2;
 /// Timeout for a search, most of which may be spent waiting for earlier ones. `mqadmin` gives up after 5 s.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(4);
-/// Timeout for a change of the configuration file, with the wait for earlier ones.
-const CONFIG_UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Concurrent scrapes that read consumer lag. Anyone who reaches the HTTP port can scrape, and consumers need
 /// the same threads to read old messages.
 const NAME_READS_MAX: usize = 1;
@@ -105,8 +106,8 @@ pub struct Broker {
     pub(crate) forwarded: Arc<Account>,
     /// Searches by key that read the log instead of the index.
     pub(crate) searches: DiskQueue,
-    /// Changes of the configuration that clients ask for. Each writes the file.
-    pub(crate) config_updates: DiskQueue,
+    pub(crate) metadata: Arc<MetadataService>,
+    pub(crate) settings: Arc<SettingsService>,
     /// Permits for scrapes that read consumer lag.
     pub(crate) name_reads: Arc<Semaphore>,
     /// Bytes of requests waiting for a leader; bounded in `server/dispatch.rs`.
@@ -168,13 +169,22 @@ impl Broker {
         let upcoming_timers: Arc<Upcoming> = Arc::default();
         let routes = Arc::new(routes);
 
-        let registry: Arc<dyn raftmq_service::catalog::Registry> =
-            Arc::new(crate::peer::registry::NameServers {
-                node: Arc::clone(&node),
-                routes: Arc::clone(&routes),
-                told: Arc::clone(&told),
-            });
-        // SLOT metadata
+        let registry: Arc<dyn Registry> = Arc::new(NameServers {
+            node: Arc::clone(&node),
+            routes: Arc::clone(&routes),
+            told: Arc::clone(&told),
+        });
+        let metadata = Arc::new(MetadataService::new(
+            Arc::clone(&node),
+            Arc::clone(&offset_commits),
+            Arc::clone(&registry),
+        ));
+        let clean_asked: Arc<Notify> = Arc::default();
+        let settings = Arc::new(SettingsService::new(
+            Arc::clone(&node),
+            Arc::clone(&peers) as _,
+            Arc::clone(&clean_asked),
+        ));
 
         let locks = Arc::new(LockService::new(Arc::clone(&node)));
         let clients = Arc::new(ClientService::new(
@@ -219,7 +229,8 @@ impl Broker {
             keys: Arc::default(),
             boot_timestamp_ms: node.clock.now_ms(),
             authorizer,
-            config_updates: DiskQueue::new(1, CONFIG_UPDATE_TIMEOUT),
+            metadata,
+            settings,
             told,
             namesrv,
             pull,
@@ -227,7 +238,7 @@ impl Broker {
             locks,
             clients,
             sessions,
-            clean_asked: Arc::default(),
+            clean_asked,
             in_sync,
             part,
             drain: Arc::default(),

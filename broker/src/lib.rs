@@ -6,7 +6,6 @@ mod broker;
 pub mod cli;
 mod console;
 mod drain;
-mod equal_keys;
 mod forwarding;
 #[doc(hidden)]
 pub mod fuzzing;

@@ -7,7 +7,6 @@ mod error;
 mod errors_test;
 mod ports;
 mod registration;
-mod reload;
 mod repair_at_start;
 mod role;
 mod stop;

@@ -8,7 +8,9 @@ use raftmq_remoting::{
     body::{SubscriptionGroupConfig, TopicConfig},
 };
 use raftmq_service::{
-    access::{Authorized, Caller, Identity, Listener, Operation},
+    access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission},
+    error::Cause,
+    metadata::{ForgetRoute, GetGroup, GetTopic},
     timers::schedule,
 };
 use tokio::sync::watch;
@@ -18,10 +20,11 @@ use crate::{
     config::Followed,
     drain,
     ha::promote,
-    http::{AdminError, AdminOps, DrainStatus, LogEnd, Promotion},
+    http::{AdminError, AdminOps, DrainStatus, LogEnd, MetadataChange, Promotion},
     metrics::{LogReading, NameReading},
     names,
     raft::{ChangeError, Consensus},
+    refusal::Refusal,
     server,
     status::{Member, RaftStatus},
     successor,
@@ -84,6 +87,37 @@ impl Admin {
         }
         Err(self.error(ChangeError::NotLeader))
     }
+
+    /// Has the leader, whichever node that is, execute a request of RocketMQ's tools.
+    async fn dispatch(&self, request: RemotingCommand) -> Result<(), AdminError> {
+        let answer = server::call(&self.broker, self.caller.clone(), request).await;
+        judge_answer(answer.ok_or_else(unanswered)?)
+    }
+
+    /// Carries out a change here, or passes it on if another node has taken over.
+    async fn apply(self, change: MetadataChange) -> Result<(), AdminError> {
+        let applied = change.clone().apply(&self.broker.metadata, &self.caller);
+        let Err(error) = applied.await else {
+            return Ok(());
+        };
+        match error.cause {
+            Cause::NotLeader | Cause::ShuttingDown | Cause::DiskFull
+                if !self.broker.is_serving() =>
+            {
+                self.dispatch(change.into_request()).await
+            }
+            _ => Err(judge_refusal(error.into())),
+        }
+    }
+}
+
+/// Reads the status and the metrics of this node.
+struct GetStatus;
+
+impl Operation for GetStatus {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Get)]
+    }
 }
 
 impl AdminOps for Admin {
@@ -91,6 +125,10 @@ impl AdminOps for Admin {
         let broker = Arc::clone(&self.broker);
         let caller = broker.caller(Identity::Anonymous, address, Listener::Admin);
         Some(Arc::new(Self::new(broker, caller)))
+    }
+
+    fn authorize_status(&self) -> Result<(), AdminError> {
+        self.authorize(GetStatus).map(|_| ())
     }
 
     fn status(&self) -> watch::Receiver<Arc<RaftStatus>> {
@@ -206,9 +244,9 @@ impl AdminOps for Admin {
 
     fn topic(&self, topic: String) -> BoxFuture<'_, Result<Option<TopicConfig>, AdminError>> {
         Box::pin(async move {
+            let get = self.authorize(GetTopic { topic: &topic })?;
             self.check_leads().await?;
-            let state = self.broker.machine.state();
-            Ok(state.topic(&topic).map(|topic| topic.config.clone()))
+            Ok(self.broker.metadata.get_topic(get))
         })
     }
 
@@ -217,27 +255,39 @@ impl AdminOps for Admin {
         group: String,
     ) -> BoxFuture<'_, Result<Option<SubscriptionGroupConfig>, AdminError>> {
         Box::pin(async move {
+            let get = self.authorize(GetGroup {
+                group: &group,
+                or_default: false,
+            })?;
             self.check_leads().await?;
-            let state = self.broker.machine.state();
-            Ok(state.group(&group).map(|group| (**group).clone()))
+            let config = self.broker.metadata.get_group(get);
+            Ok(config.map(Arc::unwrap_or_clone))
         })
     }
 
     fn carry_out(&self, request: RemotingCommand) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
             self.check_leads().await?;
-            match server::call(&self.broker, self.caller.clone(), request).await {
-                Some(answer) => judge_answer(answer),
-                None => Err(AdminError::Unavailable(
-                    "the request was not answered".to_owned(),
-                )),
-            }
+            self.dispatch(request).await
+        })
+    }
+
+    fn change_metadata(&self, change: MetadataChange) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            self.check_leads().await?;
+            // A deletion takes several log entries. In its own task it is completed even if the call is dropped.
+            let applied = tokio::spawn(self.clone().apply(change));
+            applied.await.map_err(|_| unanswered())?
         })
     }
 
     fn forget_route<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if self.broker.forget_route(topic).await != Some(true) {
+            // A caller that is denied here could not delete the topic either.
+            let Ok(forget) = self.authorize(ForgetRoute { topic }) else {
+                return;
+            };
+            if self.broker.metadata.forget_route(forget).await != Some(true) {
                 tracing::info!(
                     topic,
                     "the route of the topic stays: other broker names have the topic, or may have it"
@@ -300,9 +350,22 @@ fn judge_answer(answer: RemotingCommand) -> Result<(), AdminError> {
     let remark = answer.remark.unwrap_or_default();
     match ResponseCode(answer.code) {
         ResponseCode::SUCCESS => Ok(()),
-        ResponseCode::INVALID_PARAMETER => Err(AdminError::Invalid(remark)),
-        code => Err(AdminError::Unavailable(format!("{remark} ({code})"))),
+        code => Err(judge_refusal(Refusal::new(code, remark))),
     }
+}
+
+/// Gives a refused change the same error whether this node or another one has refused it.
+fn judge_refusal(Refusal { code, remark }: Refusal) -> AdminError {
+    match code {
+        ResponseCode::INVALID_PARAMETER => AdminError::Invalid(remark),
+        ResponseCode::NO_PERMISSION => AdminError::permission_denied(remark),
+        code => AdminError::Unavailable(format!("{remark} ({code})")),
+    }
+}
+
+/// The process is stopping.
+fn unanswered() -> AdminError {
+    AdminError::Unavailable("the request was not answered".to_owned())
 }
 
 /// Returns an error if something has been stuck for so long that only a restart can help. A lost quorum does
@@ -334,6 +397,8 @@ mod tests {
         assert_eq!(answer(ResponseCode::SUCCESS), Ok(()));
         let invalid = AdminError::Invalid("why".to_owned());
         assert_eq!(answer(ResponseCode::INVALID_PARAMETER), Err(invalid));
+        let denied = answer(ResponseCode::NO_PERMISSION).unwrap_err();
+        assert!(denied.is_permission_denied());
         let away = AdminError::Unavailable("why (14 SERVICE_NOT_AVAILABLE)".to_owned());
         assert_eq!(answer(ResponseCode::SERVICE_NOT_AVAILABLE), Err(away));
     }

@@ -11,6 +11,7 @@ use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
 use thiserror::Error;
 use tokio::sync::watch;
 
+use super::change::MetadataChange;
 use crate::config::Followed;
 use crate::metrics::{LogReading, NameReading};
 use crate::status::{Member, RaftStatus};
@@ -24,6 +25,11 @@ pub trait AdminOps: Send + Sync {
     /// HTTP port asks for each request, except for probes.
     fn for_peer(&self, _address: SocketAddr) -> Option<Arc<dyn AdminOps>> {
         None
+    }
+
+    /// Fails if the caller may not read the status and the metrics of this node.
+    fn authorize_status(&self) -> Result<(), AdminError> {
+        Ok(())
     }
 
     /// The newest status of this node. The sender stays alive as long as the node runs.
@@ -93,6 +99,11 @@ pub trait AdminOps: Send + Sync {
     /// Executes a request of RocketMQ's tools that changes topics or groups, if this node leads. If another
     /// node takes over meanwhile, that one executes it.
     fn carry_out(&self, request: RemotingCommand) -> BoxFuture<'_, Result<(), AdminError>>;
+
+    /// Changes a topic or a group, on the terms of [`carry_out`](Self::carry_out), which it calls by default.
+    fn change_metadata(&self, change: MetadataChange) -> BoxFuture<'_, Result<(), AdminError>> {
+        self.carry_out(change.into_request())
+    }
 
     /// Asks the name servers to forget a topic's route, unless another broker name has the topic.
     fn forget_route<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, ()>;

@@ -6,6 +6,7 @@
 mod adapter;
 mod admin;
 mod browsers;
+mod change;
 mod drain;
 mod listener;
 mod promotion;
@@ -22,10 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{ConnectInfo, FromRequestParts, State};
+use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::middleware::from_fn;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post_service};
 use axum::serve::ListenerExt as _;
 use prometheus::TEXT_FORMAT;
@@ -36,6 +38,7 @@ use tokio::sync::{oneshot, watch};
 
 pub(crate) use self::adapter::Admin;
 pub use self::admin::{AdminError, AdminOps, DrainStatus, LogEnd, Promotion};
+pub use self::change::MetadataChange;
 pub(crate) use self::startup::StartupServer;
 
 use self::listener::HttpListener;
@@ -96,6 +99,29 @@ struct Shared {
     metrics: Arc<Metrics>,
 }
 
+/// [`Shared`] for a client that may read the status and the metrics. Other clients get 403.
+struct StatusReader(Shared);
+
+impl FromRequestParts<Shared> for StatusReader {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, shared: &Shared) -> Result<Self, Response> {
+        let peer = ConnectInfo::<SocketAddr>::from_request_parts(parts, shared).await;
+        let ConnectInfo(peer) = peer.map_err(IntoResponse::into_response)?;
+        let admin = shared.admin.as_ref().map(|admin| for_peer(admin, peer));
+        if let Some(Err(error)) = admin.as_ref().map(|admin| admin.authorize_status()) {
+            return Err((StatusCode::FORBIDDEN, format!("{error}\n")).into_response());
+        }
+        let metrics = Arc::clone(&shared.metrics);
+        Ok(Self(Shared { admin, metrics }))
+    }
+}
+
+/// Returns the operations as the client at `peer` may use them.
+fn for_peer(ops: &Arc<dyn AdminOps>, peer: SocketAddr) -> Arc<dyn AdminOps> {
+    ops.for_peer(peer).unwrap_or_else(|| Arc::clone(ops))
+}
+
 fn router(
     admin: Option<Arc<dyn AdminOps>>,
     metrics: Arc<Metrics>,
@@ -116,7 +142,7 @@ fn router(
     router.with_state(Shared { admin, metrics })
 }
 
-async fn show_metrics(State(shared): State<Shared>) -> Response {
+async fn show_metrics(StatusReader(shared): StatusReader) -> Response {
     let names = match &shared.admin {
         Some(admin) => Some(admin.names().await),
         None => None,
@@ -191,7 +217,7 @@ struct StatusAnswer<'a> {
     disk_full: bool,
 }
 
-async fn show_status(State(shared): State<Shared>) -> Response {
+async fn show_status(StatusReader(shared): StatusReader) -> Response {
     let Some(admin) = shared.admin else {
         return StatusCode::NOT_FOUND.into_response();
     };

@@ -1,10 +1,12 @@
 //! The admin gRPC service: converts between protobuf and [`AdminOps`].
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::extract::ConnectInfo;
 use futures::stream::{self, Stream, StreamExt as _};
 use raftmq_api::admin;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -14,7 +16,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::admin::{AdminError, AdminOps};
 use super::listener::IDLE_TIMEOUT;
-use super::{drain, promotion, stopped, topics};
+use super::{drain, for_peer, promotion, stopped, topics};
 use crate::status::{Member, PeerProgress, RaftRole, RaftStatus};
 
 /// Limits of the interval between two messages of a status stream. The upper one keeps the connection clear
@@ -63,6 +65,21 @@ impl AdminService {
             stopping,
         }
     }
+
+    /// Returns the operations as the sender of `request` may use them.
+    fn ops_for<T>(&self, request: &Request<T>) -> Result<Arc<dyn AdminOps>, Status> {
+        let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
+        let peer = peer.ok_or_else(|| Status::internal("the client's address is unknown"))?;
+        Ok(for_peer(&self.ops, peer.0))
+    }
+
+    /// Like [`Self::ops_for`], for a sender that may read the status.
+    fn status_ops_for<T>(&self, request: &Request<T>) -> Result<Arc<dyn AdminOps>, Status> {
+        let ops = self.ops_for(request)?;
+        ops.authorize_status()
+            .map_err(|error| to_grpc_status(&error))?;
+        Ok(ops)
+    }
 }
 
 #[tonic::async_trait]
@@ -73,11 +90,12 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::WatchStatusRequest>,
     ) -> Result<Response<Self::WatchStatusStream>, Status> {
+        let ops = self.status_ops_for(&request)?;
         let Ok(permit) = Arc::clone(&self.streams).try_acquire_owned() else {
             return Err(Status::resource_exhausted("too many status streams"));
         };
         let feed = StatusFeed::new(
-            Arc::clone(&self.ops),
+            ops,
             self.stopping.clone(),
             progress_interval(request.get_ref().progress_interval_ms),
             permit,
@@ -91,19 +109,21 @@ impl admin::admin_server::Admin for AdminService {
 
     async fn get_status(
         &self,
-        _request: Request<admin::GetStatusRequest>,
+        request: Request<admin::GetStatusRequest>,
     ) -> Result<Response<admin::NodeStatus>, Status> {
-        let status = Arc::clone(&self.ops.status().borrow());
-        Ok(Response::new(to_message(&status, &*self.ops)))
+        let ops = self.status_ops_for(&request)?;
+        let status = Arc::clone(&ops.status().borrow());
+        Ok(Response::new(to_message(&status, &*ops)))
     }
 
     async fn transfer_leader(
         &self,
         request: Request<admin::TransferLeaderRequest>,
     ) -> Result<Response<admin::TransferLeaderResponse>, Status> {
+        let ops = self.ops_for(&request)?;
         let to = Some(request.get_ref().to).filter(|to| *to != 0);
         tracing::info!(?to, "transfer leader: asked");
-        finish("transfer leader", self.ops.transfer_leader(to)).await?;
+        finish("transfer leader", ops.transfer_leader(to)).await?;
         Ok(Response::new(admin::TransferLeaderResponse {}))
     }
 
@@ -111,6 +131,7 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::AddLearnerRequest>,
     ) -> Result<Response<admin::AddLearnerResponse>, Status> {
+        let ops = self.ops_for(&request)?;
         let admin::AddLearnerRequest {
             id,
             address,
@@ -128,7 +149,7 @@ impl admin::admin_server::Admin for AdminService {
             address,
             incarnation,
         } = member;
-        let added = self.ops.add_learner(id, address, incarnation);
+        let added = ops.add_learner(id, address, incarnation);
         finish("add learner", added).await?;
         Ok(Response::new(admin::AddLearnerResponse {}))
     }
@@ -137,6 +158,7 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::FormGroupRequest>,
     ) -> Result<Response<admin::FormGroupResponse>, Status> {
+        let ops = self.ops_for(&request)?;
         let admin::FormGroupRequest {
             incarnation,
             members,
@@ -149,7 +171,7 @@ impl admin::admin_server::Admin for AdminService {
         }
         check_incarnation(&incarnation).map_err(Status::invalid_argument)?;
         tracing::info!(incarnation, ?members, "form group: asked");
-        let formed = self.ops.form_group(incarnation, members);
+        let formed = ops.form_group(incarnation, members);
         let already_formed = finish("form group", formed).await?;
         Ok(Response::new(admin::FormGroupResponse { already_formed }))
     }
@@ -158,6 +180,7 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::ChangeMembershipRequest>,
     ) -> Result<Response<admin::ChangeMembershipResponse>, Status> {
+        let ops = self.ops_for(&request)?;
         let admin::ChangeMembershipRequest {
             voters,
             expected_voters,
@@ -169,7 +192,7 @@ impl admin::admin_server::Admin for AdminService {
             ids => Some(check_voters(ids).map_err(Status::invalid_argument)?),
         };
         tracing::info!(?voters, ?expected, force, "change membership: asked");
-        let changed = self.ops.change_membership(voters, expected, force);
+        let changed = ops.change_membership(voters, expected, force);
         finish("change membership", changed).await?;
         Ok(Response::new(admin::ChangeMembershipResponse {}))
     }
@@ -178,25 +201,28 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::RemoveLearnerRequest>,
     ) -> Result<Response<admin::RemoveLearnerResponse>, Status> {
+        let ops = self.ops_for(&request)?;
         let id = request.get_ref().id;
         check_voters(&[id]).map_err(|_| Status::invalid_argument("id must be 1 or more"))?;
         tracing::info!(id, "remove learner: asked");
-        finish("remove learner", self.ops.remove_learner(id)).await?;
+        finish("remove learner", ops.remove_learner(id)).await?;
         Ok(Response::new(admin::RemoveLearnerResponse {}))
     }
 
     async fn get_promotion(
         &self,
-        _request: Request<admin::GetPromotionRequest>,
+        request: Request<admin::GetPromotionRequest>,
     ) -> Result<Response<admin::GetPromotionResponse>, Status> {
-        promotion::look(&*self.ops).await.map(Response::new)
+        let ops = self.ops_for(&request)?;
+        promotion::look(&*ops).await.map(Response::new)
     }
 
     async fn promote(
         &self,
         request: Request<admin::PromoteRequest>,
     ) -> Result<Response<admin::PromoteResponse>, Status> {
-        let promoted = promotion::promote(&*self.ops, request.into_inner()).await;
+        let ops = self.ops_for(&request)?;
+        let promoted = promotion::promote(&*ops, request.into_inner()).await;
         promoted.map(Response::new)
     }
 
@@ -204,7 +230,8 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::SetDrainRequest>,
     ) -> Result<Response<admin::SetDrainResponse>, Status> {
-        let set = drain::set(&*self.ops, request.into_inner()).await;
+        let ops = self.ops_for(&request)?;
+        let set = drain::set(&*ops, request.into_inner()).await;
         set.map(Response::new)
     }
 
@@ -212,7 +239,8 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::GetTopicRequest>,
     ) -> Result<Response<admin::GetTopicResponse>, Status> {
-        let got = topics::get_topic(&*self.ops, request.into_inner()).await;
+        let ops = self.ops_for(&request)?;
+        let got = topics::get_topic(&*ops, request.into_inner()).await;
         got.map(Response::new)
     }
 
@@ -220,7 +248,8 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::PutTopicRequest>,
     ) -> Result<Response<admin::PutTopicResponse>, Status> {
-        let put = topics::put_topic(&*self.ops, request.into_inner()).await;
+        let ops = self.ops_for(&request)?;
+        let put = topics::put_topic(&*ops, request.into_inner()).await;
         put.map(Response::new)
     }
 
@@ -228,7 +257,8 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::DeleteTopicRequest>,
     ) -> Result<Response<admin::DeleteTopicResponse>, Status> {
-        let deleted = topics::delete_topic(&*self.ops, request.into_inner()).await;
+        let ops = self.ops_for(&request)?;
+        let deleted = topics::delete_topic(&*ops, request.into_inner()).await;
         deleted.map(Response::new)
     }
 
@@ -236,7 +266,8 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::GetSubscriptionGroupRequest>,
     ) -> Result<Response<admin::GetSubscriptionGroupResponse>, Status> {
-        let got = topics::get_group(&*self.ops, request.into_inner()).await;
+        let ops = self.ops_for(&request)?;
+        let got = topics::get_group(&*ops, request.into_inner()).await;
         got.map(Response::new)
     }
 
@@ -244,7 +275,8 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::PutSubscriptionGroupRequest>,
     ) -> Result<Response<admin::PutSubscriptionGroupResponse>, Status> {
-        let put = topics::put_group(&*self.ops, request.into_inner()).await;
+        let ops = self.ops_for(&request)?;
+        let put = topics::put_group(&*ops, request.into_inner()).await;
         put.map(Response::new)
     }
 
@@ -252,7 +284,8 @@ impl admin::admin_server::Admin for AdminService {
         &self,
         request: Request<admin::DeleteSubscriptionGroupRequest>,
     ) -> Result<Response<admin::DeleteSubscriptionGroupResponse>, Status> {
-        let deleted = topics::delete_group(&*self.ops, request.into_inner()).await;
+        let ops = self.ops_for(&request)?;
+        let deleted = topics::delete_group(&*ops, request.into_inner()).await;
         deleted.map(Response::new)
     }
 }
@@ -343,6 +376,7 @@ pub(super) async fn finish<T>(
 
 pub(super) fn to_grpc_status(error: &AdminError) -> Status {
     let code = match error {
+        _ if error.is_permission_denied() => Code::PermissionDenied,
         AdminError::NotLeader { .. } | AdminError::Precondition(_) => Code::FailedPrecondition,
         AdminError::Invalid(_) => Code::InvalidArgument,
         AdminError::Busy(_) => Code::Aborted,

@@ -1,5 +1,6 @@
 //! Tests the HTTP port over a free port of the loopback interface.
 
+mod callers;
 mod fake_raft;
 
 use std::collections::BTreeSet;

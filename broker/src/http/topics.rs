@@ -1,17 +1,16 @@
-//! Topics and subscription groups in the admin service. Translates protobuf to RocketMQ's own requests, so
-//! that both ports accept and refuse the same changes.
+//! Topics and subscription groups in the admin service. It calls the same service as RocketMQ's requests, so that
+//! both ports accept and refuse the same changes.
 
 use raftmq_api::admin;
 use raftmq_remoting::body::{
-    self, CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, SubscriptionGroupConfig,
+    CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, SubscriptionGroupConfig,
     TopicConfig,
 };
 use raftmq_remoting::name::{self, NameError};
-use raftmq_remoting::{RemotingCommand, RequestCode};
-use serde_json::json;
 use tonic::Status;
 
 use super::admin::AdminOps;
+use super::change::MetadataChange;
 use super::service::{finish, to_grpc_status};
 
 /// Queues of a new topic. Source: `mqadmin updateTopic`.
@@ -47,9 +46,8 @@ pub(super) async fn put_topic(
     let present = present.map_err(|error| to_grpc_status(&error))?;
     let present = present.unwrap_or_else(|| TopicConfig::new(topic, QUEUES_DEFAULT, PERM_DEFAULT));
     let changed = changed_topic(present, config.unwrap_or_default());
-    let request = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST)
-        .with_body(body::encode(&json!({"topicConfigList": [changed]})));
-    finish("put topic", ops.carry_out(request)).await?;
+    let change = MetadataChange::PutTopic(changed);
+    finish("put topic", ops.change_metadata(change)).await?;
     Ok(admin::PutTopicResponse {})
 }
 
@@ -92,9 +90,8 @@ pub(super) async fn put_group(
     let present = present.map_err(|error| to_grpc_status(&error))?;
     let present = present.unwrap_or_else(|| SubscriptionGroupConfig::new(group));
     let changed = changed_group(present, config.unwrap_or_default());
-    let request = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
-        .with_body(body::encode(&changed));
-    finish("put subscription group", ops.carry_out(request)).await?;
+    let change = MetadataChange::PutGroup(changed);
+    finish("put subscription group", ops.change_metadata(change)).await?;
     Ok(admin::PutSubscriptionGroupResponse {})
 }
 
@@ -106,10 +103,8 @@ pub(super) async fn delete_group(
     check(name::check_group(&group))?;
     tracing::info!(group, "delete subscription group: asked");
     let deleted = async {
-        let request = RemotingCommand::request(RequestCode::DELETE_SUBSCRIPTIONGROUP)
-            .with_ext("groupName", &group)
-            .with_ext("cleanOffset", true);
-        ops.carry_out(request).await?;
+        let change = MetadataChange::DeleteGroup(group.clone());
+        ops.change_metadata(change).await?;
         remove_topic(ops, &name::retry_topic(&group)).await?;
         remove_topic(ops, &name::dlq_topic(&group)).await
     };
@@ -124,14 +119,13 @@ fn check(checked: Result<(), NameError>) -> Result<(), Status> {
 
 /// Deletes a topic here and at the name servers, which would otherwise keep its route.
 async fn remove_topic(ops: &dyn AdminOps, topic: &str) -> Result<(), super::AdminError> {
-    let request =
-        RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER).with_ext("topic", topic);
-    ops.carry_out(request).await?;
+    let change = MetadataChange::DeleteTopic(topic.to_owned());
+    ops.change_metadata(change).await?;
     ops.forget_route(topic).await;
     Ok(())
 }
 
-/// Applies `change` to `present`. Its attributes are sent as changes, as the request requires.
+/// Applies `change` to `present`. Its attributes are marked as changes, as the service requires.
 fn changed_topic(present: TopicConfig, change: admin::TopicConfig) -> TopicConfig {
     let attributes = change.attributes.into_iter();
     TopicConfig {

@@ -4,6 +4,7 @@
 pub(crate) mod clients;
 pub(crate) mod log;
 pub(crate) mod registry;
+mod settings;
 
 use std::{net::SocketAddr, sync::Arc};
 

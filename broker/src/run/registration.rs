@@ -14,16 +14,15 @@ use std::{
 };
 
 use raftmq_remoting::{
-    body::{PERM_WRITE, RegisterBrokerBody, TopicConfig},
+    body::{PERM_WRITE, RegisterBrokerBody, TopicConfig, TopicConfigSerializeWrapper},
     name,
 };
+use raftmq_service::settings::BrokerName;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
     broker::Broker,
     config::BrokerConfig,
-    equal_keys::{BrokerName, until_name_is},
-    handler::topic,
     limits::NAMESRV_TOPICS_PAUSE,
     namesrv::{
         Announcements, LEADER_BROKER_ID, ReadTopics, RegisteredRole, Registrar, RegistrarInput,
@@ -55,14 +54,14 @@ pub(super) async fn register(
         tokio::select! {
             biased;
             _ = stopping.wait_for(|stop| *stop) => return,
-            () = until_name_is(&broker.node, BrokerName::Shared) => {}
+            () = broker.settings.until_name_is(BrokerName::Shared) => {}
         }
         let (withdraw, withdrawing) = watch::channel(false);
         let registrar = start(&config, &broker, &net, &input, &withdrawing, &broker.told);
         tokio::select! {
             biased;
             _ = stopping.wait_for(|stop| *stop) => {}
-            () = until_name_is(&broker.node, BrokerName::Different) => {}
+            () = broker.settings.until_name_is(BrokerName::Different) => {}
         }
         withdraw.send_replace(true);
         registrar.stopped().await;
@@ -253,18 +252,24 @@ impl Appearance {
             broker_address,
             address_is_shared: is_leader && config.addresses.leader_service_address.is_some(),
             role_epoch: role.term,
-            allowed_perm: topic::allowed_perm(broker, &broker.machine.state()),
+            allowed_perm: broker.metadata.registered_perm(),
         })
     }
 
     fn topics(self, broker: &Broker) -> RegisterBrokerBody {
-        let mut body = topic::topics_wrapper(broker);
+        let mut topics = broker.metadata.registered_topics();
         if self == Self::SendOnly {
-            let table = &mut body.topic_config_serialize_wrapper.topic_config_table;
+            let table = &mut topics.rows;
             table.retain(|topic, _| has_producers(topic));
             table.values_mut().for_each(take_reads_away);
         }
-        body
+        RegisterBrokerBody {
+            filter_server_list: Vec::new(),
+            topic_config_serialize_wrapper: TopicConfigSerializeWrapper {
+                data_version: topics.version,
+                topic_config_table: topics.rows,
+            },
+        }
     }
 
     /// Records the changes since the last call. Returns false if a topic may have been deleted, which such a
@@ -275,7 +280,7 @@ impl Appearance {
         if newest == before {
             return true;
         }
-        let mut put = names.and_then(|names| topic::registered_configs(broker, &names));
+        let mut put = names.and_then(|names| broker.metadata.registered_configs(&names));
         if let Some(put) = put.as_mut().filter(|_| self == Self::SendOnly) {
             put.retain(|config| has_producers(&config.topic_name));
             put.iter_mut().for_each(take_reads_away);

@@ -10,7 +10,6 @@ use futures::future::BoxFuture;
 use raftmq_service::{
     membership::{formation, levels},
     node::Node,
-    offsets::commits::OffsetCommits,
     replication,
     stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
     storage::{disk_space, scrub},
@@ -22,10 +21,8 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-use super::{disk_watch, reload};
-use crate::{
-    broker::Broker, drain, equal_keys, ha::relocation, handler, retention, successor, transactions,
-};
+use super::disk_watch;
+use crate::{broker::Broker, drain, ha::relocation, retention, successor, transactions};
 
 /// Tasks that are cancelled when the process stops.
 struct Tasks(JoinSet<()>);
@@ -64,7 +61,6 @@ pub(super) fn background_tasks(broker: &Broker, disk: &Arc<dyn Disk>) -> JoinSet
         timers: upcoming(),
     };
     tasks.spawn(drain::run(Arc::clone(&broker.drain), backlog));
-    tasks.spawn(equal_keys::run(node()));
     let clean_asked = Arc::clone(&broker.clean_asked);
     tasks.spawn(retention::run(node(), upcoming(), clean_asked));
     tasks.spawn(disk_space::run(node()));
@@ -74,36 +70,11 @@ pub(super) fn background_tasks(broker: &Broker, disk: &Arc<dyn Disk>) -> JoinSet
     tasks.spawn(Arc::clone(&broker.clients).run());
     tasks.spawn(sample_stats(node(), stats()));
     tasks.spawn(disk_watch::run(node()));
-    tasks.spawn(reload::run(node()));
+    tasks.spawn(Arc::clone(&broker.settings).run());
     tasks.spawn(Arc::clone(&broker.history).run(node(), stats()));
-    tasks.spawn(create_system_topics(node(), commits()));
+    let set_level = |node: Arc<Node>| async move { levels::set_initial(&node).await };
+    tasks.spawn(Arc::clone(&broker.metadata).run(set_level));
     tasks.0
-}
-
-/// Creates the system topics on each new leader, and updates them to its configuration.
-async fn create_system_topics(node: Arc<Node>, commits: Arc<OffsetCommits>) {
-    let consensus = &node.consensus;
-    let mut role = consensus.role();
-    let mut changes = node.live_config.changes();
-    loop {
-        if role.wait_for(|role| role.serving).await.is_err() {
-            return;
-        }
-        changes.borrow_and_update();
-        levels::set_initial(&node).await;
-        handler::topic::create_system_topics(&node).await;
-        tokio::select! {
-            biased;
-            ended = role.wait_for(|role| !role.serving) => {
-                if ended.is_err() {
-                    return;
-                }
-            }
-            // Never fails: `node`, which is held here, owns the sender.
-            _ = changes.changed() => continue,
-        }
-        commits.keep_only(node.serving_term());
-    }
 }
 
 async fn sample_stats(node: Arc<Node>, stats: Arc<Stats>) {

@@ -1,1 +1,167 @@
-//! Reads and changes a broker's configuration.
+//! The configuration of this broker while it runs, and cleaning ahead of the configured hours.
+
+mod equal_keys;
+mod reload;
+
+use std::{sync::Arc, time::Duration};
+
+use raftmq_config::{ChangeError, Entry, Properties};
+use tokio::sync::Notify;
+
+pub use self::equal_keys::{BrokerName, SettingsPeers};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    error::{Cause, Error},
+    node::{Node, disk_queue::DiskQueue, live_config::ConfigVersion},
+    storage::disk_space,
+};
+
+/// Timeout for a change of the configuration file, with the wait for earlier ones.
+const CONFIG_UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Reads the configuration.
+#[derive(Debug)]
+pub struct GetConfig;
+
+impl Operation for GetConfig {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Get)]
+    }
+}
+
+/// The configuration in force.
+#[derive(Debug)]
+pub struct CurrentConfig {
+    pub version: ConfigVersion,
+    /// All keys, defaults included, in properties format.
+    pub properties: String,
+}
+
+/// Changes configuration keys, also in the file, so that they survive a restart. Affects only this broker: each has
+/// its own file.
+#[derive(Debug)]
+pub struct UpdateConfig {
+    pub wanted: Properties,
+}
+
+impl Operation for UpdateConfig {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Update)]
+    }
+}
+
+/// Deletes what is no longer needed.
+#[derive(Debug)]
+pub enum Clean {
+    /// Otherwise they are deleted in the hours of `deleteWhen`.
+    ExpiredSegments,
+    /// Consume queues that have expired or have no topic.
+    UnusedQueues,
+}
+
+impl Operation for Clean {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Update)]
+    }
+}
+
+/// Reads and changes the configuration, follows its files, and compares it with the leader's.
+#[derive(Debug)]
+pub struct SettingsService {
+    node: Arc<Node>,
+    peers: Arc<dyn SettingsPeers>,
+    /// Changes that clients ask for. Each writes the file.
+    updates: DiskQueue,
+    /// Wakes retention.
+    clean_asked: Arc<Notify>,
+}
+
+impl SettingsService {
+    pub fn new(node: Arc<Node>, peers: Arc<dyn SettingsPeers>, clean_asked: Arc<Notify>) -> Self {
+        Self {
+            node,
+            peers,
+            updates: DiskQueue::new(1, CONFIG_UPDATE_TIMEOUT),
+            clean_asked,
+        }
+    }
+
+    /// Follows the files and compares keys with each new leader, for as long as the process runs.
+    pub async fn run(self: Arc<Self>) {
+        futures::future::join(
+            reload::run(Arc::clone(&self.node)),
+            self.compare_with_leaders(),
+        )
+        .await;
+    }
+
+    pub fn get_config(&self, _: Authorized<'_, GetConfig>) -> CurrentConfig {
+        CurrentConfig {
+            version: self.node.live_config.version(),
+            properties: self.node.config().summary(),
+        }
+    }
+
+    pub async fn update_config(&self, request: Authorized<'_, UpdateConfig>) -> Result<(), Error> {
+        let UpdateConfig { wanted } = request.into_inner();
+        let node = Arc::clone(&self.node);
+        let update = self.updates.run(move || {
+            change_config(&node, &wanted)?;
+            // The thresholds for refusing sends may have changed.
+            disk_space::look(&node);
+            Ok(())
+        });
+        update.await.map_err(|error| {
+            let text =
+                format!("{error}; getBrokerConfig shows whether the change has taken effect");
+            Error::new(Cause::OutcomeUnknown, text)
+        })?
+    }
+
+    /// Returns before anything is deleted, as RocketMQ does.
+    pub fn clean(&self, request: Authorized<'_, Clean>) {
+        match request.into_inner() {
+            Clean::ExpiredSegments => self.clean_asked.notify_one(),
+            // They are cleaned up automatically.
+            Clean::UnusedQueues => {}
+        }
+    }
+}
+
+fn change_config(node: &Node, wanted: &Properties) -> Result<(), Error> {
+    node.live_config.change(|present| {
+        let black_list = &present.config_black_list;
+        if wanted
+            .entries
+            .iter()
+            .any(|entry| black_list.contains(&entry.key))
+        {
+            let text = "Can not update config in black list.";
+            return Err(Error::new(Cause::Forbidden, text));
+        }
+        let (changed, warnings) = present.changed(wanted)?;
+        for warning in warnings {
+            tracing::warn!("{warning}");
+        }
+        if changed == *present {
+            return Ok(None);
+        }
+        present.source.keep(wanted)?;
+        for Entry { key, value, .. } in &wanted.entries {
+            tracing::info!(key, value, "configuration changed");
+        }
+        Ok(Some(changed))
+    })
+}
+
+impl From<ChangeError> for Error {
+    fn from(error: ChangeError) -> Self {
+        let cause = match error {
+            ChangeError::AtStart(_) | ChangeError::Argument(_) => Cause::Forbidden,
+            ChangeError::Wrong(_) => Cause::InvalidArgument,
+            ChangeError::NoFile => Cause::FeatureDisabled,
+            ChangeError::File { .. } => Cause::Storage,
+        };
+        Self::new(cause, error.to_string())
+    }
+}

@@ -1,6 +1,7 @@
 //! A fake Raft group for the HTTP port.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,6 +19,9 @@ use crate::status::{Member, RaftStatus, sample};
 pub(super) struct FakeRaft {
     status: watch::Sender<Arc<RaftStatus>>,
     pub(super) asked: Mutex<Vec<String>>,
+    pub(super) peers: Mutex<Vec<SocketAddr>>,
+    /// Serves the clients instead, if set.
+    pub(super) for_clients: Mutex<Option<Arc<dyn AdminOps>>>,
     pub(super) stuck: Mutex<Option<String>>,
     pub(super) answer: Mutex<Result<(), AdminError>>,
 }
@@ -27,6 +31,8 @@ impl FakeRaft {
         Arc::new(Self {
             status: watch::Sender::new(Arc::new(sample::leader())),
             asked: Mutex::new(Vec::new()),
+            peers: Mutex::default(),
+            for_clients: Mutex::default(),
             stuck: Mutex::new(None),
             answer: Mutex::new(Ok(())),
         })
@@ -44,6 +50,18 @@ impl FakeRaft {
 }
 
 impl AdminOps for FakeRaft {
+    fn for_peer(&self, address: SocketAddr) -> Option<Arc<dyn AdminOps>> {
+        self.peers.lock().unwrap().push(address);
+        self.for_clients.lock().unwrap().clone()
+    }
+
+    fn authorize_status(&self) -> Result<(), AdminError> {
+        let error = self.answer.lock().unwrap().clone().err();
+        error
+            .filter(AdminError::is_permission_denied)
+            .map_or(Ok(()), Err)
+    }
+
     fn status(&self) -> watch::Receiver<Arc<RaftStatus>> {
         self.status.subscribe()
     }

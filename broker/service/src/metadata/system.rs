@@ -1,33 +1,89 @@
 //! System topics: created by a new leader and protected against changes by clients.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use raftmq_remoting::{ResponseCode, body::TopicConfig, name};
-use raftmq_service::node::Node;
+use raftmq_remoting::{
+    body::{PERM_INHERIT, TopicConfig},
+    name,
+};
 use raftmq_state::{Command, State, limits::QUEUES_PER_TOPIC_MAX};
 use tokio::time::sleep;
 
-use super::{PERM_ALL, PERM_READ_WRITE};
-use crate::handler::{Refusal, propose};
+use super::MetadataService;
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    catalog::PERM_READ_WRITE,
+    error::{Cause, Error},
+    node::Node,
+};
 
+/// All permission bits.
+pub(super) const PERM_ALL: i32 = PERM_READ_WRITE | PERM_INHERIT;
 /// Number of RocketMQ's delay levels; the schedule topic has a queue for each.
 const SCHEDULE_QUEUES: usize = 18;
 /// Delay before retrying to create the system topics.
 const CREATE_RETRY: Duration = Duration::from_secs(1);
 
+/// Reads the names of the system topics.
+#[derive(Debug)]
+pub struct ListSystemTopics;
+
+impl Operation for ListSystemTopics {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::List)]
+    }
+}
+
+impl MetadataService {
+    pub fn list_system_topics(&self, _: Authorized<'_, ListSystemTopics>) -> BTreeSet<String> {
+        let own = system_topic_configs(&self.node).into_iter();
+        let fixed = name::system_topics()
+            .iter()
+            .map(|topic| (*topic).to_owned());
+        own.map(|config| config.topic_name).chain(fixed).collect()
+    }
+
+    /// Creates the system topics on each new leader, and updates them to its configuration. Waits for `prepare`
+    /// first, because a new group must get its feature level before its first topic.
+    pub async fn run<F: Future<Output = ()>>(self: Arc<Self>, prepare: impl Fn(Arc<Node>) -> F) {
+        let node = &self.node;
+        let mut role = node.consensus.role();
+        let mut changes = node.live_config.changes();
+        loop {
+            if role.wait_for(|role| role.serving).await.is_err() {
+                return;
+            }
+            changes.borrow_and_update();
+            prepare(Arc::clone(node)).await;
+            create_system_topics(node).await;
+            tokio::select! {
+                biased;
+                ended = role.wait_for(|role| !role.serving) => {
+                    if ended.is_err() {
+                        return;
+                    }
+                }
+                // Never fails: `node`, which is held here, owns the sender.
+                _ = changes.changed() => continue,
+            }
+            self.commits.keep_only(node.serving_term());
+        }
+    }
+}
+
 /// Creates the missing system topics. Called by a new leader and after configuration changes;
 /// retries until they exist or this node is no longer the leader.
-pub(crate) async fn create_system_topics(node: &Node) {
+async fn create_system_topics(node: &Node) {
     while node.is_serving() {
         let wanted = system_topic_configs(node);
         let missing = missing(&node.machine.state(), wanted);
         // Proposed together to share a log entry.
         let proposals = missing.into_iter();
-        let proposals = proposals.map(|command| propose(node, command));
+        let proposals = proposals.map(|command| node.propose(command));
         match futures::future::try_join_all(proposals).await {
             Ok(_) => return,
-            Err(refusal) => {
-                tracing::warn!(remark = refusal.remark, "failed to create system topics");
+            Err(error) => {
+                tracing::warn!(%error, "failed to create system topics");
             }
         }
         sleep(CREATE_RETRY).await;
@@ -62,7 +118,7 @@ pub(super) fn missing(state: &State, wanted: Vec<TopicConfig>) -> Vec<Command> {
 }
 
 /// Returns the system topics of this broker, with RocketMQ's queue counts and permissions.
-pub(super) fn system_topic_configs(node: &Node) -> Vec<TopicConfig> {
+fn system_topic_configs(node: &Node) -> Vec<TopicConfig> {
     let config = node.config();
     let cluster = &config.cluster_name;
     let levels = config.message_delay_levels.len().max(SCHEDULE_QUEUES);
@@ -108,7 +164,7 @@ pub(super) fn system_topic_configs(node: &Node) -> Vec<TopicConfig> {
 }
 
 /// Refuses to change or delete a system topic.
-pub(super) fn refuse_system_topic(node: &Node, topic: &str) -> Result<(), Refusal> {
+pub(super) fn refuse_system_topic(node: &Node, topic: &str) -> Result<(), Error> {
     let config = node.config();
     let own = [
         &config.cluster_name,
@@ -118,8 +174,8 @@ pub(super) fn refuse_system_topic(node: &Node, topic: &str) -> Result<(), Refusa
     let is_own = own.iter().any(|system| *system == topic)
         || *topic == name::reply_topic(&config.cluster_name);
     if is_own || name::is_system_topic(topic) {
-        let remark = format!("The topic[{topic}] is conflict with system topic.");
-        return Err(Refusal::new(ResponseCode::INVALID_PARAMETER, remark));
+        let text = format!("The topic[{topic}] is conflict with system topic.");
+        return Err(Error::new(Cause::InvalidArgument, text));
     }
     Ok(())
 }

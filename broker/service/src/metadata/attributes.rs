@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_remoting::ResponseCode;
-use raftmq_service::catalog::{MESSAGE_TYPE, PRIORITY};
-
-use crate::handler::Refusal;
+use crate::{
+    catalog::{MESSAGE_TYPE, PRIORITY},
+    error::{Cause, Error},
+};
 
 /// Attributes a topic may have, with their values. Source: RocketMQ `TopicAttributes`, without the
 /// unsupported compaction and lite topics.
@@ -28,25 +28,10 @@ const ATTRIBUTES: [(&str, &[&str]); 3] = [
 ];
 
 /// A key with its new value, or `None` to remove it.
-pub(in crate::handler) type Change = (String, Option<String>);
+pub type AttributeChange = (String, Option<String>);
 
-/// Parses one change as written by tools: `+key=value` or `-key`.
-pub(super) fn parse_change(text: &str) -> Result<Change, Refusal> {
-    if let Some(key) = text.strip_prefix('-') {
-        return Ok((key.trim().to_owned(), None));
-    }
-    let change = text
-        .strip_prefix('+')
-        .and_then(|change| change.split_once('='));
-    let (key, value) = change.ok_or_else(|| {
-        let remark = format!("attribute '{text}' must be '+key=value' or '-key'");
-        Refusal::new(ResponseCode::INVALID_PARAMETER, remark)
-    })?;
-    Ok((key.trim().to_owned(), Some(value.trim().to_owned())))
-}
-
-/// Converts one row of a JSON table. A key may have a sign; without one its value is set.
-pub(in crate::handler) fn marked_change((key, value): (String, String)) -> Change {
+/// Converts one row of a table. A key may have a sign; without one its value is set.
+pub(super) fn marked_change((key, value): (String, String)) -> AttributeChange {
     match key.strip_prefix('-') {
         Some(key) => (key.to_owned(), None),
         None => (
@@ -57,8 +42,10 @@ pub(in crate::handler) fn marked_change((key, value): (String, String)) -> Chang
 }
 
 /// Converts changes to the form used in commands, refusing unsupported keys and values.
-pub(super) fn checked_changes(changes: Vec<Change>) -> Result<BTreeMap<String, String>, Refusal> {
-    let invalid = |remark: String| Refusal::new(ResponseCode::INVALID_PARAMETER, remark);
+pub(super) fn checked_changes(
+    changes: Vec<AttributeChange>,
+) -> Result<BTreeMap<String, String>, Error> {
+    let invalid = |text: String| Error::new(Cause::InvalidArgument, text);
     for (key, value) in &changes {
         let Some(value) = value else { continue };
         let known = ATTRIBUTES.iter().find(|(name, _)| name == key);
@@ -74,8 +61,8 @@ pub(super) fn checked_changes(changes: Vec<Change>) -> Result<BTreeMap<String, S
 }
 
 /// Collects changes in a table with one signed entry per key; the last change of a key wins.
-pub(in crate::handler) fn marked(
-    changes: impl IntoIterator<Item = Change>,
+pub(super) fn marked(
+    changes: impl IntoIterator<Item = AttributeChange>,
 ) -> BTreeMap<String, String> {
     let last: BTreeMap<String, Option<String>> = changes.into_iter().collect();
     let sign = |(key, value): (String, Option<String>)| match value {
@@ -89,15 +76,20 @@ pub(in crate::handler) fn marked(
 mod tests {
     use super::*;
 
+    fn row(text: &str) -> AttributeChange {
+        let (key, value) = text.split_once('=').unwrap_or((text, ""));
+        marked_change((key.to_owned(), value.to_owned()))
+    }
+
     #[test]
     fn attributes_are_added_changed_and_removed() {
         let changes = ["+queue.type=SimpleCQ", "+message.type=FIFO", "-queue.type"];
-        let changes = changes.map(|change| parse_change(change).unwrap());
+        let changes = changes.map(row);
         let changed = checked_changes(changes.into()).unwrap();
         let expected = [("+message.type", "FIFO"), ("-queue.type", "")];
         let expected = expected.map(|(key, value)| (key.to_owned(), value.to_owned()));
         assert_eq!(changed, BTreeMap::from(expected));
-        let is_taken = |text: &str| checked_changes(vec![parse_change(text).unwrap()]).is_ok();
+        let is_taken = |text: &str| checked_changes(vec![row(text)]).is_ok();
         for good in [
             "+message.type=MIXED",
             "+message.type=PRIORITY",
@@ -112,6 +104,5 @@ mod tests {
         ] {
             assert!(!is_taken(bad), "{bad}");
         }
-        assert!(parse_change("message.type=FIFO").is_err());
     }
 }

@@ -6,10 +6,11 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use raftmq_service::node::Node;
+use raftmq_config::{with_files, with_listeners_of_files};
+use raftmq_host::process::blocking;
 use tokio::time::sleep;
 
-use crate::{config, host::blocking};
+use crate::node::Node;
 
 /// Interval between checks of the files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,11 +38,11 @@ pub(super) async fn run(node: Arc<Node>) {
 /// Checks the files once. Returns why they cannot be used, if so.
 fn look(node: &Node) -> Option<String> {
     if node.config().source.followed.is_none() {
-        let changed = node.live_config.change(config::with_listeners_of_files);
+        let changed = node.live_config.change(with_listeners_of_files);
         return changed.err().map(|error| error.to_string());
     }
     let Ok(()) = node.live_config.change(|present| {
-        let Some((next, warnings)) = config::with_files(present) else {
+        let Some((next, warnings)) = with_files(present) else {
             return Ok::<_, Infallible>(None);
         };
         for warning in warnings {

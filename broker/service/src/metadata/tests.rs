@@ -1,10 +1,14 @@
-//! Tests for topics created on demand, pages of the topic table, and what is deleted with a topic.
+//! Tests for system topics, pages of tables, and what is deleted with a topic.
 
-use raftmq_remoting::body::SubscriptionGroupConfig;
-use raftmq_state::{CommitMode, OffsetCommit};
+use raftmq_remoting::body::{DataVersion, SubscriptionGroupConfig, TopicConfig};
+use raftmq_state::{Command, CommitMode, OffsetCommit, State};
 
-use super::{deletion::retry_topics_of, system::missing, *};
-use crate::handler::tests::state_with;
+use super::{
+    Page,
+    deletion::{retry_topics_of, retry_topics_of_group},
+    system::missing,
+};
+use crate::testing::state_with;
 
 fn topic(topic: &str, queues: u32, perm: i32) -> Command {
     let config = TopicConfig::new(topic, queues, perm);
@@ -61,37 +65,21 @@ fn a_retry_topic_that_another_group_has_too_stays() {
 
 #[test]
 fn a_page_begins_anew_when_the_table_changed() {
-    let version = DataVersion {
-        counter: 2,
+    let version = |counter| DataVersion {
+        counter,
         state_version: 0,
         timestamp: 5,
     };
-    let mut fields = ExtFields::new();
-    assert_eq!(
-        page(&fields, "topicSeq", "maxTopicNum", &version).unwrap(),
-        None
-    );
-    fields.insert("topicSeq", 2000);
-    fields.insert("maxTopicNum", 500);
-    fields.insert(
-        "dataVersion",
-        r#"{"counter":2,"stateVersion":0,"timestamp":5}"#,
-    );
-    assert_eq!(
-        page(&fields, "topicSeq", "maxTopicNum", &version).unwrap(),
-        Some(2000..2500)
-    );
-    fields.insert(
-        "dataVersion",
-        r#"{"counter":1,"stateVersion":0,"timestamp":5}"#,
-    );
-    assert_eq!(
-        page(&fields, "topicSeq", "maxTopicNum", &version).unwrap(),
-        Some(0..500)
-    );
-    fields.insert("maxTopicNum", -1);
-    assert_eq!(
-        page(&fields, "topicSeq", "maxTopicNum", &version).unwrap(),
-        Some(0..2000)
-    );
+    let range = |seen: Option<i64>, rows| {
+        let page = Page {
+            begin: 2000,
+            rows,
+            seen: seen.map(version),
+        };
+        page.range(&version(2))
+    };
+    assert_eq!(range(Some(2), Some(500)), 2000..2500);
+    assert_eq!(range(None, Some(5000)), 2000..4000);
+    assert_eq!(range(Some(1), Some(500)), 0..500);
+    assert_eq!(range(Some(1), None), 0..2000);
 }

@@ -1,0 +1,117 @@
+//! Creates, changes and reads consumer groups.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use raftmq_remoting::{body::SubscriptionGroupConfig, name};
+use raftmq_state::Command;
+
+use super::{
+    MetadataService,
+    attributes::{marked, marked_change},
+    table::{Page, ROWS_AT_A_TIME, Table, data_version, read_all},
+};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    error::{Cause, Error},
+};
+
+/// Creates groups or changes their settings.
+#[derive(Debug)]
+pub struct PutGroups {
+    /// An attribute is removed if its key begins with `-`, and set otherwise. Those that are not named stay.
+    pub groups: Vec<SubscriptionGroupConfig>,
+}
+
+impl Operation for PutGroups {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        let groups = self.groups.iter();
+        groups.map(|config| Permission::group(Action::Create, &config.group_name))
+    }
+}
+
+/// Reads the settings of a group.
+#[derive(Debug)]
+pub struct GetGroup<'a> {
+    pub group: &'a str,
+    /// Whether a missing group that consumers could use counts as one with default settings.
+    pub or_default: bool,
+}
+
+impl Operation for GetGroup<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::group(Action::Get, self.group)]
+    }
+}
+
+/// Reads the settings of all groups, or of one page.
+#[derive(Debug)]
+pub struct ListGroups {
+    pub page: Option<Page>,
+}
+
+impl Operation for ListGroups {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::List)]
+    }
+}
+
+impl MetadataService {
+    /// Validates all groups before it changes the first.
+    pub async fn put_groups(&self, request: Authorized<'_, PutGroups>) -> Result<(), Error> {
+        let configs = request.into_inner().groups.into_iter().map(checked);
+        let configs = configs.collect::<Result<Vec<_>, _>>()?;
+        let change = |config| self.node.propose(Command::ChangeGroup { config });
+        try_join_all(configs.into_iter().map(change)).await?;
+        Ok(())
+    }
+
+    pub fn get_group(
+        &self,
+        request: Authorized<'_, GetGroup<'_>>,
+    ) -> Option<Arc<SubscriptionGroupConfig>> {
+        let GetGroup { group, or_default } = request.into_inner();
+        let config = self.node.machine.state().group(group).cloned();
+        config.or_else(|| {
+            let may_be_created = self.node.config().auto_create_group
+                && name::check_group(group).is_ok()
+                || name::is_system_group(group);
+            (or_default && may_be_created).then(|| SubscriptionGroupConfig::new(group).into())
+        })
+    }
+
+    pub fn list_groups(
+        &self,
+        request: Authorized<'_, ListGroups>,
+    ) -> Table<SubscriptionGroupConfig> {
+        let state = self.node.machine.state();
+        let version = data_version(state.groups.version());
+        let row = |group: &SubscriptionGroupConfig| (group.group_name.clone(), group.clone());
+        let rows = request.into_inner().page.map(|page| {
+            let page = page.range(&version);
+            let groups = state.groups.iter().skip(page.start).take(page.len());
+            groups.map(row).collect()
+        });
+        let total = state.groups.iter().count();
+        drop(state);
+        let rows = rows.unwrap_or_else(|| {
+            read_all(&self.node, |state, last| {
+                let groups = state.groups.after(last).take(ROWS_AT_A_TIME);
+                groups.map(row).collect()
+            })
+        });
+        Table {
+            version,
+            total,
+            rows,
+        }
+    }
+}
+
+/// Validates a configuration and turns its attributes into changes, as the command needs them.
+fn checked(mut config: SubscriptionGroupConfig) -> Result<SubscriptionGroupConfig, Error> {
+    name::check_group(&config.group_name)
+        .map_err(|error| Error::new(Cause::InvalidArgument, error.to_string()))?;
+    config.attributes = marked(config.attributes.into_iter().map(marked_change));
+    Ok(config)
+}

@@ -1,0 +1,197 @@
+//! Creates, changes and reads topics.
+
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
+use raftmq_remoting::{body::TopicConfig, name};
+use raftmq_state::{Command, State, limits::QUEUES_PER_TOPIC_MAX};
+
+use super::{
+    MetadataService,
+    attributes::{AttributeChange, checked_changes, marked_change},
+    system::{PERM_ALL, refuse_system_topic},
+    table::{Page, ROWS_AT_A_TIME, Table, data_version, read_all},
+};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    error::{Cause, Error},
+    node::Node,
+};
+
+/// The wanted settings of a topic, not validated yet. See [`TopicConfig`] for their meaning.
+#[derive(Debug)]
+pub struct TopicChange {
+    pub topic: String,
+    /// Attributes that are not named stay as they are.
+    pub attributes: Vec<AttributeChange>,
+    pub order: bool,
+    pub perm: i32,
+    pub read_queues: i32,
+    pub write_queues: i32,
+    pub filter_type: String,
+    pub sys_flag: i32,
+}
+
+impl From<TopicConfig> for TopicChange {
+    /// An attribute is removed if its key begins with `-`, and set otherwise.
+    fn from(config: TopicConfig) -> Self {
+        Self {
+            topic: config.topic_name,
+            attributes: config.attributes.into_iter().map(marked_change).collect(),
+            order: config.order,
+            perm: config.perm,
+            read_queues: i32::try_from(config.read_queue_nums).unwrap_or(-1),
+            write_queues: i32::try_from(config.write_queue_nums).unwrap_or(-1),
+            filter_type: config.topic_filter_type,
+            sys_flag: config.topic_sys_flag,
+        }
+    }
+}
+
+/// Creates topics or changes their settings.
+#[derive(Debug)]
+pub struct PutTopics {
+    pub topics: Vec<TopicChange>,
+}
+
+impl Operation for PutTopics {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        let topics = self.topics.iter();
+        topics.map(|change| Permission::topic(Action::Create, &change.topic))
+    }
+}
+
+/// Reads the settings of a topic.
+#[derive(Debug)]
+pub struct GetTopic<'a> {
+    pub topic: &'a str,
+}
+
+impl Operation for GetTopic<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::topic(Action::Get, self.topic)]
+    }
+}
+
+/// Reads the settings of all topics, or of one page.
+#[derive(Debug)]
+pub struct ListTopics {
+    pub page: Option<Page>,
+}
+
+impl Operation for ListTopics {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::List)]
+    }
+}
+
+impl MetadataService {
+    /// Validates all topics before it changes the first, and then waits for the name servers.
+    pub async fn put_topics(&self, request: Authorized<'_, PutTopics>) -> Result<(), Error> {
+        let topics = request.into_inner().topics.into_iter();
+        let configs = topics.map(|wanted| checked(&self.node, wanted));
+        let configs = configs.collect::<Result<Vec<_>, _>>()?;
+        try_join_all(configs.into_iter().map(|config| change(&self.node, config))).await?;
+        self.registry.await_routes().await;
+        Ok(())
+    }
+
+    pub fn get_topic(&self, request: Authorized<'_, GetTopic<'_>>) -> Option<TopicConfig> {
+        let GetTopic { topic } = request.into_inner();
+        let state = self.node.machine.state();
+        state.topic(topic).map(|topic| topic.config.clone())
+    }
+
+    pub fn list_topics(&self, request: Authorized<'_, ListTopics>) -> Table<TopicConfig> {
+        let state = self.node.machine.state();
+        let version = data_version(state.topics.version());
+        let rows = request.into_inner().page.map(|page| {
+            let page = page.range(&version);
+            let topics = state.topics.iter().skip(page.start).take(page.len());
+            let rows = topics.map(|topic| (topic.config.topic_name.clone(), topic.config.clone()));
+            rows.collect()
+        });
+        let total = state.topics.iter().count();
+        drop(state);
+        let rows = rows.unwrap_or_else(|| all_topics(&self.node, |_, config| config.clone()));
+        Table {
+            version,
+            total,
+            rows,
+        }
+    }
+}
+
+/// Returns all topics, converted by `row`.
+pub(super) fn all_topics(
+    node: &Node,
+    row: impl Fn(&State, &TopicConfig) -> TopicConfig,
+) -> BTreeMap<String, TopicConfig> {
+    read_all(node, |state, last| {
+        let topics = state.topics.after(last).take(ROWS_AT_A_TIME);
+        let rows = topics.map(|topic| (topic.config.topic_name.clone(), row(state, &topic.config)));
+        rows.collect()
+    })
+}
+
+/// Validates a change, and converts it to the form that the command needs.
+fn checked(node: &Node, wanted: TopicChange) -> Result<TopicConfig, Error> {
+    check_name(node, &wanted.topic)?;
+    let config = TopicConfig {
+        attributes: checked_changes(wanted.attributes)?,
+        order: wanted.order,
+        perm: wanted.perm,
+        read_queue_nums: queue_count(wanted.read_queues)?,
+        topic_filter_type: wanted.filter_type,
+        topic_name: wanted.topic,
+        topic_sys_flag: wanted.sys_flag,
+        write_queue_nums: queue_count(wanted.write_queues)?,
+    };
+    check_config(&config)?;
+    Ok(config)
+}
+
+fn check_name(node: &Node, topic: &str) -> Result<(), Error> {
+    name::check_topic(topic)
+        .map_err(|error| Error::new(Cause::InvalidArgument, error.to_string()))?;
+    refuse_system_topic(node, topic)
+}
+
+fn check_config(config: &TopicConfig) -> Result<(), Error> {
+    let invalid = |text: String| Err(Error::new(Cause::InvalidArgument, text));
+    if !(0..=PERM_ALL).contains(&config.perm) {
+        return invalid(format!(
+            "perm {} is not a sum of 4 (read), 2 (write) and 1 (inherit)",
+            config.perm
+        ));
+    }
+    let filter = config.topic_filter_type.as_str();
+    if !matches!(filter, "SINGLE_TAG" | "MULTI_TAG") {
+        return invalid(format!(
+            "topicFilterType must be SINGLE_TAG or MULTI_TAG, not '{filter}'"
+        ));
+    }
+    Ok(())
+}
+
+fn queue_count(count: i32) -> Result<u32, Error> {
+    u32::try_from(count)
+        .ok()
+        .filter(|count| *count <= QUEUES_PER_TOPIC_MAX)
+        .ok_or_else(|| {
+            let text = format!("a topic can have 0 to {QUEUES_PER_TOPIC_MAX} queues, not {count}");
+            Error::new(Cause::InvalidArgument, text)
+        })
+}
+
+/// Proposes a checked configuration, its attributes as changes to those present when it is applied.
+/// One that changes nothing costs no log entry.
+async fn change(node: &Node, config: TopicConfig) -> Result<(), Error> {
+    // Checked again once leadership is confirmed: until then another leader may have changed the topic.
+    let changes_nothing = || node.machine.state().topics.is_unchanged_by(&config);
+    if changes_nothing() && node.is_confirmed_leader().await && changes_nothing() {
+        return Ok(());
+    }
+    let changed = node.propose(Command::ChangeTopic { config }).await;
+    changed.map(|_| ())
+}

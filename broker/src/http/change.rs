@@ -1,0 +1,76 @@
+//! Changes of topics and subscription groups that the admin service asks for.
+
+use raftmq_remoting::body::{self, SubscriptionGroupConfig, TopicConfig};
+use raftmq_remoting::{RemotingCommand, RequestCode};
+use raftmq_service::access::Caller;
+use raftmq_service::error::Error;
+use raftmq_service::metadata::{DeleteGroups, DeleteTopics, MetadataService, PutGroups, PutTopics};
+use serde_json::json;
+
+/// A change of a topic or a subscription group. Each may be repeated.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum MetadataChange {
+    /// Creates or changes a topic. An attribute `+key` is set, `-key` is removed, and the others stay.
+    PutTopic(TopicConfig),
+    /// Deletes a topic with its messages and consumer offsets.
+    DeleteTopic(String),
+    /// Creates or changes a group. Its attributes are changes, like those of a topic.
+    PutGroup(SubscriptionGroupConfig),
+    /// Deletes a group with its consumer offsets and retry topics.
+    DeleteGroup(String),
+}
+
+impl MetadataChange {
+    /// Carries the change out on this node.
+    pub(super) async fn apply(
+        self,
+        service: &MetadataService,
+        caller: &Caller,
+    ) -> Result<(), Error> {
+        match self {
+            Self::PutTopic(config) => {
+                let put = PutTopics {
+                    topics: vec![config.into()],
+                };
+                service.put_topics(caller.authorize(put)?).await
+            }
+            Self::DeleteTopic(topic) => {
+                let delete = DeleteTopics {
+                    topics: [topic].into(),
+                };
+                service.delete_topics(caller.authorize(delete)?).await
+            }
+            Self::PutGroup(config) => {
+                let put = PutGroups {
+                    groups: vec![config],
+                };
+                service.put_groups(caller.authorize(put)?).await
+            }
+            Self::DeleteGroup(group) => {
+                let delete = DeleteGroups {
+                    groups: [group].into(),
+                    clean_offset: true,
+                };
+                service.delete_groups(caller.authorize(delete)?).await
+            }
+        }
+    }
+
+    /// Returns RocketMQ's request with the same meaning, which is also the form in which another member takes it.
+    pub(super) fn into_request(self) -> RemotingCommand {
+        let request = RemotingCommand::request;
+        match self {
+            Self::PutTopic(config) => request(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST)
+                .with_body(body::encode(&json!({"topicConfigList": [config]}))),
+            Self::DeleteTopic(topic) => {
+                request(RequestCode::DELETE_TOPIC_IN_BROKER).with_ext("topic", &topic)
+            }
+            Self::PutGroup(config) => request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
+                .with_body(body::encode(&config)),
+            Self::DeleteGroup(group) => request(RequestCode::DELETE_SUBSCRIPTIONGROUP)
+                .with_ext("groupName", &group)
+                .with_ext("cleanOffset", true),
+        }
+    }
+}
