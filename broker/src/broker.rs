@@ -30,11 +30,13 @@ use raftmq_service::{
     node::{Node, disk_queue::DiskQueue},
     offsets::{commits::OffsetCommits, resets::Resets},
     pop::{PopParts, PopService},
+    produce::ProduceService,
     pull::{PullParts, PullService, QueueReader},
     replication::InSync,
     settings::SettingsService,
     stats::Stats,
-    timers::Upcoming,
+    timers::TimerService,
+    transactions::TransactionService,
 };
 use tokio::sync::{Notify, Semaphore};
 
@@ -51,7 +53,6 @@ use crate::{
     peer::{PeerClient, registry::NameServers},
     proposer::Proposer,
     raft::Consensus,
-    unique_keys::UniqueKeys,
 };
 
 /// Concurrent searches for messages by key, over all clients. Each keeps a thread and the disk busy for up to
@@ -94,8 +95,8 @@ pub struct Broker {
     pub metrics: Arc<Metrics>,
     /// Counters in RocketMQ's shape, for `mqadmin` and dashboards.
     pub stats: Arc<Stats>,
-    /// Generates unique keys for messages that have none.
-    pub(crate) unique_keys: UniqueKeys,
+    pub(crate) produce: Arc<ProduceService>,
+    pub(crate) transactions: Arc<TransactionService>,
     /// Start of this process. Unit: ms since 1970.
     pub boot_timestamp_ms: u64,
     pub(crate) locks: Arc<LockService>,
@@ -124,8 +125,7 @@ pub struct Broker {
     pub(crate) drain: Arc<DrainKeeper>,
     /// Data for the console's charts.
     pub(crate) history: Arc<History>,
-    /// Timer messages that are due next.
-    pub(crate) upcoming_timers: Arc<Upcoming>,
+    pub(crate) timers: Arc<TimerService>,
 }
 
 /// The components a broker is built from.
@@ -137,6 +137,13 @@ pub(crate) struct BrokerParts {
     pub routes: Routes,
     pub namesrv: Option<NameServer>,
     pub part: RoleKeeper,
+}
+
+/// For [`ProduceService::submit`].
+impl AsRef<ProduceService> for Broker {
+    fn as_ref(&self) -> &ProduceService {
+        &self.produce
+    }
 }
 
 impl Broker {
@@ -166,7 +173,7 @@ impl Broker {
         let reader = Arc::new(QueueReader::new(Arc::clone(&node), Arc::clone(&budget)));
         let in_sync: Arc<InSync> = Arc::default();
         let told: Arc<Told> = Arc::default();
-        let upcoming_timers: Arc<Upcoming> = Arc::default();
+        let timers = Arc::new(TimerService::new(Arc::clone(&node)));
         let routes = Arc::new(routes);
 
         let registry: Arc<dyn Registry> = Arc::new(NameServers {
@@ -193,7 +200,20 @@ impl Broker {
             Arc::clone(&peers) as _,
         ));
 
-        // SLOT produce
+        let produce = Arc::new(ProduceService::new(
+            Arc::clone(&node),
+            Arc::clone(&stats),
+            Arc::clone(&in_sync),
+            Arc::clone(&locks),
+            Arc::clone(&sessions),
+            Arc::clone(&peers) as _,
+        ));
+        let transactions = Arc::new(TransactionService::new(
+            Arc::clone(&node),
+            Arc::clone(&stats),
+            Arc::clone(&in_sync),
+            Arc::clone(&sessions),
+        ));
 
         let pull = PullService::new(PullParts {
             node: Arc::clone(&node),
@@ -243,8 +263,9 @@ impl Broker {
             part,
             drain: Arc::default(),
             history: Arc::default(),
-            upcoming_timers,
-            unique_keys: UniqueKeys::new(node.store_host.ip()),
+            timers,
+            produce,
+            transactions,
             machine: Arc::clone(&node.machine),
             node,
             long_poll,

@@ -22,10 +22,9 @@ mod retention;
 mod run;
 mod server;
 mod successor;
-mod transactions;
 
 pub use raftmq_config as config;
-pub(crate) use raftmq_host::{budget, framing, unique_keys};
+pub(crate) use raftmq_host::{budget, framing};
 pub use raftmq_host::{clock, limits, net};
 pub use raftmq_namesrv as namesrv;
 pub(crate) use raftmq_replica::raft::RAFT_LOG_FILTER;

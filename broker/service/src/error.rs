@@ -14,6 +14,8 @@ pub enum Cause {
     ShuttingDown,
     /// Nothing was done.
     DiskFull,
+    /// The disk is too full for messages, which are refused earlier than offsets and metadata. Nothing was done.
+    NoRoomForMessages,
     /// Memory or a queue is used up. Nothing was done.
     Overloaded,
     /// A member that can answer better is taking over. Nothing was done.
@@ -22,6 +24,8 @@ pub enum Cause {
     OutcomeUnknown,
     /// Too few slaves are in sync. Nothing was done.
     NotEnoughReplicas,
+    /// The client that waits for a reply has refused it, or has not confirmed it in time.
+    ReplyNotAccepted,
     /// The disk failed, or did not answer in time.
     Storage,
     /// There would be too many topics, groups or the like.
@@ -30,6 +34,8 @@ pub enum Cause {
     FeatureDisabled,
     /// The request does not fit the replicated state.
     Conflict,
+    /// The time in which this could be done is over.
+    TooLate,
     /// A defect of the broker.
     Internal,
     /// This caller may not do it.
@@ -38,6 +44,8 @@ pub enum Cause {
     Forbidden,
     InvalidArgument,
     InvalidMessage,
+    /// It is malformed, or of another topic or broker name.
+    InvalidRecallHandle,
     /// The receipt of a popped message cannot be parsed.
     InvalidReceipt,
     /// The filter in the request cannot be parsed.

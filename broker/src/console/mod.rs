@@ -129,7 +129,7 @@ impl Access for ConsoleAccess {
     }
 
     fn next_timers(&self, most: usize) -> Result<Vec<TimerUnit>, StoreError> {
-        self.broker.upcoming_timers.first(most)
+        self.broker.timers.upcoming().first(most)
     }
 
     fn call(

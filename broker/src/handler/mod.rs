@@ -5,7 +5,6 @@ mod admin;
 mod client;
 mod group;
 mod ha;
-pub(crate) mod in_sync;
 #[cfg(test)]
 mod life_test;
 mod lock;
@@ -18,16 +17,15 @@ mod refused;
 mod reply;
 mod reset;
 pub(crate) mod send;
-pub(crate) mod send_back;
+mod send_back;
 mod settings;
 mod stats;
 mod timer;
 pub(crate) mod topic;
-pub(crate) mod transaction;
+mod transaction;
 
 pub(crate) use ha::{HaRuntimeInfo, NEWEST_MESSAGE};
 pub(crate) use offset::update_one_way;
-pub(crate) use reply::{PUSH_REPLY, push_for_leader};
 pub(crate) use reset::{MEMBER_RESET, reset_for_member};
 
 use std::sync::Arc;

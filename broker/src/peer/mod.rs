@@ -4,6 +4,7 @@
 pub(crate) mod clients;
 pub(crate) mod log;
 pub(crate) mod registry;
+pub(crate) mod reply;
 mod settings;
 
 use std::{net::SocketAddr, sync::Arc};

@@ -13,7 +13,6 @@ use raftmq_service::{
     replication,
     stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
     storage::{disk_space, scrub},
-    timers::{self, schedule},
 };
 use raftmq_store::Disk;
 use tokio::{
@@ -22,7 +21,7 @@ use tokio::{
 };
 
 use super::disk_watch;
-use crate::{broker::Broker, drain, ha::relocation, retention, successor, transactions};
+use crate::{broker::Broker, drain, ha::relocation, retention, successor};
 
 /// Tasks that are cancelled when the process stops.
 struct Tasks(JoinSet<()>);
@@ -41,16 +40,16 @@ pub(super) fn background_tasks(broker: &Broker, disk: &Arc<dyn Disk>) -> JoinSet
     let node = || Arc::clone(&broker.node);
     let disk = || Arc::clone(disk);
     let sessions = || Arc::clone(&broker.sessions);
-    let upcoming = || Arc::clone(&broker.upcoming_timers);
+    let upcoming = || broker.timers.upcoming();
     let commits = || Arc::clone(&broker.offset_commits);
     let stats = || Arc::clone(&broker.stats);
     let config = Arc::clone(&broker.config());
     tasks.spawn(commits().run(node()));
-    tasks.spawn(schedule::run(node()));
-    tasks.spawn(timers::run(node(), upcoming(), disk()));
+    tasks.spawn(Arc::clone(&broker.timers).run_schedule());
+    tasks.spawn(Arc::clone(&broker.timers).run(disk()));
     tasks.spawn(Arc::clone(&broker.keys).run(node(), Arc::clone(&config), disk()));
-    tasks.spawn(transactions::run(node(), sessions()));
-    tasks.spawn(transactions::run_for_leader(node(), sessions()));
+    tasks.spawn(Arc::clone(&broker.transactions).run());
+    tasks.spawn(Arc::clone(&broker.transactions).run_for_leader());
     tasks.spawn(formation::run(node(), config.store_root.clone(), disk()));
     tasks.spawn(Arc::clone(&broker.pop).run());
     tasks.spawn(replication::run(node(), Arc::clone(&broker.in_sync)));

@@ -10,23 +10,19 @@ use std::{
 };
 
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_service::{access::Caller, context::Context};
-use tokio::{
-    sync::oneshot,
-    time::{Instant, sleep, timeout_at},
+use raftmq_service::{
+    access::Caller,
+    context::Context,
+    produce::{Preparation, ProduceService},
 };
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Connection, InFlight};
 use crate::{
     broker::Broker,
     budget::{Holder, Shown},
     forwarding,
-    handler::{
-        self, Refusal, Request,
-        in_sync::{self, Wanted},
-        send,
-    },
-    proposer::SubmitError,
+    handler::{self, Request, send},
     raft::ForwardError,
     refusal::{after_unknown_outcome, leader_gone, may_follow_a_refusal, no_leader, understood},
 };
@@ -109,10 +105,10 @@ fn start_send(
     mut in_flight: InFlight,
 ) {
     let started = Instant::now();
-    let prepared = match send::prepare(broker, &command, connection.peer) {
-        Ok(send::Preparation::Ready(prepared)) => prepared,
+    let prepared = match send::prepare(broker, &connection.caller, &command) {
+        Ok(Preparation::Ready(prepared)) => prepared,
         // Its topic has to be created first, which needs a task.
-        Ok(send::Preparation::MissingTopic(_)) => {
+        Ok(Preparation::MissingTopic(_)) => {
             spawn(broker, connection, command, in_flight, started);
             return;
         }
@@ -121,30 +117,17 @@ fn start_send(
             return;
         }
     };
-    let send::Prepared {
-        command: proposal,
-        answer,
-    } = prepared;
-    let (broker_done, connection) = (Arc::clone(broker), Arc::clone(connection));
+    let connection = Arc::clone(connection);
     in_flight.becomes(Holder::Proposer);
-    broker.proposer().submit(proposal, move |outcome| {
-        let broker = broker_done;
-        let wanted = Wanted::of(answer.replicas, &outcome, started);
-        let Ok(response) = send::answer(&broker, &command, &answer, outcome) else {
+    ProduceService::submit(broker, prepared, started, move |broker, result| {
+        let Some(response) = send::response(broker, &command, result) else {
             // An outcome that took too long is reported on a Raft thread, outside this runtime.
             let _guard = broker.proposer().answering().enter();
             in_flight.becomes(Holder::Received);
-            return spawn(&broker, &connection, command, in_flight, started);
+            return spawn(broker, &connection, command, in_flight, started);
         };
-        let finish = move |broker: &Broker, response: RemotingCommand| {
-            observe_send(broker, started);
-            respond(broker, &connection, &command, &response);
-            drop(in_flight);
-        };
-        match wanted {
-            None => finish(&broker, response),
-            Some(wanted) => in_sync::hold(broker, wanted, response, finish),
-        }
+        respond(broker, &connection, &command, &response);
+        drop(in_flight);
     });
 }
 
@@ -277,57 +260,13 @@ pub(super) async fn serve(broker: &Arc<Broker>, request: &Request) -> Option<Rem
         return None;
     }
     let response = if code.is_send() {
-        send_and_wait(broker, request).await?
+        send::send_and_wait(broker, request).await?
     } else {
         handler::handle(broker, request).await
     };
     // Handlers answer 14 if their proposal was refused, so nothing was done.
     (response.code != ResponseCode::SERVICE_NOT_AVAILABLE.0 || broker.is_serving())
         .then_some(response)
-}
-
-/// Handles a send, and waits for its outcome in this task.
-async fn send_and_wait(broker: &Arc<Broker>, request: &Request) -> Option<RemotingCommand> {
-    let started = Instant::now();
-    let command = &request.command;
-    let mut prepared = send::prepare(broker, command, request.caller.address);
-    // A message that has used up its retries may need its retry topic and then the dead-letter topic.
-    for _ in 0..2 {
-        let Ok(send::Preparation::MissingTopic(topic)) = &prepared else {
-            break;
-        };
-        if let Err(refusal) = send::create_topic(broker, command, topic).await {
-            return Some(refusal.response(command));
-        }
-        prepared = send::prepare(broker, command, request.caller.address);
-    }
-    let prepared = match prepared {
-        Ok(send::Preparation::Ready(prepared)) => prepared,
-        Ok(send::Preparation::MissingTopic(topic)) => {
-            return Some(Refusal::topic_not_exist(&topic).response(command));
-        }
-        Err(refusal) => return Some(refusal.response(command)),
-    };
-    let (sender, receiver) = oneshot::channel();
-    broker.proposer().submit(prepared.command, move |outcome| {
-        // The task may have been cancelled with its connection; the message is stored anyway.
-        let _ = sender.send(outcome);
-    });
-    // A dropped callback says nothing about the entry: Raft was stopped while it was in flight.
-    let outcome = receiver.await.unwrap_or(Err(SubmitError::Unknown));
-    let wanted = Wanted::of(prepared.answer.replicas, &outcome, started);
-    let mut response = send::answer(broker, command, &prepared.answer, outcome).ok()?;
-    if let Some(wanted) = wanted {
-        response = in_sync::held(broker, wanted, response).await?;
-    }
-    observe_send(broker, started);
-    Some(response)
-}
-
-/// Records the latency of an answered send, whether it came from a client or another replica.
-fn observe_send(broker: &Broker, started: Instant) {
-    let seconds = started.elapsed().as_secs_f64();
-    broker.metrics.requests.send_seconds.observe(seconds);
 }
 
 enum Forwarded {

@@ -41,7 +41,7 @@ async fn answer_replica(
         join::JOIN => Box::pin(join::answer(broker, command)).await,
         turn::TURN => turn::answer(broker, command),
         hand_over::HAND_OVER => Box::pin(hand_over::answer(broker, command)).await,
-        handler::PUSH_REPLY => handler::push_for_leader(broker, command).await,
+        peer::reply::PUSH_REPLY => peer::reply::answer(broker, member, command).await,
         peer::clients::MEMBER_CONSUMERS => peer::clients::answer(broker, member, command),
         handler::MEMBER_RESET => Some(handler::reset_for_member(broker, command)),
         RequestCode::GET_MIN_OFFSET => peer::log::answer(broker, member, command).await,

@@ -1,5 +1,62 @@
-//! Stores the messages of producers.
+//! Stores what clients send: messages and batches, replies, and messages that consumers return.
 
-pub mod retry;
+mod batch;
+pub(crate) mod checks;
+pub(crate) mod half;
+mod prepared;
+mod priority;
+mod reply;
+mod request;
+mod retry;
+mod send;
+mod send_back;
+mod single;
 
-pub use self::retry::dead_letter;
+use std::sync::Arc;
+
+use raftmq_host::unique_keys::UniqueKeys;
+
+pub use self::{
+    prepared::{Preparation, Prepared},
+    reply::{PushReply, ReplyPeers, SendReply},
+    request::{SendMessage, Sent, Stored},
+    retry::{Redelivery, dead_letter},
+    send_back::SendBack,
+};
+use crate::{
+    clients::session::Sessions, locks::LockService, node::Node, replication::InSync, stats::Stats,
+};
+
+/// Checks messages, writes them to the log, and counts them.
+#[derive(Debug)]
+pub struct ProduceService {
+    node: Arc<Node>,
+    stats: Arc<Stats>,
+    in_sync: Arc<InSync>,
+    locks: Arc<LockService>,
+    sessions: Arc<Sessions>,
+    peers: Arc<dyn ReplyPeers>,
+    /// Generates unique keys for messages that have none.
+    unique_keys: UniqueKeys,
+}
+
+impl ProduceService {
+    pub fn new(
+        node: Arc<Node>,
+        stats: Arc<Stats>,
+        in_sync: Arc<InSync>,
+        locks: Arc<LockService>,
+        sessions: Arc<Sessions>,
+        peers: Arc<dyn ReplyPeers>,
+    ) -> Self {
+        Self {
+            unique_keys: UniqueKeys::new(node.store_host.ip()),
+            node,
+            stats,
+            in_sync,
+            locks,
+            sessions,
+            peers,
+        }
+    }
+}

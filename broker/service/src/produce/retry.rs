@@ -14,24 +14,34 @@ use crate::{node::Node, timers::delay};
 /// Delay level of the first retry: 10 s.
 const FIRST_DELAY_LEVEL: i32 = 3;
 
+/// When a consumer wants to get a returned message again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Redelivery {
+    /// After a delay that grows with each attempt.
+    BackOff,
+    /// After the delay of this level.
+    AfterLevel(i32),
+    /// It becomes a dead letter at once.
+    Never,
+}
+
 /// Where a returned message is stored next.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Next {
+pub(super) enum Next {
     /// In the retry topic, after this delay level.
     Retry { delay_level: i32 },
     /// In the dead-letter topic.
     DeadLetter,
 }
 
-pub fn next_of(reconsume_times: i32, max: i32, delay_level: i32) -> Next {
-    if reconsume_times >= max || delay_level < 0 {
-        Next::DeadLetter
-    } else if delay_level == 0 {
-        Next::Retry {
+pub(super) fn next_of(reconsume_times: i32, max: i32, redelivery: Redelivery) -> Next {
+    match redelivery {
+        _ if reconsume_times >= max => Next::DeadLetter,
+        Redelivery::Never => Next::DeadLetter,
+        Redelivery::BackOff => Next::Retry {
             delay_level: FIRST_DELAY_LEVEL.saturating_add(reconsume_times),
-        }
-    } else {
-        Next::Retry { delay_level }
+        },
+        Redelivery::AfterLevel(delay_level) => Next::Retry { delay_level },
     }
 }
 
@@ -42,7 +52,7 @@ pub fn dead_letter(node: &Node, message: MessageRecord, topic: String) -> Messag
 }
 
 /// Builds the record to store next. It keeps its original topic and message id over all retries.
-pub fn next_record(
+pub(super) fn next_record(
     node: &Node,
     mut message: MessageRecord,
     next: &Next,
@@ -88,15 +98,18 @@ pub fn next_record(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{Redelivery::*, *};
 
     #[test]
     fn retries_wait_longer_each_time_and_end_in_the_dead_letter_topic() {
-        assert_eq!(next_of(0, 16, 0), Next::Retry { delay_level: 3 });
-        assert_eq!(next_of(15, 16, 0), Next::Retry { delay_level: 18 });
-        assert_eq!(next_of(16, 16, 0), Next::DeadLetter);
-        assert_eq!(next_of(2, 16, 5), Next::Retry { delay_level: 5 });
-        assert_eq!(next_of(0, 16, -1), Next::DeadLetter);
-        assert_eq!(next_of(0, 0, 0), Next::DeadLetter);
+        assert_eq!(next_of(0, 16, BackOff), Next::Retry { delay_level: 3 });
+        assert_eq!(next_of(15, 16, BackOff), Next::Retry { delay_level: 18 });
+        assert_eq!(next_of(16, 16, BackOff), Next::DeadLetter);
+        assert_eq!(
+            next_of(2, 16, AfterLevel(5)),
+            Next::Retry { delay_level: 5 }
+        );
+        assert_eq!(next_of(0, 16, Never), Next::DeadLetter);
+        assert_eq!(next_of(0, 0, BackOff), Next::DeadLetter);
     }
 }

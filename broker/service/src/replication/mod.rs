@@ -51,7 +51,11 @@ impl InSync {
     ///
     /// # Errors
     /// When too few brokers are in sync. The message must not be stored then.
-    pub fn demand(&self, config: &BrokerConfig, properties: &str) -> Result<Option<usize>, Error> {
+    pub(crate) fn demand(
+        &self,
+        config: &BrokerConfig,
+        properties: &str,
+    ) -> Result<Option<usize>, Error> {
         let Some(rule) = config.in_sync_rule() else {
             return Ok(None);
         };
@@ -67,13 +71,18 @@ impl InSync {
     }
 
     /// Calls `done` once enough brokers have the message, or with false if the slaves take too long.
-    pub fn hold(&self, node: &Node, wanted: Wanted, done: impl FnOnce(bool) + Send + 'static) {
+    pub(crate) fn hold(
+        &self,
+        node: &Node,
+        wanted: Wanted,
+        done: impl FnOnce(bool) + Send + 'static,
+    ) {
         let deadline = wanted.started + Duration::from_millis(node.config().ha.slave_timeout_ms);
         self.wait(wanted.brokers, wanted.entry, deadline, Box::new(done));
     }
 
     /// Like [`Self::hold`], as a future.
-    pub async fn held(&self, node: &Node, wanted: Wanted) -> bool {
+    pub(crate) async fn held(&self, node: &Node, wanted: Wanted) -> bool {
         let (sender, receiver) = oneshot::channel();
         self.hold(node, wanted, |is_in_sync| {
             // The task may have been cancelled with its connection.
@@ -144,7 +153,7 @@ fn brokers_needed(rule: InSyncRule, in_sync: u32) -> Option<u32> {
 
 /// The replication that a send waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     /// Number of brokers that must have the message, including this one.
     brokers: usize,
     /// Index of the message's log entry.
@@ -156,7 +165,7 @@ pub struct Wanted {
 impl Wanted {
     /// Returns what to wait for after a message with this outcome, which arrived at `started`. `None` if
     /// there is nothing to wait for, or the message was not stored.
-    pub fn of(brokers: Option<usize>, outcome: &Outcome, started: Instant) -> Option<Self> {
+    pub(crate) fn of(brokers: Option<usize>, outcome: &Outcome, started: Instant) -> Option<Self> {
         let applied = outcome.as_ref().ok()?;
         Some(Self {
             brokers: brokers?,

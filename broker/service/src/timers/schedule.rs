@@ -32,7 +32,7 @@ const DELIVER_BYTES_MAX: usize = 1 << 20;
 const CLOCK_TOLERANCE_MS: i64 = 60_000;
 
 /// Delivers due messages for as long as the process runs. Idle while this node does not lead.
-pub async fn run(node: Arc<Node>) {
+pub(super) async fn run(node: Arc<Node>) {
     let mut damaged = DamagedPlaces::default();
     loop {
         node.until_serving().await;

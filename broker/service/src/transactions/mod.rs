@@ -1,1 +1,43 @@
-//! Transactional messages.
+//! Ends the transactions of producers. A transaction begins with the send of a half message ([`crate::produce`]).
+//!
+//! A half message waits in queue 0 of `RMQ_SYS_TRANS_HALF_TOPIC`, and the replicated state records it as pending. A
+//! single command ends it: it removes the pending record and stores the message. So it is committed or rolled back
+//! exactly once, however often and at whichever leader that is requested.
+
+mod checks;
+mod end;
+mod records;
+mod resume;
+
+use std::sync::Arc;
+
+pub use self::{
+    end::{EndTransaction, Resolution},
+    resume::ResumeCheck,
+};
+use crate::{clients::session::Sessions, node::Node, replication::InSync, stats::Stats};
+
+/// Commits and rolls back half messages, and asks producers about those that stay pending.
+#[derive(Debug)]
+pub struct TransactionService {
+    node: Arc<Node>,
+    stats: Arc<Stats>,
+    in_sync: Arc<InSync>,
+    sessions: Arc<Sessions>,
+}
+
+impl TransactionService {
+    pub fn new(
+        node: Arc<Node>,
+        stats: Arc<Stats>,
+        in_sync: Arc<InSync>,
+        sessions: Arc<Sessions>,
+    ) -> Self {
+        Self {
+            node,
+            stats,
+            in_sync,
+            sessions,
+        }
+    }
+}

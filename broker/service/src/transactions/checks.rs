@@ -2,8 +2,8 @@
 //! back.
 //!
 //! The leader scans all pending half messages every `transactionCheckInterval`. For each one that is old
-//! enough it first counts the check in the replicated state and then asks the producer (39
-//! `CHECK_TRANSACTION_STATE`), so that a new leader continues where the old one stopped. Producers stay
+//! enough it first counts the check in the replicated state and then asks the producer, so that a new leader
+//! continues where the old one stopped. Producers stay
 //! connected where they are when the leadership moves. So if the leader has no producer of the group, every
 //! member asks those connected to it. After `transactionCheckMax` checks without an answer, the half message
 //! moves to `TRANS_CHECK_MAX_TIME_TOPIC`; its producer can still end the transaction.
@@ -11,16 +11,12 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::BytesMut;
+use raftmq_host::budget::UNSENT_BYTES_MAX;
 use raftmq_remoting::{
     message::MessageRecord,
     name::{TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC},
     properties::{PROPERTY_PRODUCER_GROUP, PROPERTY_TAGS, PROPERTY_UNIQ_KEY},
     tags::tags_code,
-};
-use raftmq_service::{
-    channel::{Notification, TransactionCheck},
-    clients::session::{Client, Sessions},
-    node::{Node, purged},
 };
 use raftmq_state::{Command, HalfMessage, Reply, Waiting};
 use raftmq_store::StoreError;
@@ -29,14 +25,19 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::{
+    TransactionService,
+    records::{end_command, read_half, real},
+};
 use crate::{
-    budget::UNSENT_BYTES_MAX,
-    handler::{
-        propose,
-        transaction::{end_command, keeps_given_up, read_half, real},
-    },
+    channel::{Notification, TransactionCheck},
+    clients::session::{Client, Sessions},
+    node::{Node, purged},
 };
 
+/// Feature level from which the state keeps half messages that were given up, so that their
+/// producers can still end them.
+const GIVEN_UP_LEVEL: u8 = 3;
 /// Half messages scanned under one state lock, and half messages read and checked in one batch.
 const LOOK_MAX: usize = 4_096;
 const CHECK_MAX: usize = 128;
@@ -50,42 +51,46 @@ const AHEAD_MAX_MS: u64 = 60_000;
 /// A pending half message and its offset in the half queue.
 type Pending = (u64, HalfMessage);
 
-/// Checks half messages for as long as the process runs. Idle while this node does not lead.
-pub(crate) async fn run(node: Arc<Node>, sessions: Arc<Sessions>) {
-    let mut turn = 0;
-    loop {
-        node.until_serving().await;
-        let interval = node.config().transactions.check_interval_ms;
-        sleep(Duration::from_millis(interval)).await;
-        round(&node, &sessions, &mut turn).await;
+impl TransactionService {
+    /// Checks half messages for as long as the process runs. Idle while this node does not lead.
+    pub async fn run(self: Arc<Self>) {
+        let Self { node, sessions, .. } = &*self;
+        let mut turn = 0;
+        loop {
+            node.until_serving().await;
+            let interval = node.config().transactions.check_interval_ms;
+            sleep(Duration::from_millis(interval)).await;
+            round(node, sessions, &mut turn).await;
+        }
     }
-}
 
-/// Sends checks to the producers connected here, for half messages of which the leader has no producer.
-pub(crate) async fn run_for_leader(node: Arc<Node>, sessions: Arc<Sessions>) {
-    let mut asked = node.machine.subscribe_checks();
-    let mut turn = 0;
-    loop {
-        match asked.recv().await {
-            Ok(half_offsets) => {
-                let pending: Vec<Pending> = {
-                    let state = node.machine.state();
-                    let half = |at: &u64| state.half_messages.get(*at).map(|half| (*at, *half));
-                    half_offsets.iter().filter_map(half).collect()
-                };
-                let mut known = Vec::new();
-                for (pending, found) in read(&node, pending).await {
-                    if let Ok(Some(record)) = found
-                        && producers(&sessions, &record).iter().any(reads)
-                    {
-                        known.push((pending, record));
+    /// Sends checks to the producers connected here, for half messages of which the leader has no producer.
+    pub async fn run_for_leader(self: Arc<Self>) {
+        let Self { node, sessions, .. } = &*self;
+        let mut asked = node.machine.subscribe_checks();
+        let mut turn = 0;
+        loop {
+            match asked.recv().await {
+                Ok(half_offsets) => {
+                    let pending: Vec<Pending> = {
+                        let state = node.machine.state();
+                        let half = |at: &u64| state.half_messages.get(*at).map(|half| (*at, *half));
+                        half_offsets.iter().filter_map(half).collect()
+                    };
+                    let mut known = Vec::new();
+                    for (pending, found) in read(node, pending).await {
+                        if let Ok(Some(record)) = found
+                            && producers(sessions, &record).iter().any(reads)
+                        {
+                            known.push((pending, record));
+                        }
                     }
+                    ask_all(node, sessions, known, &mut turn).await;
                 }
-                ask_all(&node, &sessions, known, &mut turn).await;
+                // The next round repeats the missed checks.
+                Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return,
             }
-            // The next round repeats the missed checks.
-            Err(RecvError::Lagged(_)) => {}
-            Err(RecvError::Closed) => return,
         }
     }
 }
@@ -208,10 +213,10 @@ async fn count(node: &Node, halves: &[(Pending, MessageRecord)], by_anyone: bool
         by_anyone,
         checks: checks.collect(),
     });
-    let counted = propose(node, checks).await;
-    if let Err(refusal) = &counted {
+    let counted = node.propose(checks).await;
+    if let Err(error) = &counted {
         tracing::warn!(
-            remark = refusal.remark,
+            %error,
             "failed to count the checks of transactions"
         );
     }
@@ -235,7 +240,7 @@ async fn give_up(node: &Node, (half_offset, half): &Pending, record: Option<Mess
         "gave up on a half message: its transaction was never ended"
     );
     // Identifies the half message if an administrator has it checked again.
-    let address = match keeps_given_up(node) {
+    let address = match node.machine.level() >= GIVEN_UP_LEVEL {
         true => i64::try_from(half.physical_offset).unwrap_or(0),
         false => 0,
     };
@@ -334,11 +339,11 @@ fn ask(
 
 #[cfg(test)]
 mod tests {
-    use raftmq_remoting::{RemotingCommand, RequestCode};
+    use raftmq_host::budget::Holder;
     use tokio::time::Instant;
 
     use super::*;
-    use crate::{budget::Holder, server::Connection};
+    use crate::channel::testing::idle_channel;
 
     fn half(immunity_ms: u64) -> HalfMessage {
         HalfMessage {
@@ -378,19 +383,20 @@ mod tests {
 
     #[test]
     fn a_producer_that_does_not_read_is_asked_no_more() {
-        let connection = Arc::new(Connection::without_client(1));
+        let connection = idle_channel(1);
         let producer = Client {
             client_id: "p".to_owned(),
-            connection: Arc::clone(&connection) as _,
+            connection: Arc::clone(&connection),
             language: 0,
             version: 0,
             last_update_ms: 0,
             seen: Instant::now(),
-            memory: Arc::new(connection.account.take(Holder::Sessions, 0)),
+            memory: Arc::new(connection.account().take(Holder::Sessions, 0)),
         };
         assert!(reads(&producer));
-        let question = RemotingCommand::request(RequestCode::CHECK_TRANSACTION_STATE);
-        connection.send(&question.with_body(vec![0_u8; UNSENT_BYTES_MAX]));
+        let _unread = connection
+            .account()
+            .take(Holder::Answers, UNSENT_BYTES_MAX + 1);
         assert!(!reads(&producer));
     }
 }

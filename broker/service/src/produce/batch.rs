@@ -1,49 +1,46 @@
-//! 320 SEND_BATCH_MESSAGE: several messages for one queue in one request.
+//! Builds the records of a batch: several messages for one queue in one send.
 
 use std::net::SocketAddr;
 
-use bytes::Bytes;
 use raftmq_remoting::{
-    ResponseCode,
     batch::items,
     message::MessageRecord,
     name,
-    properties::{
-        PROPERTY_DELAY_TIME_LEVEL, PROPERTY_POP_CK, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, Properties,
-    },
+    properties::{PROPERTY_POP_CK, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, Properties},
     tags::tags_code,
 };
 use raftmq_state::EncodedCommand;
 
-use super::{AnswerParts, Prepared, SendRequest};
+use super::{
+    SendMessage,
+    prepared::{Prepared, Summary},
+};
 use crate::{
-    broker::Broker,
-    handler::{Refusal, timer},
+    error::{Cause, Error},
+    node::Node,
+    timers::delay,
 };
 
 /// Encodes the messages of a batch. They are stored one by one even in topics with
 /// `queue.type=BatchCQ`, where RocketMQ stores the batch as one: consumers see no difference.
 pub(super) fn prepare(
-    broker: &Broker,
-    request: &SendRequest<'_>,
-    body: &Bytes,
+    node: &Node,
+    request: &SendMessage<'_>,
+    queue_id: u32,
     peer: SocketAddr,
-) -> Result<Prepared, Refusal> {
-    let illegal = |remark: String| Refusal::new(ResponseCode::MESSAGE_ILLEGAL, remark);
+) -> Result<Prepared, Error> {
+    let illegal = |text: String| Error::new(Cause::InvalidMessage, text);
     if name::group_of_retry_topic(request.topic).is_some() {
         return Err(illegal("batch request does not support retry group".into()));
     }
     let outer = Properties::parse(request.properties);
-    let level = outer.get(PROPERTY_DELAY_TIME_LEVEL);
-    let is_delayed = level.is_some_and(|level| level.parse().is_ok_and(|level: i32| level > 0));
-    if is_delayed || timer::asks(&outer) {
+    if delay::has_level(&outer) || delay::asks(&outer) {
         return Err(illegal("a batch cannot be delayed".into()));
     }
-    let transaction_id = outer.get(PROPERTY_UNIQ_KEY).map(str::to_owned);
-    let queue_id = u32::try_from(request.queue_id).unwrap_or(0);
+    let unique_key = outer.get(PROPERTY_UNIQ_KEY).map(str::to_owned);
     let mut records = Vec::new();
     let mut bytes = 0;
-    for item in items(body) {
+    for item in items(request.body) {
         let item = item.map_err(|error| illegal(format!("the batch is illegal: {error}")))?;
         let mut inner = Properties::parse(&item.properties);
         // As for a message sent alone.
@@ -55,10 +52,10 @@ pub(super) fn prepare(
             queue_offset: 0,
             physical_offset: 0,
             sys_flag: request.sys_flag,
-            born_timestamp_ms: request.born_timestamp,
+            born_timestamp_ms: request.born_timestamp_ms,
             born_host: peer,
             store_timestamp_ms: 0,
-            store_host: broker.node.store_host,
+            store_host: node.store_host,
             reconsume_times: request.reconsume_times,
             prepared_transaction_offset: 0,
             body: item.body,
@@ -73,9 +70,9 @@ pub(super) fn prepare(
     }
     let command = EncodedCommand::append_batch(&records)
         .map_err(|error| illegal(format!("a message of the batch is illegal: {error}")))?;
-    let answer = AnswerParts {
+    let summary = Summary {
         queue_id,
-        transaction_id,
+        unique_key,
         messages: records.len(),
         bytes,
         topic: request.topic.to_owned(),
@@ -83,5 +80,5 @@ pub(super) fn prepare(
         is_delayed: false,
         replicas: None,
     };
-    Ok(Prepared { command, answer })
+    Ok(Prepared { command, summary })
 }

@@ -1,5 +1,6 @@
 //! Tests of the delivery of timer messages.
 
+use raftmq_config::BrokerConfig;
 use raftmq_remoting::limits::PROPERTIES_BYTES_MAX;
 
 use super::*;
