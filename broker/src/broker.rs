@@ -28,7 +28,7 @@ use raftmq_service::{
     messages::keys::Keys,
     metadata::MetadataService,
     node::{Node, disk_queue::DiskQueue},
-    offsets::{commits::OffsetCommits, resets::Resets},
+    offsets::{OffsetService, commits::OffsetCommits, resets::Resets},
     pop::{PopParts, PopService},
     produce::ProduceService,
     pull::{PullParts, PullService, QueueReader},
@@ -72,8 +72,6 @@ pub struct Broker {
     authorizer: Arc<dyn Authorizer>,
     /// State machine, consume queue, commit log.
     pub machine: Arc<Machine>,
-    /// Parked pulls.
-    pub long_poll: Arc<LongPoll>,
     /// Connected clients.
     pub sessions: Arc<Sessions>,
     /// Consumer offsets waiting to be committed in one batch.
@@ -89,8 +87,6 @@ pub struct Broker {
     pub(crate) namesrv: Option<NameServer>,
     /// Id of the next connection.
     next_connection: AtomicU64,
-    /// Offset resets that consumers have not seen yet.
-    pub(crate) resets: Arc<Resets>,
     /// Prometheus metrics.
     pub metrics: Arc<Metrics>,
     /// Counters in RocketMQ's shape, for `mqadmin` and dashboards.
@@ -101,6 +97,7 @@ pub struct Broker {
     pub boot_timestamp_ms: u64,
     pub(crate) locks: Arc<LockService>,
     pub(crate) clients: Arc<ClientService>,
+    pub(crate) offsets: Arc<OffsetService>,
     /// Limits the memory held on behalf of clients.
     pub(crate) budget: Arc<Budget>,
     /// Memory account of the requests that other replicas forward.
@@ -168,7 +165,7 @@ impl Broker {
         let stats = Arc::new(Stats::new(0));
         let sessions: Arc<Sessions> = Arc::default();
         let offset_commits: Arc<OffsetCommits> = Arc::default();
-        let resets: Arc<Resets> = Arc::default();
+        let resets: Arc<Resets> = Arc::clone(offset_commits.resets());
         let filters = Arc::new(FilterParser::new(Arc::clone(&node)));
         let reader = Arc::new(QueueReader::new(Arc::clone(&node), Arc::clone(&budget)));
         let in_sync: Arc<InSync> = Arc::default();
@@ -197,6 +194,16 @@ impl Broker {
         let clients = Arc::new(ClientService::new(
             Arc::clone(&node),
             Arc::clone(&sessions),
+            Arc::clone(&filters),
+            Arc::clone(&registry),
+            Arc::clone(&peers) as _,
+        ));
+        let offsets = Arc::new(OffsetService::new(
+            Arc::clone(&node),
+            Arc::clone(&offset_commits),
+            Arc::clone(&clients),
+            Arc::clone(&sessions),
+            Arc::clone(&long_poll),
             Arc::clone(&peers) as _,
         ));
 
@@ -257,6 +264,7 @@ impl Broker {
             stats,
             locks,
             clients,
+            offsets,
             sessions,
             clean_asked,
             in_sync,
@@ -268,9 +276,7 @@ impl Broker {
             transactions,
             machine: Arc::clone(&node.machine),
             node,
-            long_poll,
             offset_commits,
-            resets,
             filters,
             pop,
             routes,

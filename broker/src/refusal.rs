@@ -8,7 +8,7 @@ use raftmq_remoting::{
 };
 use raftmq_service::{
     error::{Cause, Error},
-    node::disk_queue::DiskQueueError,
+    node::{Node, disk_queue::DiskQueueError},
 };
 use raftmq_store::StoreError;
 
@@ -63,9 +63,8 @@ impl Refusal {
 }
 
 /// Builds the response to a request for which no leader was found.
-pub(crate) fn no_leader(request: &RemotingCommand) -> RemotingCommand {
-    let remark = "no leader was elected in time; the broker group has no quorum or is electing";
-    Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark).response(request)
+pub(crate) fn no_leader(node: &Node, request: &RemotingCommand) -> RemotingCommand {
+    Refusal::from(node.why_no_leader()).response(request)
 }
 
 /// Builds the response to a request that a leader has received but not answered.
@@ -144,6 +143,7 @@ impl From<Error> for Refusal {
     fn from(error: Error) -> Self {
         let code = match error.cause {
             Cause::NotLeader => ResponseCode::SERVICE_NOT_AVAILABLE,
+            Cause::MasterAway => ResponseCode::SERVICE_NOT_AVAILABLE,
             Cause::ShuttingDown => ResponseCode::SERVICE_NOT_AVAILABLE,
             Cause::DiskFull => ResponseCode::SERVICE_NOT_AVAILABLE,
             Cause::NoRoomForMessages => ResponseCode::SERVICE_NOT_AVAILABLE,
@@ -161,6 +161,7 @@ impl From<Error> for Refusal {
             Cause::PermissionDenied => ResponseCode::NO_PERMISSION,
             Cause::Forbidden => ResponseCode::NO_PERMISSION,
             Cause::InvalidArgument => ResponseCode::INVALID_PARAMETER,
+            Cause::OffsetOutOfRange => ResponseCode::SYSTEM_ERROR,
             Cause::InvalidMessage => ResponseCode::MESSAGE_ILLEGAL,
             Cause::InvalidRecallHandle => ResponseCode::ILLEGAL_OPERATION,
             Cause::InvalidReceipt => ResponseCode::SYSTEM_ERROR,
@@ -174,6 +175,8 @@ impl From<Error> for Refusal {
             Cause::MessageNotFound => ResponseCode::SYSTEM_ERROR,
             Cause::NotInFlight => ResponseCode::NO_MESSAGE,
             Cause::ClientNotFound => ResponseCode::SYSTEM_ERROR,
+            Cause::ClientTooOld => ResponseCode::SYSTEM_ERROR,
+            Cause::ClientTimeout => ResponseCode::CONSUME_MSG_TIMEOUT,
         };
         Self::new(code, error.text)
     }

@@ -215,6 +215,7 @@ async fn serve_until(
 ) -> Result<(), RunError> {
     // A snapshot is enough: no key that is used below can change.
     let config = Arc::clone(&broker.config());
+    broker.offsets.restore_held(&disk).await;
     let client_listener = client_ports.open(&config, &net).await?;
     // Ports close only after the leadership has moved and the name servers have been told.
     let (close_ports, ports_closing) = watch::channel(false);
@@ -278,7 +279,7 @@ async fn serve_until(
     clock
         .step("answer clients of further ports", CLIENTS_TIMEOUT, further)
         .await;
-    close(&broker, &close_ports, &clock).await;
+    close(&broker, &disk, &close_ports, &clock).await;
     clock
         .last_step("end the background tasks", tasks.shutdown())
         .await;
@@ -340,7 +341,16 @@ async fn hand_over(broker: &Broker, clock: &StopClock) {
 }
 
 /// Stops the remaining parts, from the ports down to the disk.
-async fn close(broker: &Broker, close_ports: &watch::Sender<bool>, clock: &StopClock) {
+async fn close(
+    broker: &Broker,
+    disk: &Arc<dyn Disk>,
+    close_ports: &watch::Sender<bool>,
+    clock: &StopClock,
+) {
+    let saved = broker.offsets.save_held(disk);
+    clock
+        .step("save the held offsets", COMMITS_TIMEOUT, saved)
+        .await;
     let consensus = broker.consensus();
     broker.proposer().close();
     close_ports.send_replace(true);

@@ -26,6 +26,8 @@ const PADDING_BYTES: usize = 100;
 const WITH_SUBSCRIPTION: u32 = 4;
 /// `sysFlag` bit of a pull that waits for messages.
 const SUSPEND: u32 = 2;
+/// Remark of a slave that has taken a commit without its master, which may adopt it later, or never.
+const HELD_BY_SLAVE: &str = "held by this slave until it has a master";
 /// Remark of a master that stores nothing because too few of its slaves are in sync.
 const TOO_FEW_IN_SYNC: &str = "in-sync replicas not enough";
 /// The topic that all clients use.
@@ -131,6 +133,7 @@ impl Client {
         match self.call(broker, request).await {
             Err(NoAnswer::NotSent(_)) => Outcome::Refused,
             Err(NoAnswer::Unknown) => Outcome::Unknown,
+            Ok(answer) if answer.remark.as_deref() == Some(HELD_BY_SLAVE) => Outcome::Unknown,
             Ok(answer) => outcome(&answer, |_| Some(())),
         }
     }

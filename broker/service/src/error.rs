@@ -10,6 +10,8 @@ use raftmq_store::StoreError;
 pub enum Cause {
     /// This node does not lead. Nothing was done, and the leader can take the request.
     NotLeader,
+    /// This is a slave, and its master does not answer. Nothing was done.
+    MasterAway,
     /// The process is stopping. Nothing was done.
     ShuttingDown,
     /// Nothing was done.
@@ -43,6 +45,8 @@ pub enum Cause {
     /// The settings of the broker, the topic or the group let nobody do it.
     Forbidden,
     InvalidArgument,
+    /// The queue has no such offset.
+    OffsetOutOfRange,
     InvalidMessage,
     /// It is malformed, or of another topic or broker name.
     InvalidRecallHandle,
@@ -63,6 +67,10 @@ pub enum Cause {
     NotInFlight,
     /// No such client is connected.
     ClientNotFound,
+    /// The release of a client cannot answer the question.
+    ClientTooOld,
+    /// A client did not answer in time.
+    ClientTimeout,
 }
 
 /// A failed operation.
@@ -92,6 +100,12 @@ impl Error {
             Cause::GroupNotFound,
             format!("subscription group [{group}] does not exist"),
         )
+    }
+
+    /// `why` says what the slave cannot do on its own.
+    pub fn master_away(why: &str) -> Self {
+        let text = format!("this broker is a slave and its master is away; {why}");
+        Self::new(Cause::MasterAway, text)
     }
 
     /// The disk is too full even for offsets and metadata.

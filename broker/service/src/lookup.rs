@@ -9,6 +9,7 @@ use raftmq_remoting::{
     message::{
         MESSAGE_BYTES_MIN, MessageRecord, MessageView, patch_physical_offset, patch_queue_offset,
     },
+    name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC},
 };
 use raftmq_store::StoreError;
 
@@ -145,6 +146,17 @@ pub fn first_from_address(
         }
     }
     Ok(low)
+}
+
+/// Returns the topic whose readers may see a message. Its property `REAL_TOPIC` counts only while it waits in a topic
+/// of the broker: elsewhere a producer may have set it.
+pub fn real_topic<'a>(stored_in: &'a str, property: Option<&'a str>) -> &'a str {
+    match stored_in {
+        SCHEDULE_TOPIC | TIMER_TOPIC | TRANSACTION_HALF_TOPIC | TRANSACTION_CHECK_MAX_TOPIC => {
+            property.unwrap_or(stored_in)
+        }
+        _ => stored_in,
+    }
 }
 
 /// Like [`find`], on a thread that may block on the disk: the message may be old.

@@ -26,7 +26,6 @@ mod transaction;
 
 pub(crate) use ha::{HaRuntimeInfo, NEWEST_MESSAGE};
 pub(crate) use offset::update_one_way;
-pub(crate) use reset::{MEMBER_RESET, reset_for_member};
 
 use std::sync::Arc;
 
@@ -223,18 +222,8 @@ async fn route(broker: &Arc<Broker>, request: &Request) -> Handled {
         RequestCode::SEARCH_OFFSET_BY_TIMESTAMP => apart(offset::search(broker, request)).await,
         RequestCode::GET_MAX_OFFSET => apart(offset::max(broker, request)).await,
         RequestCode::GET_MIN_OFFSET => apart(offset::min(broker, request)).await,
-        RequestCode::GET_EARLIEST_MSG_STORETIME => {
-            away(broker, request, |broker, request| {
-                offset::earliest(broker, request)
-            })
-            .await
-        }
-        RequestCode::GET_ALL_CONSUMER_OFFSET => {
-            away(broker, request, |broker, request| {
-                offset::all(broker, request)
-            })
-            .await
-        }
+        RequestCode::GET_EARLIEST_MSG_STORETIME => apart(offset::earliest(broker, request)).await,
+        RequestCode::GET_ALL_CONSUMER_OFFSET => apart(offset::all(broker, request)).await,
         RequestCode::INVOKE_BROKER_TO_RESET_OFFSET => apart(reset::reset(broker, request)).await,
         RequestCode::QUERY_MESSAGE => apart(query::query(broker, request)).await,
         RequestCode::VIEW_MESSAGE_BY_ID => apart(message::view(broker, request)).await,

@@ -152,38 +152,6 @@ pub(super) fn page(fields: &ExtFields, begin: &str, most: &str) -> Result<Option
     }))
 }
 
-// Wrappers for handlers that do not call a service yet.
-pub(super) use raftmq_service::catalog::{has_priorities, unit_flag};
-use {
-    crate::{config::BrokerConfig, limits::NAMESRV_CONFIRM_TIMEOUT},
-    raftmq_service::catalog::{self, PERM_READ_WRITE},
-    tokio::time::timeout,
-};
-
-pub(crate) async fn ensure_topic_for_send(
-    broker: &Broker,
-    topic: &str,
-    default: (&str, i32),
-    unit_mode: bool,
-) -> Result<(), Refusal> {
-    Ok(catalog::ensure_topic_for_send(&broker.node, topic, default, unit_mode).await?)
-}
-
-/// Returns `brokerPermission` as permission bits of a topic.
-pub(super) fn broker_perm(config: &BrokerConfig) -> i32 {
-    i32::try_from(config.broker_permission).unwrap_or(PERM_READ_WRITE)
-}
-
-/// Waits until the name servers know the newest topic: clients in some languages fail to start
-/// without a route, and RocketMQ responds only then, too.
-pub(crate) async fn await_routes(broker: &Broker) {
-    let newest = broker.machine.newest_topic_change();
-    let told = timeout(NAMESRV_CONFIRM_TIMEOUT, broker.told.until(newest)).await;
-    if told.is_err() {
-        tracing::debug!("a name server has not confirmed a topic in time");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

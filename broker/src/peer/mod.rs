@@ -3,6 +3,7 @@
 
 pub(crate) mod clients;
 pub(crate) mod log;
+pub(crate) mod offsets;
 pub(crate) mod registry;
 pub(crate) mod reply;
 mod settings;

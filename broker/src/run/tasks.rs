@@ -41,12 +41,12 @@ pub(super) fn background_tasks(broker: &Broker, disk: &Arc<dyn Disk>) -> JoinSet
     let disk = || Arc::clone(disk);
     let sessions = || Arc::clone(&broker.sessions);
     let upcoming = || broker.timers.upcoming();
-    let commits = || Arc::clone(&broker.offset_commits);
     let stats = || Arc::clone(&broker.stats);
     let config = Arc::clone(&broker.config());
-    tasks.spawn(commits().run(node()));
     tasks.spawn(Arc::clone(&broker.timers).run_schedule());
     tasks.spawn(Arc::clone(&broker.timers).run(disk()));
+    tasks.spawn(Arc::clone(&broker.offsets).run());
+    tasks.spawn(Arc::clone(&broker.offsets).run_held(disk()));
     tasks.spawn(Arc::clone(&broker.keys).run(node(), Arc::clone(&config), disk()));
     tasks.spawn(Arc::clone(&broker.transactions).run());
     tasks.spawn(Arc::clone(&broker.transactions).run_for_leader());

@@ -48,8 +48,8 @@ pub(super) fn dispatcher(
         let is_commit = code == RequestCode::UPDATE_CONSUMER_OFFSET && command.is_oneway();
         if code.is_send() && broker.is_serving() {
             start_send(&broker, connection, command, in_flight);
-        } else if is_commit && broker.is_serving() {
-            let handled = handler::update_one_way(&broker, &command);
+        } else if is_commit && (broker.is_serving() || broker.node.has_lost_master()) {
+            let handled = handler::update_one_way(&broker, &connection.caller, &command);
             let response = handled.unwrap_or_else(|refusal| refusal.response(&command));
             respond(&broker, connection, &command, &response);
             drop(in_flight);
@@ -150,7 +150,7 @@ async fn handle(
     let deadline = since + limit;
     if Instant::now() >= deadline {
         // A send that waited for a quorum in vain. Its client gives up now, and may send the message again.
-        return Some(no_leader(&request.command));
+        return Some(no_leader(&broker.node, &request.command));
     }
     let mut is_known = true;
     let response = attempt_until(broker, request, deadline, &mut is_known).await?;
@@ -169,10 +169,12 @@ async fn attempt_until(
     is_known: &mut bool,
 ) -> Option<RemotingCommand> {
     let code = RequestCode(request.command.code);
+    let is_about_offsets =
+        code.needs_confirmed_leader() || code == RequestCode::UPDATE_CONSUMER_OFFSET;
     let mut held = None;
     loop {
-        if code.needs_confirmed_leader() && broker.has_lost_master() {
-            // The slave's data is the best available until its master is back.
+        if is_about_offsets && broker.node.has_lost_master() {
+            // The slave's data is the best available until its master is back, and it holds commits until then.
             return Some(handler::handle(broker, request).await);
         }
         if broker.is_serving() {
@@ -193,11 +195,11 @@ async fn attempt_until(
             held = Hold::begin(broker, &request.command);
         }
         let Some(hold) = &mut held else {
-            return Some(no_leader(&request.command));
+            return Some(no_leader(&broker.node, &request.command));
         };
         if !wait_for_leader(broker, deadline).await {
             hold.result = "expired";
-            return Some(no_leader(&request.command));
+            return Some(no_leader(&broker.node, &request.command));
         }
     }
 }
@@ -251,7 +253,7 @@ pub(super) async fn serve(broker: &Arc<Broker>, request: &Request) -> Option<Rem
     if code == RequestCode::QUERY_CONSUMER_OFFSET {
         // This comes before the leadership check, because another node may take over meanwhile. Without a
         // quorum it takes longer than clients wait for a response.
-        let settled = broker.offset_commits.settle(&broker.node);
+        let settled = broker.offsets.settle();
         timeout_at(Instant::now() + HOLD_TIMEOUT, settled)
             .await
             .ok()?;

@@ -22,7 +22,7 @@ use crate::{
     forwarding,
     framing::intake::REQUEST_COST_BYTES,
     ha::{hand_over, join, turn},
-    handler::{self, Refusal, Request},
+    handler::{Refusal, Request},
     peer,
     raft::{ForwardHandler, ForwardOutcome},
     successor::MEMBER_REPORT,
@@ -43,7 +43,8 @@ async fn answer_replica(
         hand_over::HAND_OVER => Box::pin(hand_over::answer(broker, command)).await,
         peer::reply::PUSH_REPLY => peer::reply::answer(broker, member, command).await,
         peer::clients::MEMBER_CONSUMERS => peer::clients::answer(broker, member, command),
-        handler::MEMBER_RESET => Some(handler::reset_for_member(broker, command)),
+        peer::offsets::MEMBER_RESET => peer::offsets::answer_reset(broker, member, command),
+        peer::offsets::HELD_OFFSETS => peer::offsets::answer_held(broker, member, command).await,
         RequestCode::GET_MIN_OFFSET => peer::log::answer(broker, member, command).await,
         _ => return None,
     };

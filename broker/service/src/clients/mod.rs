@@ -1,5 +1,7 @@
 //! Connected producers and consumers, and their groups.
 
+mod heartbeat;
+mod inspect;
 mod members;
 pub mod session;
 
@@ -7,9 +9,16 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-pub use self::members::{ClientPeers, ListConsumers, ListLocalConsumers};
 use self::session::{Changed, Sessions};
-use crate::{channel::Notification, node::Node};
+pub use self::{
+    heartbeat::{CheckSubscription, Heartbeat, UnregisterClient},
+    inspect::{
+        ConsumeDirectly, DescribeConsumers, DescribeProducers, GetPositions, GetRunningInfo,
+        ListProducers,
+    },
+    members::{ClientPeers, ListConsumers, ListLocalConsumers},
+};
+use crate::{catalog::Registry, channel::Notification, filter::FilterParser, node::Node};
 
 /// Interval between checks for silent clients.
 const SESSION_SCAN_INTERVAL: Duration = Duration::from_secs(10);
@@ -19,14 +28,24 @@ const SESSION_SCAN_INTERVAL: Duration = Duration::from_secs(10);
 pub struct ClientService {
     node: Arc<Node>,
     sessions: Arc<Sessions>,
+    filters: Arc<FilterParser>,
+    registry: Arc<dyn Registry>,
     peers: Arc<dyn ClientPeers>,
 }
 
 impl ClientService {
-    pub fn new(node: Arc<Node>, sessions: Arc<Sessions>, peers: Arc<dyn ClientPeers>) -> Self {
+    pub fn new(
+        node: Arc<Node>,
+        sessions: Arc<Sessions>,
+        filters: Arc<FilterParser>,
+        registry: Arc<dyn Registry>,
+        peers: Arc<dyn ClientPeers>,
+    ) -> Self {
         Self {
             node,
             sessions,
+            filters,
+            registry,
             peers,
         }
     }
@@ -45,7 +64,7 @@ impl ClientService {
     }
 
     /// Tells the members of changed groups to rebalance.
-    pub fn notify_changed(&self, changed: Changed) {
+    fn notify_changed(&self, changed: Changed) {
         if !self.node.config().notify_consumer_ids_changed_enable {
             return;
         }

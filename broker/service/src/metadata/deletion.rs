@@ -97,6 +97,7 @@ impl MetadataService {
 
     async fn delete_group(&self, group: &str, clean_offset: bool) -> Result<(), Error> {
         let node = &self.node;
+        self.commits.epochs.advance(node, group).await?;
         // Otherwise pending commits would apply to the next group of this name.
         self.commits.flush(node).await;
         if clean_offset {

@@ -117,6 +117,19 @@ impl Node {
         status.role == RaftRole::Learner && status.voters.len() == 1
     }
 
+    /// Returns the error for a request that only the leader can serve, after none was reached in time.
+    pub fn why_no_leader(&self) -> Error {
+        // Brokers that are configured as slaves may have been made voters.
+        let has_elections = self.consensus.status().borrow().voters.len() > 1;
+        if self.config().is_slave() && !has_elections {
+            return Error::master_away(
+                "it serves only pulls and offsets until the master returns or a slave is promoted",
+            );
+        }
+        let text = "no leader was elected in time; the broker group has no quorum or is electing";
+        Error::new(Cause::NotLeader, text)
+    }
+
     /// Returns the node ids of the other members of the group.
     pub fn other_members(&self) -> Vec<u64> {
         let status = Arc::clone(&self.consensus.status().borrow());

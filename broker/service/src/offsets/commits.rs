@@ -3,7 +3,7 @@
 //! Clients commit each queue every five seconds and with many pulls, and most of these commits change
 //! nothing. As log entries of their own they would fill the log. A commit that matches the state, or one that
 //! is already in flight, is dropped at once. The others wait up to [`GATHER`] and are written in a few
-//! commands. An offset counts only once it is applied: queries are always answered from the state, so an
+//! commands. An offset counts only once it is applied: a leader answers queries from the state, so an
 //! answer never goes back after a failover.
 //!
 //! Waiting commits belong to the term in which they arrived. Another node may have led between two terms of
@@ -25,7 +25,12 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::node::Node;
+use super::{
+    epochs::{self, Epochs},
+    held::HeldOffsets,
+    resets::Resets,
+};
+use crate::{error::Error, node::Node};
 
 /// How long commits are gathered. Far below the five seconds between commits of a client.
 const GATHER: Duration = Duration::from_millis(100);
@@ -52,6 +57,18 @@ pub struct Commit<'a> {
     pub queue_id: u32,
     pub offset: u64,
     pub mode: CommitMode,
+}
+
+impl From<Commit<'_>> for OffsetCommit {
+    fn from(commit: Commit<'_>) -> Self {
+        Self {
+            group: commit.group.to_owned(),
+            topic: commit.topic.to_owned(),
+            queue_id: commit.queue_id,
+            offset: commit.offset,
+            mode: commit.mode,
+        }
+    }
 }
 
 /// An offset, and how it changes the existing one.
@@ -219,6 +236,9 @@ pub struct OffsetCommits {
     /// Notified when a caller waits, to end the gathering early.
     urgent: Notify,
     ended: watch::Sender<Round>,
+    resets: Arc<Resets>,
+    pub(super) held: HeldOffsets,
+    pub(crate) epochs: Epochs,
 }
 
 impl OffsetCommits {
@@ -226,9 +246,35 @@ impl OffsetCommits {
         self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The resets that make commits void.
+    pub fn resets(&self) -> &Arc<Resets> {
+        &self.resets
+    }
+
+    /// Whether the group was reset and this commit is from before.
+    pub(super) fn is_reset(&self, node: &Node, commit: &Commit<'_>) -> bool {
+        let term = || Some(node.consensus.role_now().term);
+        self.resets
+            .is_waiting(term, commit.group, commit.topic, commit.queue_id)
+    }
+
+    /// Takes a commit at a slave whose master is away.
+    pub(super) fn hold(&self, node: &Node, commit: &Commit<'_>) -> Result<(), Error> {
+        if node.machine.level() < epochs::LEVEL {
+            return Err(Error::master_away(
+                "it holds offsets only from feature level 4 on",
+            ));
+        }
+        self.held.add(&node.machine.state(), commit)
+    }
+
     /// Queues a commit, unless it changes nothing. Its client does not wait for the outcome.
     pub fn add(&self, node: &Node, commit: &Commit<'_>) {
         let Some(term) = node.serving_term() else {
+            if node.has_lost_master() && !self.is_reset(node, commit) {
+                // Nobody waits for the reason of a refusal.
+                let _ = self.hold(node, commit);
+            }
             return;
         };
         let Commit {
@@ -294,7 +340,7 @@ impl OffsetCommits {
     }
 
     /// Writes gathered commits for as long as the process runs.
-    pub async fn run(self: Arc<Self>, node: Arc<Node>) {
+    pub(super) async fn run(self: Arc<Self>, node: Arc<Node>) {
         loop {
             self.arrived.notified().await;
             tokio::select! {
@@ -372,12 +418,6 @@ impl OffsetCommits {
         } else {
             is_under_way.then_some(gathered.rounds)
         }
-    }
-
-    /// Waits until all earlier commits are applied. A consumer that takes over a queue asks for the offset
-    /// right after the previous consumer has committed it.
-    pub async fn settle(&self, node: &Node) {
-        self.flush(node).await;
     }
 
     /// Writes the waiting commits now, after those in flight. Returns false if the disk is too full for them;

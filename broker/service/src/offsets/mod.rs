@@ -1,4 +1,100 @@
 //! Offsets of queues and of consumer groups.
 
 pub mod commits;
+mod epochs;
+mod groups;
+mod hand_over;
+mod held;
+mod held_file;
+mod queues;
+mod reset;
 pub mod resets;
+mod table;
+
+use std::{fmt::Debug, sync::Arc};
+
+use futures::future::BoxFuture;
+use raftmq_replica::long_poll::LongPoll;
+use tokio::{sync::Mutex, time::Instant};
+
+use self::commits::OffsetCommits;
+pub use self::{
+    groups::{CloneOffsets, CommitOffset, Committed, QueryOffset},
+    hand_over::AdoptOffsets,
+    held::HeldOffset,
+    queues::{Boundary, GetEarliestTime, GetMaxOffset, GetMinOffset, SearchOffset},
+    reset::{AnnounceReset, ResetOffsets},
+    table::{ListOffsets, OffsetTable},
+};
+use crate::{
+    clients::{ClientService, session::Sessions},
+    node::Node,
+};
+
+/// What [`OffsetService`] asks of other members.
+pub trait OffsetPeers: Debug + Send + Sync {
+    /// A member that is unreachable or runs an older release misses the announcement.
+    fn announce_reset(
+        &self,
+        member: u64,
+        reset: &AnnounceReset<'_>,
+        deadline: Instant,
+    ) -> BoxFuture<'_, ()>;
+
+    /// Asks [`AdoptOffsets`]. Returns whether the master has decided on all of them.
+    fn hand_over(
+        &self,
+        master: u64,
+        offsets: &[HeldOffset],
+        deadline: Instant,
+    ) -> BoxFuture<'_, bool>;
+}
+
+/// Reads, commits and resets offsets.
+#[derive(Debug)]
+pub struct OffsetService {
+    node: Arc<Node>,
+    commits: Arc<OffsetCommits>,
+    clients: Arc<ClientService>,
+    sessions: Arc<Sessions>,
+    long_poll: Arc<LongPoll>,
+    peers: Arc<dyn OffsetPeers>,
+    /// The version of the held offsets that their file has. Locked while the file is written.
+    saved: Mutex<u64>,
+}
+
+impl OffsetService {
+    pub fn new(
+        node: Arc<Node>,
+        commits: Arc<OffsetCommits>,
+        clients: Arc<ClientService>,
+        sessions: Arc<Sessions>,
+        long_poll: Arc<LongPoll>,
+        peers: Arc<dyn OffsetPeers>,
+    ) -> Self {
+        Self {
+            node,
+            commits,
+            clients,
+            sessions,
+            long_poll,
+            peers,
+            saved: Mutex::default(),
+        }
+    }
+
+    /// Writes gathered commits for as long as the process runs.
+    pub async fn run(self: Arc<Self>) {
+        Arc::clone(&self.commits).run(Arc::clone(&self.node)).await;
+    }
+
+    /// Waits until all earlier commits are applied. A consumer that takes over a queue asks for the offset
+    /// right after the previous consumer has committed it.
+    pub async fn settle(&self) {
+        if !self.commits.held.is_empty() {
+            // This node was a slave a moment ago.
+            Box::pin(self.hand_over()).await;
+        }
+        self.commits.flush(&self.node).await;
+    }
+}

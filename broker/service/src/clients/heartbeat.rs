@@ -1,0 +1,171 @@
+//! Clients join their groups with heartbeats, and leave them.
+
+use std::{iter::once, sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use raftmq_host::budget::{Holder, NoRoom};
+use raftmq_remoting::{
+    body::{ConsumerData, HeartbeatData, SubscriptionData},
+    name,
+};
+use tokio::time::Instant;
+
+use super::{
+    ClientService,
+    session::{self, Client},
+};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    catalog,
+    context::Context,
+    error::{Cause, Error},
+};
+
+/// How long a replica waits for the leader to create the groups of a heartbeat.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Registers a client and its groups.
+#[derive(Debug)]
+pub struct Heartbeat<'a> {
+    pub data: &'a HeartbeatData,
+    /// Length of `data` as it was sent, by which its memory is estimated.
+    pub encoded_bytes: usize,
+    /// Language code and version ordinal of the client.
+    pub language: u8,
+    pub version: i32,
+}
+
+impl Operation for Heartbeat<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        self.data.consumer_data_set.iter().flat_map(|consumer| {
+            let wanted = consumer.subscription_data_set.iter();
+            let topics = wanted.map(|wanted| Permission::topic(Action::Subscribe, &wanted.topic));
+            once(Permission::group(Action::Subscribe, &consumer.group_name)).chain(topics)
+        })
+    }
+}
+
+/// Removes a client from its groups.
+#[derive(Debug)]
+pub struct UnregisterClient<'a> {
+    pub client_id: &'a str,
+    pub producer_group: Option<&'a str>,
+    pub consumer_group: Option<&'a str>,
+}
+
+impl Operation for UnregisterClient<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        self.consumer_group
+            .filter(|group| !group.is_empty())
+            .map(|group| Permission::group(Action::Subscribe, group))
+    }
+}
+
+/// Validates a subscription before its consumer starts.
+#[derive(Debug)]
+pub struct CheckSubscription<'a> {
+    pub subscription: Option<&'a SubscriptionData>,
+}
+
+impl Operation for CheckSubscription<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        self.subscription
+            .map(|wanted| Permission::topic(Action::Subscribe, &wanted.topic))
+    }
+}
+
+impl ClientService {
+    /// Only the leader creates groups. If one is missing on a replica, `forward` sends it the same call, and returns
+    /// whether it has answered by the given deadline.
+    pub async fn heartbeat<'f>(
+        &self,
+        request: Authorized<'_, Heartbeat<'_>>,
+        context: &Context,
+        forward: impl FnOnce(Instant) -> BoxFuture<'f, bool>,
+    ) -> Result<(), Error> {
+        let data = request.data;
+        session::check_names(data).map_err(|text| Error::new(Cause::InvalidArgument, text))?;
+        // A heartbeat forwarded by a replica only creates groups: the replica keeps the session.
+        let Some(channel) = &context.channel else {
+            self.create_groups(&self.groups_to_create(data)).await;
+            return Ok(());
+        };
+        let bytes = session::bytes_of(data, request.encoded_bytes);
+        let memory = channel.account().wait_to_take(Holder::Sessions, bytes);
+        let memory = memory.await.inspect_err(|reason| {
+            if *reason == NoRoom::Busy {
+                self.node.metrics.limit_reached("memory_budget");
+            }
+        })?;
+        let missing = self.groups_to_create(data);
+        if self.node.is_serving() {
+            self.create_groups(&missing).await;
+        } else if !missing.is_empty() && !forward(Instant::now() + LEADER_TIMEOUT).await {
+            let peer = request.caller().address;
+            tracing::debug!(%peer, "no leader to create groups; the next heartbeat tries again");
+        }
+        let client = Client {
+            client_id: data.client_id.clone(),
+            connection: Arc::clone(channel),
+            language: request.language,
+            version: request.version,
+            last_update_ms: self.node.clock.now_ms(),
+            seen: Instant::now(),
+            memory: Arc::new(memory),
+        };
+        self.notify_changed(self.sessions.heartbeat(data, &client));
+        if channel.is_closed() {
+            // The channel closed meanwhile, and its sessions may have been dropped before this one was added.
+            self.channel_closed(channel.id());
+        }
+        Ok(())
+    }
+
+    pub fn unregister(&self, request: Authorized<'_, UnregisterClient<'_>>, context: &Context) {
+        // For a forwarded request the session is at the replica.
+        if let Some(channel) = &context.channel {
+            self.notify_changed(self.sessions.unregister(
+                request.client_id,
+                channel.id(),
+                request.producer_group,
+                request.consumer_group,
+            ));
+        }
+    }
+
+    pub fn check_subscription(
+        &self,
+        request: Authorized<'_, CheckSubscription<'_>>,
+    ) -> Result<(), Error> {
+        request
+            .subscription
+            .map_or(Ok(()), |subscription| self.filters.check(subscription))
+    }
+
+    /// Returns the consumers whose group or retry topic is missing; none while no master could create them.
+    fn groups_to_create<'a>(&self, data: &'a HeartbeatData) -> Vec<&'a ConsumerData> {
+        if self.node.has_lost_master() {
+            return Vec::new();
+        }
+        let state = self.node.machine.state();
+        let is_missing = |consumer: &&ConsumerData| {
+            let group = &consumer.group_name;
+            state.group(group).is_none() || state.topic(&name::retry_topic(group)).is_none()
+        };
+        data.consumer_data_set.iter().filter(is_missing).collect()
+    }
+
+    /// Creates groups and their retry topics, which clients look up right after their heartbeat.
+    async fn create_groups(&self, missing: &[&ConsumerData]) {
+        if missing.is_empty() {
+            return;
+        }
+        for consumer in missing {
+            let group = consumer.group_name.as_str();
+            if let Err(error) = catalog::create_group(&self.node, group, consumer.unit_mode).await {
+                tracing::debug!(group, %error, "failed to create the consumer group of a heartbeat");
+            }
+        }
+        self.registry.await_routes().await;
+    }
+}

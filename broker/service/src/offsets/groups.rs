@@ -1,0 +1,231 @@
+//! How far a consumer group has got in a queue.
+
+use std::sync::Arc;
+
+use raftmq_remoting::name;
+use raftmq_state::{Command, CommitMode, OffsetCommit};
+
+use super::{
+    OffsetService,
+    commits::{COMMITS_MAX, Commit},
+};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    catalog,
+    error::{Cause, Error},
+    lookup,
+};
+
+/// Reads a group's offset in a queue.
+#[derive(Debug)]
+pub struct QueryOffset<'a> {
+    pub group: &'a str,
+    pub topic: &'a str,
+    pub queue_id: i32,
+    /// Whether a group without an offset starts at 0 in a young queue, see [`lookup::is_young`].
+    pub zero_if_young: bool,
+}
+
+impl Operation for QueryOffset<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        Permission::to_consume(self.group, self.topic)
+    }
+}
+
+/// Sets a group's offset in a queue.
+#[derive(Debug)]
+pub struct CommitOffset<'a> {
+    pub group: &'a str,
+    pub topic: &'a str,
+    pub queue_id: i32,
+    pub offset: i64,
+}
+
+impl Operation for CommitOffset<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        Permission::to_consume(self.group, self.topic)
+    }
+}
+
+/// Copies the offsets of one group to another.
+#[derive(Debug)]
+pub struct CloneOffsets<'a> {
+    pub from: &'a str,
+    pub to: &'a str,
+    /// `None` for all topics that `from` consumes.
+    pub topic: Option<&'a str>,
+}
+
+impl Operation for CloneOffsets<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        let topic = self
+            .topic
+            .map(|topic| Permission::topic(Action::Update, topic));
+        let groups = [
+            Permission::group(Action::Get, self.from),
+            Permission::group(Action::Update, self.to),
+        ];
+        groups.into_iter().chain(topic)
+    }
+}
+
+/// What became of a [`CommitOffset`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Committed {
+    Applied,
+    /// Only this slave knows the offset until it has a master again.
+    Held,
+    /// Ignored: the group was reset, and its consumer has not been told yet.
+    Superseded,
+}
+
+impl OffsetService {
+    /// On the leader, call [`Self::settle`] first, and then confirm the leadership.
+    pub async fn query(
+        &self,
+        request: Authorized<'_, QueryOffset<'_>>,
+    ) -> Result<Option<u64>, Error> {
+        let (group, topic) = (request.group, request.topic);
+        let Ok(queue_id) = u32::try_from(request.queue_id) else {
+            return Ok(None);
+        };
+        if self.node.has_lost_master()
+            && let Some(held) = self.commits.held.get(group, topic, queue_id)
+        {
+            let proven = self.with_proofs(vec![held]).await?;
+            if let Some(held) = self.of_this_log(proven).await?.pop()
+                && held.is_current(&self.node.machine.state())
+            {
+                return Ok(Some(held.offset));
+            }
+        }
+        let committed = self
+            .node
+            .machine
+            .state()
+            .consumer_offset(group, topic, queue_id);
+        if committed.is_some() || !request.zero_if_young {
+            return Ok(committed);
+        }
+        let Some(queue) = lookup::queue_number(&self.node, topic, request.queue_id) else {
+            return Ok(None);
+        };
+        let node = Arc::clone(&self.node);
+        let is_young = move || lookup::is_young(&node, queue);
+        Ok(self.node.cold_reads.run(is_young).await??.then_some(0))
+    }
+
+    /// Commits an offset and waits for the outcome.
+    pub async fn commit(
+        &self,
+        request: Authorized<'_, CommitOffset<'_>>,
+    ) -> Result<Committed, Error> {
+        let (commit, _) = self.check(&request)?;
+        if self.commits.is_reset(&self.node, &commit) {
+            return Ok(Committed::Superseded);
+        }
+        if self.node.has_lost_master() {
+            self.commits.hold(&self.node, &commit)?;
+            return Ok(Committed::Held);
+        }
+        // Flush older commits of the queue, which would otherwise undo this one.
+        if !self.commits.flush(&self.node).await {
+            return Err(Error::disk_full());
+        }
+        let commits = vec![commit.into()];
+        self.node
+            .propose(Command::CommitOffsets { commits })
+            .await?;
+        Ok(Committed::Applied)
+    }
+
+    /// Commits an offset without waiting. Clients do so every five seconds; these commits are collected briefly and
+    /// written to the log together.
+    pub fn commit_later(&self, request: Authorized<'_, CommitOffset<'_>>) -> Result<(), Error> {
+        let (commit, has_queue) = self.check(&request)?;
+        // A commit for a missing queue would be rejected when applied, and take memory until then.
+        if has_queue && !self.commits.is_reset(&self.node, &commit) {
+            self.commits.add(&self.node, &commit);
+        }
+        Ok(())
+    }
+
+    pub async fn clone_offsets(
+        &self,
+        request: Authorized<'_, CloneOffsets<'_>>,
+    ) -> Result<(), Error> {
+        let (from, to, only) = (request.from, request.to, request.topic);
+        catalog::find_or_create_group(&self.node, to).await?;
+        self.commits.epochs.advance(&self.node, to).await?;
+        // Flush pending commits so that the state is current.
+        if !self.commits.flush(&self.node).await {
+            return Err(Error::disk_full());
+        }
+        let commits: Vec<OffsetCommit> = {
+            let state = self.node.machine.state();
+            let offsets = state.offsets.of_group(from);
+            let wanted = offsets.filter(|(topic, _, _)| only.is_none_or(|only| only == *topic));
+            let commit = |(topic, queue_id, offset): (&str, u32, u64)| OffsetCommit {
+                group: to.to_owned(),
+                topic: topic.to_owned(),
+                queue_id,
+                offset,
+                mode: CommitMode::Set,
+            };
+            wanted.map(commit).collect()
+        };
+        // In batches, since an entry is applied as a whole.
+        for some in commits.chunks(COMMITS_MAX) {
+            let commits = some.to_vec();
+            self.node
+                .propose(Command::CommitOffsets { commits })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the commit, and whether its queue exists.
+    fn check<'a>(&self, request: &CommitOffset<'a>) -> Result<(Commit<'a>, bool), Error> {
+        let CommitOffset {
+            group,
+            topic,
+            queue_id,
+            offset,
+        } = *request;
+        let (has_group, has_topic, has_queue) = {
+            let state = self.node.machine.state();
+            let has_group = state.group(group).is_some() || name::is_system_group(group);
+            let topic = state.topic(topic);
+            let queue_id = u32::try_from(queue_id).ok();
+            let queue = topic.and_then(|topic| topic.queue(queue_id?));
+            (has_group, topic.is_some(), queue.is_some())
+        };
+        if !has_group && !self.awaits_creation(group) {
+            let text = format!("Group {group} not exist!");
+            return Err(Error::new(Cause::GroupNotFound, text));
+        }
+        if !has_topic {
+            let text = format!("Topic {topic} not exist!");
+            return Err(Error::new(Cause::TopicNotFound, text));
+        }
+        let (Ok(queue_id), Ok(offset)) = (u32::try_from(queue_id), u64::try_from(offset)) else {
+            let text = format!("queueId[{queue_id}] or commitOffset[{offset}] is negative");
+            return Err(Error::new(Cause::InvalidArgument, text));
+        };
+        let commit = Commit {
+            group,
+            topic,
+            queue_id,
+            offset,
+            mode: CommitMode::Set,
+        };
+        Ok((commit, has_queue))
+    }
+
+    /// Whether a group is missing only because there is no master to create it.
+    fn awaits_creation(&self, group: &str) -> bool {
+        self.node.has_lost_master()
+            && self.node.config().auto_create_group
+            && name::check_group(group).is_ok()
+    }
+}
