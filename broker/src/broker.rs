@@ -25,6 +25,7 @@ use raftmq_service::{
     clients::{ClientService, session::Sessions},
     filter::FilterParser,
     locks::LockService,
+    membership::{MembershipService, ha::RoleKeeper},
     messages::keys::Keys,
     metadata::MetadataService,
     node::{Node, disk_queue::DiskQueue},
@@ -35,6 +36,7 @@ use raftmq_service::{
     replication::InSync,
     settings::SettingsService,
     stats::Stats,
+    storage::StorageService,
     timers::TimerService,
     transactions::TransactionService,
 };
@@ -44,8 +46,6 @@ use crate::{
     budget::{self, Account, Budget},
     config::BrokerConfig,
     console::History,
-    drain::DrainKeeper,
-    ha::RoleKeeper,
     long_poll::LongPoll,
     machine::Machine,
     metrics::Metrics,
@@ -112,14 +112,10 @@ pub struct Broker {
     pub(crate) held_bytes: AtomicUsize,
     /// The index of messages by key.
     pub(crate) keys: Arc<Keys>,
-    /// Wakes retention when an administrator asks to delete expired files now.
-    pub(crate) clean_asked: Arc<Notify>,
     /// Sends waiting for slaves to replicate them.
     pub(crate) in_sync: Arc<InSync>,
-    /// The role of this broker in master-slave mode.
-    pub(crate) part: RoleKeeper,
-    /// Progress of draining the broker name.
-    pub(crate) drain: Arc<DrainKeeper>,
+    pub(crate) membership: Arc<MembershipService>,
+    pub(crate) storage: StorageService,
     /// Data for the console's charts.
     pub(crate) history: Arc<History>,
     pub(crate) timers: Arc<TimerService>,
@@ -244,7 +240,20 @@ impl Broker {
             stats: Arc::clone(&stats),
         }));
 
-        // SLOT membership
+        let membership = Arc::new(MembershipService::new(
+            Arc::clone(&node),
+            Arc::clone(&peers) as _,
+            part,
+            Arc::clone(&in_sync),
+            Arc::clone(&sessions),
+            timers.upcoming(),
+        ));
+        let storage = StorageService::new(
+            Arc::clone(&node),
+            Arc::clone(&membership),
+            timers.upcoming(),
+            Arc::clone(&clean_asked),
+        );
 
         // SLOT monitoring
 
@@ -266,10 +275,9 @@ impl Broker {
             clients,
             offsets,
             sessions,
-            clean_asked,
             in_sync,
-            part,
-            drain: Arc::default(),
+            membership,
+            storage,
             history: Arc::default(),
             timers,
             produce,

@@ -32,7 +32,8 @@ pub(crate) async fn to_leader(
         .await
 }
 
-fn stamped<'a>(
+/// Returns the request with its caller, for a group of this feature level.
+pub(crate) fn stamped<'a>(
     command: &'a RemotingCommand,
     caller: &Caller,
     level: u8,

@@ -5,11 +5,9 @@
 mod broker;
 pub mod cli;
 mod console;
-mod drain;
 mod forwarding;
 #[doc(hidden)]
 pub mod fuzzing;
-mod ha;
 mod handler;
 pub mod host;
 pub mod http;
@@ -18,10 +16,8 @@ mod peer;
 mod port_keeper;
 mod refusal;
 mod relay;
-mod retention;
 mod run;
 mod server;
-mod successor;
 
 pub use raftmq_config as config;
 pub(crate) use raftmq_host::{budget, framing};

@@ -149,6 +149,8 @@ impl From<Error> for Refusal {
             Cause::NoRoomForMessages => ResponseCode::SERVICE_NOT_AVAILABLE,
             Cause::Overloaded => ResponseCode::SYSTEM_BUSY,
             Cause::HandingOver => ResponseCode::SYSTEM_BUSY,
+            Cause::ChangeInProgress => ResponseCode::SYSTEM_BUSY,
+            Cause::Consensus => ResponseCode::SERVICE_NOT_AVAILABLE,
             Cause::OutcomeUnknown => ResponseCode::SYSTEM_ERROR,
             Cause::NotEnoughReplicas => ResponseCode::SYSTEM_ERROR,
             Cause::ReplyNotAccepted => ResponseCode::SYSTEM_ERROR,

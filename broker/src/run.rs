@@ -1,7 +1,6 @@
 //! The composition root: opens the store, starts Raft, opens the ports, and stops in reverse.
 
 mod disk_threads;
-mod disk_watch;
 mod error;
 #[cfg(test)]
 mod errors_test;
@@ -34,12 +33,7 @@ pub use self::{
     error::RunError,
     survivor::{open_other_survivor, open_survivor},
 };
-pub(crate) use self::{
-    ports::HTTP_PORT_DEFAULT,
-    registration::name_servers,
-    role::{Claim, check_promotion},
-    survivor::LocalSurvivors,
-};
+pub(crate) use self::{ports::HTTP_PORT_DEFAULT, survivor::LocalSurvivors};
 use raftmq_service::{node::Node, storage::disk_space};
 
 use crate::{
@@ -55,11 +49,10 @@ use crate::{
     metrics::Metrics,
     namesrv::{self, Routes},
     net::{Listener, Net, TcpNet},
-    peer::PeerClient,
+    peer::{PeerClient, discovery::name_servers},
     raft::{Consensus, ConsensusParts},
     server::{self, ForwardedRequests, serve_further_ports},
     status::NodeAddresses,
-    successor,
 };
 
 /// Timeout for committing gathered consumer offsets; without a quorum this would never finish.
@@ -228,7 +221,7 @@ async fn serve_until(
         let (net, closing) = (Arc::clone(&net), ports_closing.clone());
         servers.spawn(async move { namesrv.serve(net, closing).await.map_err(RunError::from) });
     }
-    role::keep(&mut servers, &broker);
+    role::keep(&mut servers, &broker.membership);
     let (unregister, unregistering) = watch::channel(false);
     let registrar = tokio::spawn(register(
         Arc::clone(&broker),
@@ -316,7 +309,7 @@ async fn hand_over(broker: &Broker, clock: &StopClock) {
         .await;
     let voters = consensus.status().borrow().voters.len();
     if broker.is_serving() && voters > 1 {
-        let transfer = successor::hand_over(&broker.node);
+        let transfer = broker.membership.resign();
         match clock
             .step("transfer the leadership", HAND_OVER_TIMEOUT, transfer)
             .await

@@ -1,7 +1,7 @@
 //! Why an operation failed. Each front end maps the cause to a status of its protocol.
 
 use raftmq_host::budget::NoRoom;
-use raftmq_replica::proposer::SubmitError;
+use raftmq_replica::{proposer::SubmitError, raft::ChangeError};
 use raftmq_state::Reject;
 use raftmq_store::StoreError;
 
@@ -22,6 +22,10 @@ pub enum Cause {
     Overloaded,
     /// A member that can answer better is taking over. Nothing was done.
     HandingOver,
+    /// Another change of the members is in progress. Nothing was done.
+    ChangeInProgress,
+    /// Raft did not agree to a change of the group, and may do so later.
+    Consensus,
     /// The operation may or may not have been carried out.
     OutcomeUnknown,
     /// Too few slaves are in sync. Nothing was done.
@@ -139,6 +143,20 @@ impl From<NoRoom> for Error {
             NoRoom::Closed => "the connection is closed",
         };
         Self::new(Cause::Overloaded, text)
+    }
+}
+
+impl From<ChangeError> for Error {
+    fn from(error: ChangeError) -> Self {
+        let cause = match error {
+            ChangeError::NotLeader => Cause::NotLeader,
+            ChangeError::Invalid(_) => Cause::InvalidArgument,
+            ChangeError::Precondition(_) => Cause::Conflict,
+            ChangeError::Busy(_) => Cause::ChangeInProgress,
+            ChangeError::Timeout(..) => Cause::OutcomeUnknown,
+            ChangeError::Raft(reason) => return Self::new(Cause::Consensus, reason),
+        };
+        Self::new(cause, error.to_string())
     }
 }
 

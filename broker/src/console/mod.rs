@@ -1,7 +1,6 @@
 //! Connects the console to its broker, and answers the consoles of the other members.
 
 mod history;
-mod members;
 mod report;
 mod sampler;
 #[cfg(test)]
@@ -20,19 +19,15 @@ use tokio::{
 };
 
 use self::report::answer;
-pub(crate) use self::{
-    history::History,
-    members::{CHANGE_MEMBERS, answer_change},
-    report::answer_question,
-};
+pub(crate) use self::{history::History, report::answer_question};
 use crate::{
     broker::Broker,
     http::AdminOps,
     machine::Machine,
+    peer::{members, membership::MEMBER_REPORT},
     raft::ForwardError,
     server::{call, call_leader},
     status::{RaftRole, RaftStatus},
-    successor::MEMBER_REPORT,
 };
 
 /// Timeout for a response of the leader that a page needs.
@@ -195,7 +190,13 @@ impl Access for ConsoleAccess {
     }
 
     fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(members::change(&self.broker, change))
+        let broker = &self.broker;
+        let caller = broker.caller(
+            Identity::Anonymous,
+            broker.node.store_host,
+            Listener::Console,
+        );
+        Box::pin(async move { members::change(broker, &caller, change).await })
     }
 
     fn ask_broker(

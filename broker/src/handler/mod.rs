@@ -24,7 +24,6 @@ mod timer;
 pub(crate) mod topic;
 mod transaction;
 
-pub(crate) use ha::{HaRuntimeInfo, NEWEST_MESSAGE};
 pub(crate) use offset::update_one_way;
 
 use std::sync::Arc;

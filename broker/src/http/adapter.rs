@@ -9,7 +9,11 @@ use raftmq_remoting::{
 };
 use raftmq_service::{
     access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission},
-    error::Cause,
+    error::{Cause, Error},
+    membership::{
+        AddLearner, ChangeVoters, FormGroup, GetDrain, GetPromotion, Promote, RemoveLearner,
+        SetDrain, TransferLeader,
+    },
     metadata::{ForgetRoute, GetGroup, GetTopic},
     timers::schedule,
 };
@@ -18,8 +22,6 @@ use tokio::sync::watch;
 use crate::{
     broker::Broker,
     config::Followed,
-    drain,
-    ha::promote,
     http::{AdminError, AdminOps, DrainStatus, LogEnd, MetadataChange, Promotion},
     metrics::{LogReading, NameReading},
     names,
@@ -27,7 +29,6 @@ use crate::{
     refusal::Refusal,
     server,
     status::{Member, RaftStatus},
-    successor,
 };
 
 /// Time without progress after which the liveness probe fails. Far longer than a busy disk or a large
@@ -62,16 +63,18 @@ impl Admin {
         self.broker.consensus()
     }
 
-    fn error(&self, error: ChangeError) -> AdminError {
-        match error {
-            ChangeError::NotLeader => AdminError::NotLeader {
+    /// Translates the failure of a change of the group.
+    fn change_error(&self, Error { cause, text }: Error) -> AdminError {
+        match cause {
+            Cause::NotLeader => AdminError::NotLeader {
                 leader: self.status().borrow().leader_id,
             },
-            ChangeError::Invalid(reason) => AdminError::Invalid(reason),
-            ChangeError::Precondition(reason) => AdminError::Precondition(reason),
-            ChangeError::Busy(..) => AdminError::Busy(error.to_string()),
-            ChangeError::Timeout(..) => AdminError::Unknown(error.to_string()),
-            ChangeError::Raft(reason) => AdminError::Unavailable(reason),
+            Cause::InvalidArgument => AdminError::Invalid(text),
+            Cause::Conflict => AdminError::Precondition(text),
+            Cause::ChangeInProgress => AdminError::Busy(text),
+            Cause::OutcomeUnknown => AdminError::Unknown(text),
+            Cause::Internal => AdminError::Fatal(text),
+            _ => AdminError::Unavailable(text),
         }
     }
 
@@ -85,7 +88,7 @@ impl Admin {
             let reason = "no quorum confirms that this node leads";
             return Err(AdminError::Unavailable(reason.to_owned()));
         }
-        Err(self.error(ChangeError::NotLeader))
+        Err(self.change_error(ChangeError::NotLeader.into()))
     }
 
     /// Has the leader, whichever node that is, execute a request of RocketMQ's tools.
@@ -181,11 +184,9 @@ impl AdminOps for Admin {
 
     fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
-            let moved = match to {
-                None if self.broker.is_serving() => successor::hand_over(&self.broker.node).await,
-                to => self.consensus().transfer_leader(to).await,
-            };
-            moved.map(|_| ()).map_err(|error| self.error(error))
+            let asked = self.authorize(TransferLeader { to })?;
+            let done = self.broker.membership.transfer_leader(asked).await;
+            done.map(drop).map_err(|error| self.change_error(error))
         })
     }
 
@@ -196,9 +197,13 @@ impl AdminOps for Admin {
         incarnation: String,
     ) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
-            let changes = self.consensus().changes();
-            let added = changes.add_learner(id, address, incarnation).await;
-            added.map_err(|error| self.error(error))
+            let asked = self.authorize(AddLearner {
+                id,
+                address,
+                incarnation,
+            })?;
+            let done = self.broker.membership.add_learner(asked).await;
+            done.map_err(|error| self.change_error(error))
         })
     }
 
@@ -208,9 +213,12 @@ impl AdminOps for Admin {
         members: Vec<Member>,
     ) -> BoxFuture<'_, Result<bool, AdminError>> {
         Box::pin(async move {
-            let founder = self.consensus().founder();
-            let formed = founder.form_group(&incarnation, &members).await;
-            formed.map_err(|error| self.error(error))
+            let asked = self.authorize(FormGroup {
+                incarnation: &incarnation,
+                members: &members,
+            })?;
+            let done = self.broker.membership.form_group(asked).await;
+            done.map_err(|error| self.change_error(error))
         })
     }
 
@@ -221,25 +229,38 @@ impl AdminOps for Admin {
         force: bool,
     ) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
-            let changes = self.consensus().changes();
-            let changed = changes.change_membership(voters, expected, force).await;
-            changed.map_err(|error| self.error(error))
+            let asked = self.authorize(ChangeVoters {
+                voters,
+                expected,
+                force,
+            })?;
+            let done = self.broker.membership.change_voters(asked).await;
+            done.map_err(|error| self.change_error(error))
         })
     }
 
     fn remove_learner(&self, id: u64) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
-            let removed = self.consensus().changes().remove_learner(id).await;
-            removed.map_err(|error| self.error(error))
+            let asked = self.authorize(RemoveLearner { id })?;
+            let done = self.broker.membership.remove_learner(asked).await;
+            done.map_err(|error| self.change_error(error))
         })
     }
 
     fn promotion(&self) -> BoxFuture<'_, Result<Promotion, AdminError>> {
-        Box::pin(promote::look(&self.broker))
+        Box::pin(async move {
+            let asked = self.authorize(GetPromotion)?;
+            let done = self.broker.membership.promotion(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
     }
 
     fn promote(&self, without_master: bool) -> BoxFuture<'_, Result<bool, AdminError>> {
-        Box::pin(promote::promote(&self.broker, without_master))
+        Box::pin(async move {
+            let asked = self.authorize(Promote { without_master })?;
+            let done = self.broker.membership.promote(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
     }
 
     fn topic(&self, topic: String) -> BoxFuture<'_, Result<Option<TopicConfig>, AdminError>> {
@@ -297,14 +318,18 @@ impl AdminOps for Admin {
     }
 
     fn drain(&self) -> Option<DrainStatus> {
-        self.broker.drain.status()
+        self.broker.membership.drain(self.authorize(GetDrain).ok()?)
     }
 
     fn set_drain(&self, notice: Option<Duration>) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
-            self.check_leads().await?;
-            let set = drain::set(&self.broker.node, &self.broker.drain, notice).await;
-            set.map_err(|refusal| AdminError::Unavailable(refusal.remark))
+            let asked = self.authorize(SetDrain { notice })?;
+            let done = self.broker.membership.set_drain(asked).await;
+            done.map_err(|error| match error.cause {
+                Cause::NotLeader => self.change_error(error),
+                // It is safe to repeat, whatever the outcome.
+                _ => AdminError::Unavailable(error.text),
+            })
         })
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use raftmq_remoting::RemotingCommand;
 use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
+pub use raftmq_service::membership::{DrainStatus, Promotion};
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -140,36 +141,6 @@ pub struct LogEnd {
     pub physical: u64,
     /// Store time of the newest applied message. Unit: ms since 1970; 0 if there is none.
     pub newest_message_ms: u64,
-}
-
-/// What promoting a slave to master involves, and what would be lost.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Promotion {
-    /// Raft address of the master.
-    pub master: String,
-    /// Whether nothing is lost, because the master responds and hands over, or this node leads already.
-    pub hands_over: bool,
-    /// End of this node's log. Unit: physical offset.
-    pub log_end: u64,
-    /// End of the master's log; 0 if the master does not respond. Unit: physical offset.
-    pub acknowledged_end: u64,
-    /// Number of committed entries that this node lacks, as far as known.
-    pub missing_entries: u64,
-    /// Time since the master was last heard, or since the start; zero if it responds.
-    pub silence: Duration,
-    /// Store time of the newest message of this node. Unit: ms since 1970; 0 if there is none.
-    pub newest_message_ms: u64,
-}
-
-/// Progress of draining a broker name.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DrainStatus {
-    /// Whether new messages are refused.
-    pub closed: bool,
-    /// Whether consumers have finished. Only the leader knows.
-    pub drained: bool,
-    /// What the leader waits for, in words without numbers.
-    pub waits_for: Vec<String>,
 }
 
 /// Why an operation failed. The variants differ in what the caller should do.

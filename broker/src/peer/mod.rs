@@ -2,7 +2,11 @@
 //! encodes the questions of a service, and decodes them for the same service of the other member.
 
 pub(crate) mod clients;
+pub(crate) mod discovery;
+pub(crate) mod ha_status;
 pub(crate) mod log;
+pub(crate) mod members;
+pub(crate) mod membership;
 pub(crate) mod offsets;
 pub(crate) mod registry;
 pub(crate) mod reply;

@@ -2,6 +2,7 @@
 
 use std::{io, net::SocketAddr, path::PathBuf};
 
+use raftmq_service::membership::ha::RoleError;
 use raftmq_store::StoreError;
 
 use crate::namesrv::NamesrvError;
@@ -49,4 +50,15 @@ pub enum RunError {
     /// The name server ended.
     #[error(transparent)]
     Namesrv(#[from] NamesrvError),
+}
+
+impl From<RoleError> for RunError {
+    fn from(error: RoleError) -> Self {
+        match error {
+            RoleError::Store { path, source } => Self::Store { path, source },
+            RoleError::Refused(reason) => Self::Role(reason),
+            RoleError::Restart(reason) => Self::Restart(reason),
+            RoleError::Thread(error) => Self::Serve(error),
+        }
+    }
 }

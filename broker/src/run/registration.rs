@@ -8,10 +8,7 @@
 //! hash of a key, modulo all queues of the route, therefore reaches the same real queue however many names
 //! there are.
 
-use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use raftmq_remoting::{
     body::{PERM_WRITE, RegisterBrokerBody, TopicConfig, TopicConfigSerializeWrapper},
@@ -29,6 +26,7 @@ use crate::{
         Told,
     },
     net::Net,
+    peer::discovery::name_servers,
     raft::Role,
 };
 
@@ -140,23 +138,6 @@ fn start(
     )
 }
 
-/// Returns the name servers to register with: the configured ones, or else the embedded one.
-pub(crate) fn name_servers(config: &BrokerConfig) -> Vec<String> {
-    let mut addresses = config.namesrv_addrs.clone();
-    if let Some(port) = config.namesrv_port
-        && addresses.is_empty()
-    {
-        let host = match config.addresses.bind_address {
-            IpAddr::V4(any) if any.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(any) if any.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-            // It listens at this address only.
-            only => only,
-        };
-        addresses.push(SocketAddr::new(host, port).to_string());
-    }
-    addresses
-}
-
 /// Returns the data to register, which changes with the role and the topics. A role change is published at
 /// once; topic changes are batched for a moment. The second receiver counts when topics were, or may have
 /// been, deleted.
@@ -177,7 +158,7 @@ fn input(
         let mut metadata = broker.machine.metadata_changes();
         // External listeners may change, and a broker may get another role or be closed to some requests.
         let mut configuration = broker.node.live_config.changes();
-        let mut drain = broker.drain.changes();
+        let mut drain = broker.membership.drain_changes();
         let reader = Arc::clone(&broker);
         let read: ReadTopics = Arc::new(move || appearance.topics(&reader));
         let mut announcements = Announcements::new(read, 0);
@@ -242,7 +223,7 @@ impl Appearance {
             broker_id: if is_leader || self == Self::SendOnly {
                 LEADER_BROKER_ID
             } else {
-                broker.part.follower_id(&config, leader)
+                broker.membership.follower_id(&config, leader)
             },
             ha_address: match config.enable_dledger_commit_log {
                 true => broker_address.clone(),

@@ -14,7 +14,7 @@
 //!                                  unless its master runs, or another slave hears the master or has more data
 //! ```
 //! The table applies to a new or changed file. If `brokerRole` and `brokerId` are the same as at the last
-//! start, the log determines the master, see `ha/part.rs`.
+//! start, the log determines the master, see [`RoleKeeper`].
 //!
 //! There are no elections in this mode, so two masters are always an administrator's mistake. Each refusal says
 //! what to do.
@@ -24,6 +24,16 @@ mod votes;
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
+use raftmq_service::membership::{
+    MembershipService,
+    ha::{
+        HaRole, Reasons, Relation, RoleKeeper,
+        claim::{Claim, check_only, check_promotion, second_master},
+        find::{self, Discovery, Other},
+        master::{self, Place},
+        relation,
+    },
+};
 use raftmq_store::{
     Disk, Identity, SavedRole, StoreError, is_setting_aside, read_formation, set_aside,
 };
@@ -41,19 +51,11 @@ use super::{
     waiting::Waiting,
 };
 use crate::{
-    broker::Broker,
     config::{BrokerConfig, BrokerRole, GroupFormation, slave_node_id, slave_of_node},
-    ha::{
-        HaRole, Reasons, Relation, RoleKeeper,
-        find::{self, Other},
-        follow, has_lost_log, look_at,
-        master::{self, Place},
-        relation, slave,
-    },
     host::{blocking, random_number},
     net::Net,
+    peer::discovery::NetDiscovery,
     raft::{Consensus, Location},
-    status::Member,
 };
 
 /// How long a master with a `leaderServiceAddress` waits for brokers that could know of a successor. On
@@ -73,14 +75,15 @@ async fn settle(
     now_ms: u64,
 ) -> Result<RoleKeeper, RunError> {
     let configured = config.raft.self_id;
+    let discovery = Arc::new(NetDiscovery::new(net));
     check_mounted(config, disk).await?;
     adopt_folder_id(config, disk).await?;
     if config.enable_dledger_commit_log {
         recover_if_configured(config, disk, net).await?;
-        return Ok(RoleKeeper::new(config, (disk, net), None));
+        return Ok(RoleKeeper::new(config, disk, discovery, None));
     }
     let mut found = Found::in_folder(config, disk, now_ms).await?;
-    let keeper = RoleKeeper::new(config, (disk, net), found.note.as_ref());
+    let keeper = RoleKeeper::new(config, disk, discovery, found.note.as_ref());
     if let Some(noted) = keeper.noted() {
         config.set_role(noted.role, noted.broker_id);
     }
@@ -90,7 +93,7 @@ async fn settle(
         found = Found::in_folder(config, disk, now_ms).await?;
     }
     if let Some(wanted) = keeper.wanted() {
-        match promote(config, disk, net, &found, true).await {
+        match promote(config, disk, &*keeper.discovery, &found, true).await {
             Ok(()) => {
                 config.set_role(wanted.role, wanted.broker_id);
                 return Ok(keeper);
@@ -112,7 +115,7 @@ async fn settle(
     }
     match config.is_slave() {
         true => settle_slave(config, &keeper, disk, &found).await?,
-        false => settle_master(config, disk, net, &found).await?,
+        false => settle_master(config, disk, &*keeper.discovery, &found).await?,
     }
     Ok(keeper)
 }
@@ -201,7 +204,7 @@ async fn settle_slave(
     disk: &Arc<dyn Disk>,
     found: &Found,
 ) -> Result<(), RunError> {
-    if found.has_log && !is_left_behind(config, &keeper.net, found).await {
+    if found.has_log && !is_left_behind(config, &*keeper.discovery, found).await {
         return Ok(());
     }
     // Without its log the rest of the folder is of no use either.
@@ -223,10 +226,10 @@ async fn put_aside(config: &BrokerConfig, disk: &Arc<dyn Disk>) -> Result<(), Ru
 }
 
 /// Whether a master continued from a copy of this log that lacks its end.
-async fn is_left_behind(config: &BrokerConfig, net: &Arc<dyn Net>, found: &Found) -> bool {
-    let masters = find::where_masters_replicate(config, net).await;
+async fn is_left_behind(config: &BrokerConfig, discovery: &dyn Discovery, found: &Found) -> bool {
+    let masters = find::where_masters_replicate(config, discovery).await;
     for address in masters.into_iter().flatten() {
-        let Ok(seen) = look_at(config, net, &address).await else {
+        let Ok(seen) = discovery.look_at(config, &address).await else {
             continue;
         };
         let (own, theirs) = (found.formation.as_deref(), seen.formation.as_deref());
@@ -240,38 +243,23 @@ async fn is_left_behind(config: &BrokerConfig, net: &Arc<dyn Net>, found: &Found
 async fn settle_master(
     config: &mut BrokerConfig,
     disk: &Arc<dyn Disk>,
-    net: &Arc<dyn Net>,
+    discovery: &dyn Discovery,
     found: &Found,
 ) -> Result<(), RunError> {
     if !found.has_log {
-        return check_free(config, net).await;
+        return check_free(config, discovery).await;
     }
     if found.is_of_slave(config.raft.self_id) {
-        promote(config, disk, net, found, false).await?;
+        promote(config, disk, discovery, found, false).await?;
     }
     Ok(())
-}
-
-/// Refuses a second master.
-fn check_only(name: &str, others: &[Other]) -> Result<(), RunError> {
-    match others.iter().find(|other| other.is_master) {
-        None => Ok(()),
-        Some(master) => Err(second_master(name, &master.address)),
-    }
-}
-
-fn second_master(name: &str, first: &str) -> RunError {
-    RunError::Role(format!(
-        "{name} already has a master, at {first}: give this broker another brokerName, or make it a slave with \
-         brokerRole=SLAVE and a brokerId of its own"
-    ))
 }
 
 /// Refuses to begin a log while another broker has one. Waits for name servers that do not answer: a master
 /// that has lost its disk looks like a new one, and clients find neither without name servers. Also waits for
 /// registered brokers that do not answer, as they may just be slow. Name servers forget one that is gone
 /// after two minutes.
-async fn check_free(config: &BrokerConfig, net: &Arc<dyn Net>) -> Result<(), RunError> {
+async fn check_free(config: &BrokerConfig, discovery: &dyn Discovery) -> Result<(), RunError> {
     let name = &config.broker_name;
     let mut reasons = Reasons::default();
     let why = format!(
@@ -279,7 +267,7 @@ async fn check_free(config: &BrokerConfig, net: &Arc<dyn Net>) -> Result<(), Run
          {name}. It waits for one to answer. To begin a log without asking, start it once with an empty namesrvAddr"
     );
     loop {
-        let others = find::await_others(config, net, &why).await;
+        let others = find::await_others(config, discovery, &why).await;
         check_begun(name, &others)?;
         let Some(silent) = others.iter().find(|other| other.is_silent) else {
             return Ok(());
@@ -316,14 +304,14 @@ fn check_begun(name: &str, others: &[Other]) -> Result<(), RunError> {
 async fn promote(
     config: &mut BrokerConfig,
     disk: &Arc<dyn Disk>,
-    net: &Arc<dyn Net>,
+    discovery: &dyn Discovery,
     found: &Found,
     was_asked: bool,
 ) -> Result<(), RunError> {
     let survivor = match open_survivor(config, disk).await {
         Ok(survivor) => survivor,
         // This slave has never had a master, so its log is empty.
-        Err(_) if found.formation.is_none() => return check_free(config, net).await,
+        Err(_) if found.formation.is_none() => return check_free(config, discovery).await,
         // A damaged log is repaired first, and the next start promotes it. Any other error prevents the log
         // from opening too.
         Err(error) => {
@@ -343,10 +331,10 @@ async fn promote(
             end: remains.end.physical,
         };
         let others = match was_asked {
-            true => find::others_if_known(config, net).await,
-            false => rivals::await_others(config, net).await?,
+            true => find::others_if_known(config, discovery).await,
+            false => rivals::await_others(config, discovery).await?,
         };
-        check_promotion(config, net, &claim, &others).await?;
+        check_promotion(config, discovery, &claim, &others).await?;
     }
     tracing::warn!(
         node = id,
@@ -354,53 +342,6 @@ async fn promote(
         "this slave becomes the master with its copy of the log, which lacks messages that only the former master has"
     );
     continue_alone(config, survivor).await
-}
-
-/// The data of a slave that is to continue without its master.
-pub(crate) struct Claim {
-    /// Voters of its group, that is the master.
-    pub(crate) voters: Vec<Member>,
-    /// Formation id of its log.
-    pub(crate) formation: Option<String>,
-    /// End of its log. Unit: physical offset.
-    pub(crate) end: u64,
-}
-
-/// Refuses a promotion that would leave two masters, or lose more messages than necessary. `others` are the
-/// brokers of the same name that the name servers know.
-///
-/// # Errors
-/// The reason, as a [`RunError::Role`].
-pub(crate) async fn check_promotion(
-    config: &BrokerConfig,
-    net: &Arc<dyn Net>,
-    claim: &Claim,
-    others: &[Other],
-) -> Result<(), RunError> {
-    let name = &config.broker_name;
-    for voter in &claim.voters {
-        let Ok(seen) = look_at(config, net, &voter.address).await else {
-            continue;
-        };
-        // The address may belong to another broker by now.
-        let (own, theirs) = (claim.formation.as_deref(), seen.formation.as_deref());
-        if relation(own, theirs) != Relation::Foreign && !has_lost_log(voter, &seen) {
-            return Err(RunError::Role(format!(
-                "the master of {name} is running, node {} at {}: stop it before you promote this slave",
-                voter.id, voter.address
-            )));
-        }
-    }
-    check_only(name, others)?;
-    let end = claim.end;
-    match others.iter().find(|other| other.log_end > end) {
-        None => Ok(()),
-        Some(other) => Err(RunError::Role(format!(
-            "the slave at {} has more of the log of {name} than this one, up to physical offset {} instead of {end}: \
-             promote that slave, or stop it to continue with this one",
-            other.address, other.log_end
-        ))),
-    }
 }
 
 /// Applies the role that the log gives this broker, or refuses the one in its file. Runs before the broker
@@ -465,9 +406,9 @@ async fn check_part(
         _ => return Ok(()),
     }
     let replaced = await_place(config, keeper, consensus).await?;
-    let mut others = find::others_if_known(config, &keeper.net).await;
+    let mut others = find::others_if_known(config, &*keeper.discovery).await;
     others.retain(|other| !replaced.contains(&other.address));
-    check_only(&config.broker_name, &others)
+    Ok(check_only(&config.broker_name, &others)?)
 }
 
 /// Waits until it is certain that no slave was promoted while this master was away. Otherwise it would
@@ -486,10 +427,10 @@ async fn await_place(
         }
     };
     loop {
-        match master::place(config, consensus, &keeper.net, false).await {
+        match master::place(config, consensus, &*keeper.discovery, false).await {
             Place::Own(replaced) => return Ok(replaced),
-            Place::Taken(node) => return Err(master::step_down(config, keeper, node).await),
-            Place::Shared(other) => return Err(second_master(&config.broker_name, &other)),
+            Place::Taken(node) => return Err(master::step_down(config, keeper, node).await.into()),
+            Place::Shared(other) => return Err(second_master(&config.broker_name, &other).into()),
             Place::Unknown(reason) if is_over(config, begun) => {
                 tracing::warn!("{reason}: this master has waited long enough, and starts");
                 return Ok(Vec::new());
@@ -514,13 +455,13 @@ fn is_over(config: &BrokerConfig, begun: Instant) -> bool {
 }
 
 /// Starts the tasks that maintain the roles of master and slave. If one of them ends, so does the broker.
-pub(super) fn keep(servers: &mut JoinSet<Result<(), RunError>>, broker: &Arc<Broker>) {
-    if broker.config().enable_dledger_commit_log {
-        return;
+pub(super) fn keep(
+    servers: &mut JoinSet<Result<(), RunError>>,
+    membership: &Arc<MembershipService>,
+) {
+    for task in membership.role_tasks() {
+        servers.spawn(async move { Ok(task.await?) });
     }
-    servers.spawn(follow::run(Arc::clone(broker)));
-    servers.spawn(slave::run(Arc::clone(broker)));
-    servers.spawn(master::run(Arc::clone(broker)));
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use crate::{
         store::{adopt_folder_id, open_store},
         survivor::runs_without,
     },
+    status::Member,
 };
 
 const MASTER: &str = "127.0.0.1:2";
@@ -448,14 +449,15 @@ async fn the_slave_that_has_most_of_the_log_goes_on_without_the_master() {
     let dir = tempfile::tempdir().unwrap();
     let there = net_with(ONE_BROKER, SLAVE_STATUS).await;
     let config = config(dir.path(), &format!("namesrvAddr={MASTER}\n"));
-    let others = find::others(&config, &there).await.unwrap();
+    let discovery = NetDiscovery::new(&there);
+    let others = discovery.others(&config).await.unwrap();
     let check = async |end| {
         let claim = Claim {
             voters: Vec::new(),
             formation: None,
             end,
         };
-        let checked = check_promotion(&config, &there, &claim, &others).await;
+        let checked = check_promotion(&config, &discovery, &claim, &others).await;
         checked.map_err(|error| error.to_string())
     };
     assert_eq!(check(700).await, Ok(()));
@@ -472,14 +474,18 @@ async fn no_file_makes_a_slave_the_master_while_another_slave_hears_one() {
     let root = std::path::Path::new("/x");
     let config = config(root, &format!("namesrvAddr={MASTER}\n"));
     let hears = net_with(ONE_BROKER, HEARS).await;
-    let refused = rivals::await_others(&config, &hears).await.unwrap_err();
+    let refused = rivals::await_others(&config, &NetDiscovery::new(&hears))
+        .await
+        .unwrap_err();
     let refused = refused.to_string();
     assert!(
         refused.contains("at 127.0.0.1:2 hears from it"),
         "{refused}"
     );
     let silent = net_with(ONE_BROKER, SLAVE_STATUS).await;
-    rivals::await_others(&config, &silent).await.unwrap();
+    rivals::await_others(&config, &NetDiscovery::new(&silent))
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -540,7 +546,7 @@ async fn a_slave_finds_its_master_at_the_address_that_leads_to_the_leader() {
     );
     let config = config(std::path::Path::new("/x"), &file);
     // It is asked where it replicates, which this one does not tell.
-    let reason = find::where_masters_replicate(&config, &there).await;
+    let reason = find::where_masters_replicate(&config, &NetDiscovery::new(&there)).await;
     let reason = reason.unwrap_err();
     assert!(
         reason.contains("the master of a at 127.0.0.1:2 does not answer"),
@@ -572,4 +578,30 @@ async fn a_member_goes_on_alone_once_when_its_file_names_its_data_folder() {
     let survivor = open_survivor(&mut member, &disk()).await.unwrap();
     let voters = survivor.remains().voters.iter().map(|voter| voter.id);
     assert_eq!(voters.collect::<Vec<_>>(), [1]);
+}
+
+#[test]
+fn brokers_that_take_turns_register_under_ids_of_their_own() {
+    let read = |text: &str| BrokerConfig::parse(text, "broker.conf").unwrap().0;
+    let (disk, net): (Arc<dyn Disk>, Arc<dyn Net>) =
+        (Arc::new(RealDisk), Arc::new(MemoryNet::default()));
+    let id = |config: &BrokerConfig, leader| {
+        RoleKeeper::new(config, &disk, Arc::new(NetDiscovery::new(&net)), None)
+            .follower_id(config, leader)
+    };
+    let mut master = read("");
+    let second = slave_node_id(2, 5);
+    assert_eq!((id(&master, Some(second)), id(&master, None)), (2, 1));
+    // A former slave gets its own id back, whichever node leads.
+    master.raft.adopt_id(slave_node_id(3, 5));
+    for leader in [Some(1), Some(second), None] {
+        assert_eq!(id(&master, leader), 3);
+    }
+    let slave = read("brokerRole=SLAVE\nbrokerId=4\n");
+    for leader in [Some(1), None] {
+        assert_eq!(id(&slave, leader), 4);
+    }
+    let group = "enableDLegerCommitLog=true\ndLegerPeers=n6-a:1\ndLegerSelfId=n6\n";
+    let group = read(group);
+    assert_eq!(id(&group, Some(second)), group.raft.self_id);
 }

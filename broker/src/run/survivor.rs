@@ -5,6 +5,7 @@ use std::{io, path::Path, sync::Arc};
 
 use futures::future::join_all;
 use raftmq_replica::survivor::{Place, SurvivingLog, Survivor};
+use raftmq_service::membership::ha::{Relation, relation};
 use raftmq_store::{Disk, FORMAT_VERSION, Identity, LogConfig, Recovery, StoreError};
 use raftmq_tools::Survivors;
 
@@ -14,9 +15,9 @@ use super::{
 };
 use crate::{
     config::BrokerConfig,
-    ha::{Relation, look_at, relation},
     host::{self, Host, random_id},
     net::Net,
+    peer::discovery::look_at,
 };
 
 /// Opens the data folder of the broker with this configuration. `config` takes the node id of the folder, as

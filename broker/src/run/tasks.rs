@@ -8,11 +8,10 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftmq_service::{
-    membership::{formation, levels},
+    membership::levels,
     node::Node,
     replication,
     stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
-    storage::{disk_space, scrub},
 };
 use raftmq_store::Disk;
 use tokio::{
@@ -20,8 +19,7 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-use super::disk_watch;
-use crate::{broker::Broker, drain, ha::relocation, retention, successor};
+use crate::broker::Broker;
 
 /// Tasks that are cancelled when the process stops.
 struct Tasks(JoinSet<()>);
@@ -39,8 +37,6 @@ pub(super) fn background_tasks(broker: &Broker, disk: &Arc<dyn Disk>) -> JoinSet
     let mut tasks = Tasks(JoinSet::new());
     let node = || Arc::clone(&broker.node);
     let disk = || Arc::clone(disk);
-    let sessions = || Arc::clone(&broker.sessions);
-    let upcoming = || broker.timers.upcoming();
     let stats = || Arc::clone(&broker.stats);
     let config = Arc::clone(&broker.config());
     tasks.spawn(Arc::clone(&broker.timers).run_schedule());
@@ -50,29 +46,16 @@ pub(super) fn background_tasks(broker: &Broker, disk: &Arc<dyn Disk>) -> JoinSet
     tasks.spawn(Arc::clone(&broker.keys).run(node(), Arc::clone(&config), disk()));
     tasks.spawn(Arc::clone(&broker.transactions).run());
     tasks.spawn(Arc::clone(&broker.transactions).run_for_leader());
-    tasks.spawn(formation::run(node(), config.store_root.clone(), disk()));
     tasks.spawn(Arc::clone(&broker.pop).run());
     tasks.spawn(replication::run(node(), Arc::clone(&broker.in_sync)));
-    tasks.spawn(levels::run(node()));
-    let backlog = drain::Backlog {
-        node: node(),
-        sessions: sessions(),
-        timers: upcoming(),
-    };
-    tasks.spawn(drain::run(Arc::clone(&broker.drain), backlog));
-    let clean_asked = Arc::clone(&broker.clean_asked);
-    tasks.spawn(retention::run(node(), upcoming(), clean_asked));
-    tasks.spawn(disk_space::run(node()));
-    tasks.spawn(successor::leave_full_disk(node()));
-    tasks.spawn(relocation::run(node()));
-    tasks.spawn(scrub::run(node()));
     tasks.spawn(Arc::clone(&broker.clients).run());
     tasks.spawn(sample_stats(node(), stats()));
-    tasks.spawn(disk_watch::run(node()));
     tasks.spawn(Arc::clone(&broker.settings).run());
     tasks.spawn(Arc::clone(&broker.history).run(node(), stats()));
     let set_level = |node: Arc<Node>| async move { levels::set_initial(&node).await };
     tasks.spawn(Arc::clone(&broker.metadata).run(set_level));
+    tasks.0.extend(broker.membership.tasks(disk()));
+    tasks.0.extend(broker.storage.tasks());
     tasks.0
 }
 

@@ -18,14 +18,17 @@ use super::dispatch::serve;
 use crate::{
     broker::Broker,
     budget::{Account, Holder, NoRoom},
-    console::{self, CHANGE_MEMBERS},
-    forwarding,
+    console, forwarding,
     framing::intake::REQUEST_COST_BYTES,
-    ha::{hand_over, join, turn},
     handler::{Refusal, Request},
-    peer,
+    peer::{
+        self,
+        members::CHANGE_MEMBERS,
+        membership::{
+            HAND_OVER, JOIN, MEMBER_REPORT, TURN, answer_hand_over, answer_join, answer_turn,
+        },
+    },
     raft::{ForwardHandler, ForwardOutcome},
-    successor::MEMBER_REPORT,
 };
 
 /// Answers requests that replicas send on their own behalf, on any node. Returns `None` for a forwarded
@@ -37,10 +40,10 @@ async fn answer_replica(
 ) -> Option<ForwardOutcome> {
     let answer = match RequestCode(command.code) {
         MEMBER_REPORT => console::answer_question(broker, command).await,
-        CHANGE_MEMBERS => Some(console::answer_change(broker, command).await),
-        join::JOIN => Box::pin(join::answer(broker, command)).await,
-        turn::TURN => turn::answer(broker, command),
-        hand_over::HAND_OVER => Box::pin(hand_over::answer(broker, command)).await,
+        CHANGE_MEMBERS => Some(peer::members::answer(broker, member, command).await),
+        JOIN => Box::pin(answer_join(&broker.membership, member, command)).await,
+        TURN => answer_turn(&broker.membership, member, command),
+        HAND_OVER => Box::pin(answer_hand_over(&broker.membership, member, command)).await,
         peer::reply::PUSH_REPLY => peer::reply::answer(broker, member, command).await,
         peer::clients::MEMBER_CONSUMERS => peer::clients::answer(broker, member, command),
         peer::offsets::MEMBER_RESET => peer::offsets::answer_reset(broker, member, command),

@@ -18,7 +18,7 @@ use crate::node::Node;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns once the formation id is saved in the folder `root`. It never changes after that.
-pub async fn run(node: Arc<Node>, root: PathBuf, disk: Arc<dyn Disk>) {
+pub(super) async fn run(node: Arc<Node>, root: PathBuf, disk: Arc<dyn Disk>) {
     // The same id for all attempts: the first may be committed although its outcome is unknown.
     let own = random_id();
     let formation = loop {

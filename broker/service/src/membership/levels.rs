@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const REST_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Raises the level for as long as the process runs. Idle while this node does not lead.
-pub async fn run(node: Arc<Node>) {
+pub(super) async fn run(node: Arc<Node>) {
     loop {
         node.until_serving().await;
         let level = node.machine.level();

@@ -39,7 +39,7 @@ pub fn look(node: &Node) {
 }
 
 /// Measures the free space for as long as the process runs.
-pub async fn run(node: Arc<Node>) {
+pub(super) async fn run(node: Arc<Node>) {
     let consensus = Arc::clone(&node.consensus);
     let mut told = None;
     loop {

@@ -21,7 +21,7 @@ const PASS_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 
 /// Scrubs for as long as the process runs.
-pub async fn run(node: Arc<Node>) {
+pub(super) async fn run(node: Arc<Node>) {
     sleep(START_PAUSE).await;
     let mut scrub = Scrub::default();
     let mut pass_began = Instant::now();

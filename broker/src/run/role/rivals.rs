@@ -3,6 +3,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use raftmq_service::membership::ha::{
+    HaRole, Relation, RoleKeeper,
+    find::{self, Discovery, Master, Other, Silence},
+    relation,
+};
 use raftmq_store::{Disk, SavedRole, read_formation};
 use tokio::time::{Instant, sleep};
 
@@ -10,11 +15,6 @@ use super::{on_disk, settle};
 use crate::{
     clock::utc,
     config::BrokerConfig,
-    ha::{
-        HaRole, Relation, RoleKeeper,
-        find::{self, Master, Other, Silence},
-        look_at, relation,
-    },
     net::Net,
     raft::is_recovered,
     run::{RunError, open_survivor},
@@ -77,7 +77,7 @@ async fn check_return(
     let Some(formation) = formation else {
         return Ok(());
     };
-    let mut other = replaced_master(config, &keeper.net, &formation).await;
+    let mut other = replaced_master(config, &*keeper.discovery, &formation).await;
     if matches!(other, Ok(None)) && note.refusal.is_none() {
         return Ok(());
     }
@@ -108,7 +108,7 @@ async fn check_return(
     let begun = Instant::now();
     while other.is_err() && was_away && begun.elapsed() < PATIENCE {
         sleep(find::ASK_PAUSE).await;
-        other = replaced_master(config, &keeper.net, &formation).await;
+        other = replaced_master(config, &*keeper.discovery, &formation).await;
     }
     let other = other.ok().flatten();
     let newer = other.filter(|other| other.newest_message_ms > newest_ms + AWAY_MS);
@@ -131,14 +131,14 @@ async fn check_return(
 /// Returns a running master from whose log this one, with formation id `own`, was continued.
 async fn replaced_master(
     config: &BrokerConfig,
-    net: &Arc<dyn Net>,
+    discovery: &dyn Discovery,
     own: &str,
 ) -> Result<Option<Master>, Silence> {
-    for master in find::masters(config, net).await? {
+    for master in discovery.masters(config).await? {
         let Some(replicates) = &master.replicates else {
             continue;
         };
-        let seen = look_at(config, net, replicates).await;
+        let seen = discovery.look_at(config, replicates).await;
         let theirs = seen.ok().and_then(|seen| seen.formation);
         if relation(theirs.as_deref(), Some(own)) == Relation::Successor {
             return Ok(Some(master));
@@ -165,14 +165,14 @@ fn two_logs(name: &str, other: &Master, newest_ms: u64) -> String {
 /// When one of them hears the master, even if this broker cannot reach it.
 pub(super) async fn await_others(
     config: &BrokerConfig,
-    net: &Arc<dyn Net>,
+    discovery: &dyn Discovery,
 ) -> Result<Vec<Other>, RunError> {
     let why = "only a name server can tell whether another broker is the master, or has more of the log than this \
                slave, which its configuration file makes the master. This broker waits for one to answer. To promote \
                it without asking, start it once with an empty namesrvAddr";
     let mut tries = 0;
     loop {
-        let others = find::await_others(config, net, why).await;
+        let others = find::await_others(config, discovery, why).await;
         let Some(slave) = others.iter().find(|other| other.hears_master) else {
             return Ok(others);
         };

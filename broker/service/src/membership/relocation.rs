@@ -5,16 +5,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_service::node::Node;
+use raftmq_replica::raft::{ChangeError, Location};
 use tokio::time::sleep;
 
-use crate::raft::{ChangeError, Location};
+use crate::node::Node;
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs for as long as the process does.
-pub(crate) async fn run(node: Arc<Node>) {
+pub(super) async fn run(node: Arc<Node>) {
     loop {
         node.until_serving().await;
         // The wait also ends when the broker stops.

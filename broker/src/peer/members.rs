@@ -1,15 +1,18 @@
 //! Membership changes requested in a console. The leader makes them, whichever member serves the page.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use raftmq_console::MemberChange;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
+use raftmq_replica::raft::ForwardError;
+use raftmq_service::{
+    access::{Action, Caller, Permission},
+    error::Cause,
+    membership::{AddLearner, ChangeVoters, MembershipService, RemoveLearner, TransferLeader},
+};
 use tokio::time::{Instant, timeout};
 
-use crate::{
-    broker::Broker,
-    raft::{ChangeError, ForwardError},
-};
+use crate::{broker::Broker, forwarding};
 
 /// Request code for a change, sent to the Raft port. Not one of RocketMQ's; clients that send it get no response.
 pub(crate) const CHANGE_MEMBERS: RequestCode = RequestCode(0x5255);
@@ -26,7 +29,14 @@ const UNKNOWN: &str = "It did not answer in time, and may still make the change.
 ///
 /// # Errors
 /// Returns why the change was not made, or that its outcome is unknown.
-pub(super) async fn change(broker: &Arc<Broker>, change: MemberChange) -> Result<(), String> {
+pub(crate) async fn change(
+    broker: &Broker,
+    caller: &Caller,
+    change: MemberChange,
+) -> Result<(), String> {
+    // Here too: below the feature level that carries callers, the leader does not learn who asks.
+    let allowed = caller.require(Permission::cluster(Action::Update));
+    allowed.map_err(|error| error.text)?;
     let (own, leader) = {
         let status = broker.consensus().status();
         let status = status.borrow();
@@ -34,11 +44,12 @@ pub(super) async fn change(broker: &Arc<Broker>, change: MemberChange) -> Result
     };
     let leader = leader.ok_or("The group has no leader now.")?;
     if leader == own {
-        return make(broker, change).await;
+        return make(&broker.membership, caller, change).await;
     }
     let request = RemotingCommand::request(CHANGE_MEMBERS).with_body(body::encode(&change));
     let deadline = Instant::now() + ANSWER_TIMEOUT;
-    let peer = (broker.node.store_host, &request);
+    let request = forwarding::stamped(&request, caller, broker.node.machine.level());
+    let peer = (caller.address, &*request);
     match broker.consensus().ask_member(leader, peer, deadline).await {
         Ok(Some(answer)) if ResponseCode(answer.code) == ResponseCode::SUCCESS => Ok(()),
         Ok(Some(answer)) => Err(answer.remark.unwrap_or_default()),
@@ -48,9 +59,15 @@ pub(super) async fn change(broker: &Arc<Broker>, change: MemberChange) -> Result
 }
 
 /// Handles a change forwarded by another member's console.
-pub(crate) async fn answer_change(broker: &Broker, command: &RemotingCommand) -> RemotingCommand {
+pub(crate) async fn answer(
+    broker: &Broker,
+    member: &Caller,
+    command: &RemotingCommand,
+) -> RemotingCommand {
+    let (identity, listener) = forwarding::origin_of(command, broker.node.machine.level());
+    let caller = broker.caller(identity, member.address, listener);
     let made = match body::decode(&command.body) {
-        Ok(change) => make(broker, change).await,
+        Ok(change) => make(&broker.membership, &caller, change).await,
         Err(error) => Err(error.to_string()),
     };
     match made {
@@ -62,30 +79,49 @@ pub(crate) async fn answer_change(broker: &Broker, command: &RemotingCommand) ->
 }
 
 /// Makes a change if this node leads. Once begun, it is carried out even if the caller disconnects.
-async fn make(broker: &Broker, change: MemberChange) -> Result<(), String> {
+async fn make(
+    service: &MembershipService,
+    caller: &Caller,
+    change: MemberChange,
+) -> Result<(), String> {
     tracing::info!(?change, "a console changes the members");
-    let consensus = broker.consensus();
-    let changes = consensus.changes();
     let work = async {
         match change {
-            MemberChange::Transfer { to } => consensus.transfer_leader(Some(to)).await.map(|_| ()),
+            MemberChange::Transfer { to } => {
+                let asked = caller.authorize(TransferLeader { to: Some(to) })?;
+                service.transfer_leader(asked).await.map(drop)
+            }
             MemberChange::AddLearner {
                 id,
                 address,
                 incarnation,
-            } => changes.add_learner(id, address, incarnation).await,
-            // Never force it: the group might no longer be able to commit.
-            MemberChange::ChangeVoters { voters, expected } => {
-                let expected = Some(expected);
-                changes.change_membership(voters, expected, false).await
+            } => {
+                let asked = caller.authorize(AddLearner {
+                    id,
+                    address,
+                    incarnation,
+                })?;
+                service.add_learner(asked).await
             }
-            MemberChange::RemoveLearner { id } => changes.remove_learner(id).await,
+            MemberChange::ChangeVoters { voters, expected } => {
+                let asked = caller.authorize(ChangeVoters {
+                    voters,
+                    expected: Some(expected),
+                    // Never force it: the group might no longer be able to commit.
+                    force: false,
+                })?;
+                service.change_voters(asked).await
+            }
+            MemberChange::RemoveLearner { id } => {
+                let asked = caller.authorize(RemoveLearner { id })?;
+                service.remove_learner(asked).await
+            }
         }
     };
-    match timeout(CHANGE_TIMEOUT, work).await {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(ChangeError::NotLeader)) => Err("Another member leads now.".to_owned()),
-        Ok(Err(error)) => Err(format!("It refused: {error}.")),
-        Err(_) => Err(UNKNOWN.to_owned()),
-    }
+    let made = timeout(CHANGE_TIMEOUT, work).await.map_err(|_| UNKNOWN)?;
+    made.map_err(|error| match error.cause {
+        Cause::NotLeader => "Another member leads now.".to_owned(),
+        Cause::Consensus => format!("It refused: raft: {error}."),
+        _ => format!("It refused: {error}."),
+    })
 }

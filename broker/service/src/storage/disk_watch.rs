@@ -8,8 +8,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_service::node::Node;
 use tokio::time::{Instant, sleep};
+
+use crate::node::Node;
 
 /// Interval between checks.
 const INTERVAL: Duration = Duration::from_millis(100);

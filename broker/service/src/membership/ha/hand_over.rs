@@ -3,15 +3,16 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
+use raftmq_host::process::blocking;
+use raftmq_replica::raft::ChangeError;
+use raftmq_telemetry::status::RaftStatus;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{broker::Broker, host::blocking, raft::ChangeError, status::RaftStatus};
-
-/// Request code for asking a master to hand over, on the Raft port. Not one of RocketMQ's; clients get no
-/// response to it.
-pub(crate) const HAND_OVER: RequestCode = RequestCode(0x5254);
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    membership::MembershipService,
+};
 
 /// Maximum lag of a slave when it gets its vote, because from then on messages wait for it. Unit: bytes.
 const NEAR_BYTES: u64 = 4 << 20;
@@ -26,16 +27,22 @@ const TOLD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The slave that asks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Successor {
+pub struct Successor {
     pub node_id: u64,
     /// Whether it only asks for the state of the master.
     pub is_question: bool,
 }
 
+impl Operation for Successor {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Replicate)]
+    }
+}
+
 /// The response to the slave.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct HandedOver {
+pub struct HandedOver {
     /// Why the master does not hand over; `None` if it did, or would.
     pub refusal: Option<String>,
     /// `brokerRole` of the master.
@@ -46,46 +53,43 @@ pub(crate) struct HandedOver {
     pub log_end: u64,
 }
 
-/// Answers a slave that asks to become the master. Returns `None` if the request is malformed.
-pub(crate) async fn answer(
-    broker: &Arc<Broker>,
-    command: &RemotingCommand,
-) -> Option<RemotingCommand> {
-    let successor: Successor = body::decode(&command.body).ok()?;
-    let mut answer = HandedOver {
-        refusal: judge(broker, successor.node_id).err(),
-        role: broker.config().ha.role.name().to_owned(),
-        committed_index: broker.consensus().status().borrow().committed_index,
-        log_end: broker.machine.log().max_physical(),
-    };
-    if answer.refusal.is_none() && !successor.is_question {
-        tracing::info!(
-            node = successor.node_id,
-            "a slave asks to become the master"
-        );
-        let moved = hand_over(broker, successor.node_id).await;
-        if let Err(reason) = &moved {
-            tracing::warn!(reason, "failed to hand over to a slave");
+impl MembershipService {
+    /// Answers a slave that asks to become the master.
+    pub async fn hand_over(&self, successor: Authorized<'_, Successor>) -> HandedOver {
+        let mut answer = HandedOver {
+            refusal: judge(self, successor.node_id).err(),
+            role: self.node.config().ha.role.name().to_owned(),
+            committed_index: self.node.consensus.status().borrow().committed_index,
+            log_end: self.node.machine.log().max_physical(),
+        };
+        if answer.refusal.is_none() && !successor.is_question {
+            tracing::info!(
+                node = successor.node_id,
+                "a slave asks to become the master"
+            );
+            let moved = hand_over(self, successor.node_id).await;
+            if let Err(reason) = &moved {
+                tracing::warn!(reason, "failed to hand over to a slave");
+            }
+            answer.refusal = moved.err();
         }
-        answer.refusal = moved.err();
+        answer
     }
-    let response = RemotingCommand::response_to(command, ResponseCode::SUCCESS);
-    Some(response.with_body(body::encode(&answer)))
 }
 
 /// Refuses a slave that cannot replace this broker.
-fn judge(broker: &Broker, successor: u64) -> Result<(), String> {
-    let config = broker.config();
+fn judge(service: &MembershipService, successor: u64) -> Result<(), String> {
+    let config = service.node.config();
     if config.enable_dledger_commit_log {
         let name = &config.broker_name;
         return Err(format!(
             "{name} is a Raft group: use `raftmq admin transfer` to make another voter its leader"
         ));
     }
-    if !broker.is_serving() {
+    if !service.node.is_serving() {
         return Err("it is not the master".to_owned());
     }
-    let status = broker.consensus().status();
+    let status = service.node.consensus.status();
     let status = status.borrow();
     if status.peers.iter().any(|peer| peer.id == successor) {
         return Ok(());
@@ -95,8 +99,8 @@ fn judge(broker: &Broker, successor: u64) -> Result<(), String> {
     ))
 }
 
-async fn hand_over(broker: &Broker, successor: u64) -> Result<(), String> {
-    let consensus = broker.consensus();
+async fn hand_over(service: &MembershipService, successor: u64) -> Result<(), String> {
+    let consensus = &service.node.consensus;
     let voters: BTreeSet<u64> = {
         let status = consensus.status();
         let status = status.borrow();
@@ -104,7 +108,7 @@ async fn hand_over(broker: &Broker, successor: u64) -> Result<(), String> {
     };
     let votes = voters.contains(&successor);
     if !votes {
-        until_near(broker, successor).await?;
+        until_near(service, successor).await?;
         let with = voters.iter().copied().chain([successor]).collect();
         let changes = consensus.changes();
         let changed = changes.change_membership(with, Some(voters.clone()), false);
@@ -117,14 +121,14 @@ async fn hand_over(broker: &Broker, successor: u64) -> Result<(), String> {
         let _ = timeout(TOLD_TIMEOUT, status.wait_for(is_told)).await;
     }
     let moved = async {
-        sync_log(broker).await?;
+        sync_log(service).await?;
         let moved = consensus.transfer_leader(Some(successor)).await;
         moved.map_err(|error| error.to_string())
     };
     let Err(reason) = moved.await else {
         return Ok(());
     };
-    if !votes && broker.is_serving() {
+    if !votes && service.node.is_serving() {
         // Otherwise nothing could be committed without the slave from now on.
         let changed = consensus.changes().let_only_vote(voters);
         changed_in_time(successor, changed).await?;
@@ -134,8 +138,8 @@ async fn hand_over(broker: &Broker, successor: u64) -> Result<(), String> {
 
 /// Flushes the new vote to disk, also with `ASYNC_FLUSH`. If a power cut erased it, this broker would come
 /// back as the only voter, beside its successor.
-async fn sync_log(broker: &Broker) -> Result<(), String> {
-    let log = Arc::clone(broker.machine.log());
+async fn sync_log(service: &MembershipService) -> Result<(), String> {
+    let log = Arc::clone(service.node.machine.log());
     let synced = blocking(move || log.flush()).await;
     synced
         .map_err(|error| error.to_string())?
@@ -156,11 +160,11 @@ async fn changed_in_time(
 }
 
 /// Waits until a slave has nearly all of the log.
-async fn until_near(broker: &Broker, slave: u64) -> Result<(), String> {
+async fn until_near(service: &MembershipService, slave: u64) -> Result<(), String> {
     let deadline = Instant::now() + NEAR_TIMEOUT;
     loop {
-        let status = broker.consensus().status().borrow().clone();
-        let lacks = lacks(broker, &status, slave)?;
+        let status = service.node.consensus.status().borrow().clone();
+        let lacks = lacks(service, &status, slave)?;
         if lacks <= NEAR_BYTES {
             return Ok(());
         }
@@ -174,12 +178,12 @@ async fn until_near(broker: &Broker, slave: u64) -> Result<(), String> {
 }
 
 /// Returns how far a slave lags behind the end of the log. Unit: bytes.
-fn lacks(broker: &Broker, status: &RaftStatus, slave: u64) -> Result<u64, String> {
+fn lacks(service: &MembershipService, status: &RaftStatus, slave: u64) -> Result<u64, String> {
     let peer = status.peers.iter().find(|peer| peer.id == slave);
     let Some(peer) = peer.filter(|peer| peer.answers) else {
         return Err(format!("node {slave} does not answer its master"));
     };
-    let log = broker.machine.log();
+    let log = service.node.machine.log();
     let has = peer.matched_index.and_then(|index| log.end_near(index));
     Ok(log.max_physical().saturating_sub(has.unwrap_or(0)))
 }

@@ -2,19 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
+use raftmq_config::slave_of_node;
+use raftmq_telemetry::status::{Member, RaftStatus};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::{
-    broker::Broker,
-    config::slave_of_node,
-    status::{Member, RaftStatus},
+    access::{Action, Authorized, Operation, Permission},
+    membership::MembershipService,
 };
-
-/// Request code for joining as a slave, on the Raft port. Not one of RocketMQ's; clients get no response to
-/// it.
-pub(crate) const JOIN: RequestCode = RequestCode(0x5253);
 
 /// How long a slave waits while another one is being added, which takes two log entries.
 const JOINING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,7 +22,7 @@ const SLAVES_MAX: usize = 30;
 /// The slave that asks to join.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Newcomer {
+pub struct Newcomer {
     /// Node id in its data folder.
     pub node_id: u64,
     /// Incarnation of its data folder.
@@ -36,10 +32,16 @@ pub(crate) struct Newcomer {
     pub broker_id: u64,
 }
 
+impl Operation for Newcomer {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Replicate)]
+    }
+}
+
 /// The response to the slave.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Joined {
+pub struct Joined {
     /// Why the slave was refused; `None` if it is a member now.
     pub refusal: Option<String>,
     /// Raft address of the leader to ask instead.
@@ -57,20 +59,16 @@ impl Joined {
     }
 }
 
-/// Answers a slave that asks to join. Returns `None` if the request is malformed.
-pub(crate) async fn answer(
-    broker: &Arc<Broker>,
-    command: &RemotingCommand,
-) -> Option<RemotingCommand> {
-    let newcomer: Newcomer = body::decode(&command.body).ok()?;
-    let joined = take_in(broker, &newcomer).await;
-    let response = RemotingCommand::response_to(command, ResponseCode::SUCCESS);
-    Some(response.with_body(body::encode(&joined)))
+impl MembershipService {
+    /// Answers a slave that asks to join.
+    pub async fn join(&self, newcomer: Authorized<'_, Newcomer>) -> Joined {
+        take_in(self, &newcomer).await
+    }
 }
 
-async fn take_in(broker: &Broker, newcomer: &Newcomer) -> Joined {
-    let consensus = broker.consensus();
-    let config = broker.config();
+async fn take_in(service: &MembershipService, newcomer: &Newcomer) -> Joined {
+    let consensus = &service.node.consensus;
+    let config = service.node.config();
     if config.enable_dledger_commit_log {
         return Joined::refused(format!(
             "{} is a Raft group: add a broker to it with `raftmq admin add-learner`",
@@ -78,7 +76,7 @@ async fn take_in(broker: &Broker, newcomer: &Newcomer) -> Joined {
         ));
     }
     drop(config);
-    if !broker.is_serving() {
+    if !service.node.is_serving() {
         let leader = consensus.role().borrow().leader.clone();
         return Joined {
             leader: leader.map(|(_, address)| address),
@@ -86,7 +84,7 @@ async fn take_in(broker: &Broker, newcomer: &Newcomer) -> Joined {
         };
     }
     // Two slaves with the same `brokerId` that join at once must not both be accepted.
-    let Ok(_joining) = timeout(JOINING_TIMEOUT, broker.part.joining.lock()).await else {
+    let Ok(_joining) = timeout(JOINING_TIMEOUT, service.part.joining.lock()).await else {
         return Joined::refused("it is adding another slave; try again");
     };
     let judged = judge(&consensus.status().borrow(), newcomer);
@@ -121,7 +119,7 @@ async fn take_in(broker: &Broker, newcomer: &Newcomer) -> Joined {
         let _ = timeout(TOLD_TIMEOUT, status.wait_for(is_told)).await;
     }
     Joined {
-        role: broker.config().ha.role.name().to_owned(),
+        role: service.node.config().ha.role.name().to_owned(),
         ..Joined::default()
     }
 }
@@ -211,8 +209,9 @@ fn shared(other: &Member, newcomer: &Newcomer) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use raftmq_telemetry::status::{PeerProgress, sample};
+
     use super::*;
-    use crate::status::{PeerProgress, sample};
 
     fn newcomer(node_id: u64, disk: &str, address: &str) -> Newcomer {
         Newcomer {

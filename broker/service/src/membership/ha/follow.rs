@@ -2,18 +2,23 @@
 
 use std::{convert::Infallible, sync::Arc};
 
-use super::part::{HaRole, only_voter};
-use crate::{broker::Broker, host::blocking, run::RunError};
+use raftmq_host::process::blocking;
+
+use super::{
+    RoleError,
+    part::{HaRole, only_voter},
+};
+use crate::membership::MembershipService;
 
 /// Puts another role in force at once, and saves it.
-pub(crate) async fn take(broker: &Arc<Broker>, part: HaRole) {
-    if HaRole::of(&broker.config()) == part {
+pub(crate) async fn take(service: &Arc<MembershipService>, part: HaRole) {
+    if HaRole::of(&service.node.config()) == part {
         return;
     }
     tracing::info!(%part, "the role of this broker has changed");
     // Count the slaves in sync before sends depend on it.
-    broker.in_sync.look(&broker.node);
-    let changed = Arc::clone(broker);
+    service.in_sync.look(&service.node);
+    let changed = Arc::clone(service);
     let change = blocking(move || {
         let Ok(()) = changed.node.live_config.change(|config| {
             let mut config = config.clone();
@@ -24,8 +29,8 @@ pub(crate) async fn take(broker: &Arc<Broker>, part: HaRole) {
     if let Err(error) = change.await {
         tracing::error!(%error, "failed to change the role of this broker");
     }
-    broker.in_sync.begin();
-    if let Err(error) = broker.part.note(part, None).await {
+    service.in_sync.begin();
+    if let Err(error) = service.part.note(part, None).await {
         // The disk may be full. The next start learns the role from the log.
         tracing::warn!(%error, "failed to save the role of this broker");
     }
@@ -35,27 +40,27 @@ pub(crate) async fn take(broker: &Arc<Broker>, part: HaRole) {
 ///
 /// # Errors
 /// When this broker has to restart.
-pub(crate) async fn run(broker: Arc<Broker>) -> Result<(), RunError> {
-    let mut restart = broker.part.restart.subscribe();
+pub(crate) async fn run(service: Arc<MembershipService>) -> Result<(), RoleError> {
+    let mut restart = service.part.restart.subscribe();
     let reason = async {
         let asked = restart.wait_for(Option::is_some).await;
         asked.ok().and_then(|reason| reason.clone())
     };
     tokio::select! {
         biased;
-        reason = reason => Err(RunError::Restart(reason.unwrap_or_default())),
-        () = follow(&broker) => Ok(()),
+        reason = reason => Err(RoleError::Restart(reason.unwrap_or_default())),
+        () = follow(&service) => Ok(()),
     }
 }
 
 /// Returns when Raft has stopped.
-async fn follow(broker: &Arc<Broker>) {
-    let mut status = broker.consensus().status();
+async fn follow(service: &Arc<MembershipService>) {
+    let mut status = service.node.consensus.status();
     loop {
         let master = only_voter(&status.borrow_and_update());
         if let Some(master) = master {
-            let part = broker.part.role_under(&broker.config(), master);
-            take(broker, part).await;
+            let part = service.part.role_under(&service.node.config(), master);
+            take(service, part).await;
         }
         if status.changed().await.is_err() {
             return;

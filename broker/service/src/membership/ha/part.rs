@@ -13,16 +13,13 @@ use std::{
     time::Duration,
 };
 
+use raftmq_config::{BrokerConfig, BrokerRole, slave_of_node};
+use raftmq_host::process::blocking;
 use raftmq_store::{Disk, Recovery, SavedRole, StoreError, begin_to_set_aside};
+use raftmq_telemetry::status::RaftStatus;
 use tokio::{sync::watch, time::Instant};
 
-use crate::{
-    config::{BrokerConfig, BrokerRole, slave_of_node},
-    host::blocking,
-    net::Net,
-    run::RunError,
-    status::RaftStatus,
-};
+use super::{RoleError, find::Discovery};
 
 /// How long a slave has the turn: longer than a restart as the master should take. After that another slave
 /// may have the turn, see [`HaRole::read_note`].
@@ -32,9 +29,9 @@ pub(crate) const UNKNOWN: u64 = 0;
 
 /// A role in master-slave mode: `brokerRole` and `brokerId`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct HaRole {
-    pub(crate) role: BrokerRole,
-    pub(crate) broker_id: u64,
+pub struct HaRole {
+    pub role: BrokerRole,
+    pub broker_id: u64,
 }
 
 impl Display for HaRole {
@@ -44,7 +41,7 @@ impl Display for HaRole {
 }
 
 impl HaRole {
-    pub(crate) fn of(config: &BrokerConfig) -> Self {
+    pub fn of(config: &BrokerConfig) -> Self {
         Self {
             role: config.ha.role,
             broker_id: config.ha.broker_id,
@@ -54,7 +51,7 @@ impl HaRole {
     /// Reads the role saved in the data folder of a broker that starts at `now_ms`. A promotion requested too
     /// long ago is dropped, because another slave may have been promoted since and be silent now. One that
     /// has begun is completed.
-    pub(crate) fn read_note(
+    pub fn read_note(
         disk: &dyn Disk,
         root: &Path,
         now_ms: u64,
@@ -75,7 +72,7 @@ impl HaRole {
     }
 
     /// Returns the role of the broker in its saved note.
-    pub(crate) fn of_note(note: &SavedRole) -> Option<Self> {
+    pub fn of_note(note: &SavedRole) -> Option<Self> {
         Self::parse(&note.part)
     }
 
@@ -159,12 +156,12 @@ impl Turn {
 /// Maintains the role of a broker in its configuration and its data folder, and notifies tasks that depend on
 /// it. Owns its lock, which is held only briefly.
 #[derive(Debug)]
-pub(crate) struct RoleKeeper {
+pub struct RoleKeeper {
     disk: Arc<dyn Disk>,
     /// Folder of the log.
     log: PathBuf,
-    /// Network to reach the other brokers of the name.
-    pub(crate) net: Arc<dyn Net>,
+    /// Finds the other brokers of the name.
+    pub discovery: Arc<dyn Discovery>,
     root: PathBuf,
     /// Role in the configuration at the start.
     configured: HaRole,
@@ -184,9 +181,10 @@ pub(crate) struct RoleKeeper {
 
 impl RoleKeeper {
     /// Creates the keeper for a start with this configuration, and `note` from the data folder.
-    pub(crate) fn new(
+    pub fn new(
         config: &BrokerConfig,
-        (disk, net): (&Arc<dyn Disk>, &Arc<dyn Net>),
+        disk: &Arc<dyn Disk>,
+        discovery: Arc<dyn Discovery>,
         note: Option<&SavedRole>,
     ) -> Self {
         let configured = HaRole::of(config);
@@ -195,7 +193,7 @@ impl RoleKeeper {
         Self {
             disk: Arc::clone(disk),
             log: config.store_commitlog.clone(),
-            net: Arc::clone(net),
+            discovery,
             root: config.store_root.clone(),
             configured,
             noted: same.and_then(HaRole::of_note),
@@ -208,22 +206,22 @@ impl RoleKeeper {
     }
 
     /// Returns the configured role.
-    pub(crate) fn configured(&self) -> HaRole {
+    pub fn configured(&self) -> HaRole {
         self.configured
     }
 
     /// Returns the role at the last start, if the configuration has not changed since.
-    pub(crate) fn noted(&self) -> Option<HaRole> {
+    pub fn noted(&self) -> Option<HaRole> {
         self.noted
     }
 
     /// Returns the role that a promotion has requested, even if the old master may have more data.
-    pub(crate) fn wanted(&self) -> Option<HaRole> {
+    pub fn wanted(&self) -> Option<HaRole> {
         self.wanted
     }
 
     /// Returns the role of this broker when node `master` is the only voter.
-    pub(crate) fn role_under(&self, config: &BrokerConfig, master: u64) -> HaRole {
+    pub fn role_under(&self, config: &BrokerConfig, master: u64) -> HaRole {
         let told = *self.told.lock().unwrap_or_else(PoisonError::into_inner);
         let nodes = (config.raft.self_id, master);
         HaRole::of(config).under(self.configured, nodes, told)
@@ -232,7 +230,7 @@ impl RoleKeeper {
     /// Returns the broker id to register while `leader` leads. In a group of `dLegerPeers` it is the node id.
     /// After a promotion this broker's role is updated a moment later, when another slave may already have
     /// its former id.
-    pub(crate) fn follower_id(&self, config: &BrokerConfig, leader: Option<u64>) -> u64 {
+    pub fn follower_id(&self, config: &BrokerConfig, leader: Option<u64>) -> u64 {
         let own = config.raft.self_id;
         if config.enable_dledger_commit_log {
             return own;
@@ -257,11 +255,7 @@ impl RoleKeeper {
 
     /// Saves the role in the data folder. `wanted` is the role for the next start, if that comes before the given
     /// time (ms since 1970).
-    pub(crate) async fn note(
-        &self,
-        part: HaRole,
-        wanted: Option<(HaRole, u64)>,
-    ) -> Result<(), RunError> {
+    pub async fn note(&self, part: HaRole, wanted: Option<(HaRole, u64)>) -> Result<(), RoleError> {
         let (wanted, until_ms) = wanted.unzip();
         let note = SavedRole {
             configured: self.configured.to_string(),
@@ -276,7 +270,7 @@ impl RoleKeeper {
 
     /// Makes the next start move the data of this broker aside and copy another broker's log as `part`.
     /// Returns the error that causes the restart.
-    pub(crate) async fn begin_anew(&self, part: HaRole, reason: String) -> RunError {
+    pub(crate) async fn begin_anew(&self, part: HaRole, reason: String) -> RoleError {
         // In this order: a master whose data was moved aside would begin a log of its own.
         let noted = self.note(part, None).await;
         let begun = match noted {
@@ -287,18 +281,18 @@ impl RoleKeeper {
             }
             refused => refused,
         };
-        begun.err().unwrap_or(RunError::Restart(reason))
+        begun.err().unwrap_or(RoleError::Restart(reason))
     }
 
     /// Runs `work` on the data folder, on a blocking thread.
     async fn in_folder(
         &self,
         work: impl FnOnce(&dyn Disk, &Path) -> Result<(), StoreError> + Send + 'static,
-    ) -> Result<(), RunError> {
+    ) -> Result<(), RoleError> {
         let (disk, root) = (Arc::clone(&self.disk), self.root.clone());
         let done = blocking(move || work(&*disk, &root)).await;
         done.map_err(io::Error::other)?
-            .map_err(|source| RunError::Store {
+            .map_err(|source| RoleError::Store {
                 path: self.root.clone(),
                 source,
             })
@@ -315,10 +309,9 @@ pub(crate) fn only_voter(status: &RaftStatus) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use raftmq_store::RealDisk;
+    use raftmq_telemetry::status::sample;
 
     use super::*;
-    use crate::{config::slave_node_id, net::memory::MemoryNet, status::sample};
 
     fn part(text: &str) -> HaRole {
         HaRole::parse(text).unwrap()
@@ -350,31 +343,6 @@ mod tests {
         // And the first one again, whose id is in its file.
         let becomes = under("SLAVE 2", "ASYNC_MASTER 0", (master, master), "SYNC_MASTER");
         assert_eq!(becomes, "ASYNC_MASTER 0");
-    }
-
-    #[test]
-    fn brokers_that_take_turns_register_under_ids_of_their_own() {
-        let read = |text: &str| BrokerConfig::parse(text, "broker.conf").unwrap().0;
-        let (disk, net): (Arc<dyn Disk>, Arc<dyn Net>) =
-            (Arc::new(RealDisk), Arc::new(MemoryNet::default()));
-        let id = |config: &BrokerConfig, leader| {
-            RoleKeeper::new(config, (&disk, &net), None).follower_id(config, leader)
-        };
-        let mut master = read("");
-        let second = slave_node_id(2, 5);
-        assert_eq!((id(&master, Some(second)), id(&master, None)), (2, 1));
-        // A former slave gets its own id back, whichever node leads.
-        master.raft.adopt_id(slave_node_id(3, 5));
-        for leader in [Some(1), Some(second), None] {
-            assert_eq!(id(&master, leader), 3);
-        }
-        let slave = read("brokerRole=SLAVE\nbrokerId=4\n");
-        for leader in [Some(1), None] {
-            assert_eq!(id(&slave, leader), 4);
-        }
-        let group = "enableDLegerCommitLog=true\ndLegerPeers=n6-a:1\ndLegerSelfId=n6\n";
-        let group = read(group);
-        assert_eq!(id(&group, Some(second)), group.raft.self_id);
     }
 
     #[test]

@@ -1,68 +1,113 @@
-//! Finds the other brokers of a broker name through the name servers, and asks them for their state. An empty
-//! registration is an answer; silent name servers are not.
+//! Finds the other brokers of a broker name through the name servers, and asks them for their state, mostly at their
+//! client ports. An empty registration is an answer; silent name servers are not.
 
 use std::{
     collections::BTreeSet,
-    fmt::{self, Display, Formatter},
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
+use raftmq_config::{BrokerConfig, Properties};
+use raftmq_host::net::{Net, resolve};
+use raftmq_namesrv::{LEADER_BROKER_ID, Routes};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, ClusterInfo},
 };
-use tokio::time::{sleep, timeout};
+use raftmq_replica::raft::{Consensus, Seen, Visitor, see};
+use raftmq_service::membership::ha::{
+    Candidate, TurnResponse,
+    find::{Discovery, Master, Other, Silence},
+};
+use tokio::time::timeout;
 
-use super::Reasons;
-use crate::{
-    config::{BrokerConfig, Properties},
-    handler::{HaRuntimeInfo, NEWEST_MESSAGE},
-    namesrv::{LEADER_BROKER_ID, Routes},
-    net::{Net, resolve},
-    run::name_servers,
+use super::{
+    ha_status::{HaRuntimeInfo, NEWEST_MESSAGE},
+    membership::{TURN, ask_at},
 };
 
-/// Interval at which silent name servers are asked again.
-pub(crate) const ASK_PAUSE: Duration = Duration::from_secs(1);
 /// Timeout for resolving a host name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// None of these name servers answers, so the other brokers are unknown.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Silence(pub(super) Vec<String>);
+/// Asks over a network, on new connections each time.
+#[derive(Debug)]
+pub(crate) struct NetDiscovery(Arc<dyn Net>);
 
-impl Display for Silence {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "no name server answers at {}", self.0.join(" or "))
+impl NetDiscovery {
+    pub(crate) fn new(net: &Arc<dyn Net>) -> Self {
+        Self(Arc::clone(net))
     }
 }
 
-/// Another broker of the same name that runs, or that the name servers have not forgotten yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Other {
-    /// `host:port` for clients.
-    pub address: String,
-    /// Whether it is the master.
-    pub is_master: bool,
-    /// End of its log. Unit: physical offset.
-    pub log_end: u64,
-    /// Whether it is a slave that hears its master.
-    pub hears_master: bool,
-    /// Whether it does not answer. The other fields are then unknown.
-    pub is_silent: bool,
+impl Discovery for NetDiscovery {
+    fn others<'a>(
+        &'a self,
+        config: &'a BrokerConfig,
+    ) -> BoxFuture<'a, Result<Vec<Other>, Silence>> {
+        Box::pin(others(config, &self.0))
+    }
+
+    fn masters<'a>(
+        &'a self,
+        config: &'a BrokerConfig,
+    ) -> BoxFuture<'a, Result<Vec<Master>, Silence>> {
+        Box::pin(masters(config, &self.0))
+    }
+
+    fn look_at<'a>(
+        &'a self,
+        config: &'a BrokerConfig,
+        address: &'a str,
+    ) -> BoxFuture<'a, io::Result<Seen>> {
+        Box::pin(look_at(config, &self.0, address))
+    }
+
+    fn turn_at<'a>(
+        &'a self,
+        consensus: &'a Consensus,
+        address: &'a str,
+        question: &'a Candidate,
+        limit: Duration,
+    ) -> BoxFuture<'a, Option<TurnResponse>> {
+        // The request does not come from a client.
+        let nobody = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+        let asked = ask_at(consensus, nobody, address, TURN, question, limit);
+        Box::pin(async move { asked.await.ok().flatten() })
+    }
 }
 
-/// Another broker that is registered as the master of the name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Master {
-    /// `host:port` for clients.
-    pub address: String,
-    /// Its replication address; `None` if it does not answer or does not lead.
-    pub replicates: Option<String>,
-    /// Store time of its newest message. Unit: ms since 1970; 0 if it has none or does not say.
-    pub newest_message_ms: u64,
+/// Asks the node at a Raft address for the identity of its log.
+pub(crate) async fn look_at(
+    config: &BrokerConfig,
+    net: &Arc<dyn Net>,
+    address: &str,
+) -> Result<Seen, io::Error> {
+    let visitor = Visitor {
+        cluster: &config.cluster_name,
+        group: &config.raft.group,
+        node_id: config.raft.self_id,
+    };
+    see(net, visitor, address).await
+}
+
+/// Returns the name servers to register with: the configured ones, or else the embedded one.
+pub(crate) fn name_servers(config: &BrokerConfig) -> Vec<String> {
+    let mut addresses = config.namesrv_addrs.clone();
+    if let Some(port) = config.namesrv_port
+        && addresses.is_empty()
+    {
+        let host = match config.addresses.bind_address {
+            IpAddr::V4(any) if any.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(any) if any.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+            // It listens at this address only.
+            only => only,
+        };
+        addresses.push(SocketAddr::new(host, port).to_string());
+    }
+    addresses
 }
 
 fn servers(config: &BrokerConfig, net: &Arc<dyn Net>) -> Routes {
@@ -131,10 +176,7 @@ async fn is_inside(config: &BrokerConfig, server: &str) -> bool {
 ///
 /// # Errors
 /// When no name server answers.
-pub(crate) async fn others(
-    config: &BrokerConfig,
-    net: &Arc<dyn Net>,
-) -> Result<Vec<Other>, Silence> {
+async fn others(config: &BrokerConfig, net: &Arc<dyn Net>) -> Result<Vec<Other>, Silence> {
     let servers = &servers(config, net);
     let mut registered = registered(config, servers).await?;
     let service = config.addresses.leader();
@@ -172,37 +214,6 @@ pub(crate) async fn others(
     Ok(join_all(asked).await.into_iter().flatten().collect())
 }
 
-/// Like [`others`], but waits until a name server answers. `why` completes the log line about the wait.
-pub(crate) async fn await_others(
-    config: &BrokerConfig,
-    net: &Arc<dyn Net>,
-    why: &str,
-) -> Vec<Other> {
-    let mut reasons = Reasons::default();
-    loop {
-        match others(config, net).await {
-            Ok(others) => return others,
-            Err(silence) => {
-                let reason = format!("{silence}: {why}");
-                if reasons.is_due(&reason) {
-                    tracing::warn!("{reason}");
-                }
-            }
-        }
-        sleep(ASK_PAUSE).await;
-    }
-}
-
-/// Like [`others`], for callers that can do without the answer: returns an empty list if no name server
-/// answers.
-pub(crate) async fn others_if_known(config: &BrokerConfig, net: &Arc<dyn Net>) -> Vec<Other> {
-    let others = others(config, net).await;
-    others.unwrap_or_else(|silence| {
-        tracing::warn!("{silence}: continuing without the other brokers of this name");
-        Vec::new()
-    })
-}
-
 fn is_master(id: i64) -> bool {
     u64::try_from(id) == Ok(LEADER_BROKER_ID)
 }
@@ -223,10 +234,7 @@ async fn has_name(config: &BrokerConfig, servers: &Routes, address: &str) -> Opt
 ///
 /// # Errors
 /// When no name server answers.
-pub(crate) async fn masters(
-    config: &BrokerConfig,
-    net: &Arc<dyn Net>,
-) -> Result<Vec<Master>, Silence> {
+async fn masters(config: &BrokerConfig, net: &Arc<dyn Net>) -> Result<Vec<Master>, Silence> {
     let servers = &servers(config, net);
     let registered = registered(config, servers).await?;
     let masters = registered.into_iter().filter(|(id, _)| is_master(*id));
@@ -247,44 +255,11 @@ pub(crate) async fn masters(
     Ok(join_all(asked).await)
 }
 
-/// Returns the replication addresses of the masters of this broker's name: `haMasterAddress`, or the
-/// addresses that the registered masters report.
-///
-/// # Errors
-/// The reason why none is known, as part of a sentence.
-pub(crate) async fn where_masters_replicate(
-    config: &BrokerConfig,
-    net: &Arc<dyn Net>,
-) -> Result<Vec<String>, String> {
-    if let Some(address) = &config.ha.master_address {
-        return Ok(vec![address.clone()]);
-    }
-    let (name, cluster) = (&config.broker_name, &config.cluster_name);
-    let masters = masters(config, net).await;
-    let masters = masters.map_err(|silence| format!("looks for its master: {silence}"))?;
-    if masters.is_empty() {
-        return Err(format!(
-            "looks for its master: no name server knows a master of {name} in cluster {cluster}"
-        ));
-    }
-    let replicate = masters
-        .iter()
-        .filter_map(|master| master.replicates.clone());
-    let replicate: Vec<String> = replicate.collect();
-    if replicate.is_empty() {
-        let addresses = masters.iter().map(|master| master.address.as_str());
-        return Err(format!(
-            "looks for its master: the master of {name} at {} does not answer",
-            addresses.collect::<Vec<_>>().join(" and ")
-        ));
-    }
-    Ok(replicate)
-}
-
 #[cfg(test)]
 mod tests {
+    use raftmq_host::net::memory::MemoryNet;
+
     use super::*;
-    use crate::net::memory::MemoryNet;
 
     #[tokio::test]
     async fn silent_name_servers_are_not_taken_for_an_answer() {

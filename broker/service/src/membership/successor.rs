@@ -3,16 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use raftmq_console::{Question, Report};
-use raftmq_remoting::{RemotingCommand, RequestCode, body};
-use raftmq_service::node::Node;
+use raftmq_replica::raft::ChangeError;
 use tokio::time::{Instant, sleep};
 
-use crate::raft::ChangeError;
+use super::MemberPeers;
+use crate::node::Node;
 
-/// Request code by which a member asks another for its [`Report`], on the Raft port. Not one of RocketMQ's;
-/// clients that send it get no response.
-pub(crate) const MEMBER_REPORT: RequestCode = RequestCode(0x5252);
 /// Longest wait for a report. A healthy voter answers within milliseconds.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(200);
 /// Interval between checks of a leader's disk. Disks of equal size fill up within it, and then nobody hands over.
@@ -31,14 +27,14 @@ enum Fitness {
 }
 
 /// Transfers the leadership to the voter that is best suited, and returns its id.
-pub(crate) async fn hand_over(node: &Node) -> Result<u64, ChangeError> {
-    let ranks = survey(node, 0).await.into_iter();
+pub(super) async fn hand_over(node: &Node, peers: &dyn MemberPeers) -> Result<u64, ChangeError> {
+    let ranks = survey(node, peers, 0).await.into_iter();
     let ranks = ranks.map(|(fitness, id)| (id, fitness as u8));
     node.consensus.transfer_leader_by(ranks.collect()).await
 }
 
 /// Hands over whenever this node leads, its disk takes no messages, and a quorum without it has room for them.
-pub(crate) async fn leave_full_disk(node: Arc<Node>) {
+pub(super) async fn leave_full_disk(node: Arc<Node>, peers: Arc<dyn MemberPeers>) {
     let is_stuck = || node.is_serving() && !node.accepts_message(0);
     loop {
         node.until_serving().await;
@@ -48,7 +44,7 @@ pub(crate) async fn leave_full_disk(node: Arc<Node>) {
             sleep(CHECK_INTERVAL).await;
             let log = node.machine.log();
             let own_bytes = log.max_physical().saturating_sub(log.min_physical());
-            let others = survey(&node, own_bytes).await;
+            let others = survey(&node, &*peers, own_bytes).await;
             let Some(voter) = relief(&others, since.elapsed()).filter(|_| is_stuck()) else {
                 continue;
             };
@@ -72,34 +68,25 @@ fn relief(others: &[(Fitness, u64)], full_for: Duration) -> Option<u64> {
 }
 
 /// Asks the other voters. A log is complete if it is as long as the longest of theirs, and as `least_bytes`.
-async fn survey(node: &Node, least_bytes: u64) -> Vec<(Fitness, u64)> {
+async fn survey(node: &Node, peers: &dyn MemberPeers, least_bytes: u64) -> Vec<(Fitness, u64)> {
     let (voters, _) = node.consensus.members();
     let own = node.config().raft.self_id;
     let others = voters.iter().map(|voter| voter.id).filter(|id| *id != own);
     let others: Vec<u64> = others.collect();
-    let reports = join_all(others.iter().map(|id| report_of(node, *id))).await;
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    let reports = join_all(others.iter().map(|id| peers.condition(*id, deadline))).await;
     let lengths = reports.iter().flatten().map(|report| report.log_bytes);
     // Logs are purged by whole segments. Smaller differences are entries on their way.
     let slack = node.machine.log().config().segment_bytes / 2;
     let complete = lengths.fold(least_bytes, u64::max).saturating_sub(slack);
     let fitness = reports.iter().map(|report| match report {
         None => Fitness::Unavailable,
-        Some(report) if report.not_ready.is_some() => Fitness::Unavailable,
+        Some(report) if !report.is_ready => Fitness::Unavailable,
         Some(report) if report.is_disk_full => Fitness::DiskFull,
         Some(report) if report.log_bytes < complete => Fitness::ShortLog,
         Some(_) => Fitness::Complete,
     });
     fitness.zip(others).collect()
-}
-
-async fn report_of(node: &Node, voter: u64) -> Option<Report> {
-    let question = body::encode(&Question::without_samples());
-    let request = RemotingCommand::request(MEMBER_REPORT).with_body(question);
-    let deadline = Instant::now() + REPORT_TIMEOUT;
-    let asked = node
-        .consensus
-        .ask_member(voter, (node.store_host, &request), deadline);
-    body::decode(&asked.await.ok()??.body).ok()
 }
 
 #[cfg(test)]

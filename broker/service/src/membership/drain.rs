@@ -12,29 +12,25 @@
 //! repeatedly, because an offset reset, for example, gives consumers new work. The leader measures the times,
 //! and a new leader starts over.
 
-mod keeper;
-
 use std::{sync::Arc, time::Duration};
 
-use raftmq_remoting::{ResponseCode, name};
+use raftmq_remoting::name;
+use raftmq_replica::{lag, raft::ChangeError};
 use raftmq_state::{Command, Drain};
 use tokio::{
     spawn,
+    sync::{Mutex, watch},
     task::JoinError,
     time::{Instant, sleep},
 };
 
-pub(crate) use self::keeper::DrainKeeper;
-use raftmq_service::{
+use super::MembershipService;
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
     clients::session::{ConsumerGroup, Sessions},
+    error::{Cause, Error},
     node::Node,
     timers::{Upcoming, schedule},
-};
-
-use crate::{
-    handler::{Refusal, propose},
-    http::DrainStatus,
-    lag,
 };
 
 /// Shortest interval between checks.
@@ -50,14 +46,77 @@ const HEARTBEATS_TIME: Duration = Duration::from_secs(45);
 /// Maximum number of lagging consumer groups named in the status.
 const NAMED_MAX: usize = 5;
 
-/// Takes the broker name out of service, or back into service if `notice` is `None`. Returns when the change
-/// is committed; the change goes on if the caller is cancelled. Does nothing if the broker name is already in
-/// that state.
-pub(crate) async fn set(
+/// Takes the broker name out of service, or back into service. Does nothing if it is already in that state.
+#[derive(Debug)]
+pub struct SetDrain {
+    /// Time for producers to learn of the drain; `None` ends the drain.
+    pub notice: Option<Duration>,
+}
+
+impl Operation for SetDrain {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Update)]
+    }
+}
+
+/// Asks for the progress of the drain.
+#[derive(Debug)]
+pub struct GetDrain;
+
+impl Operation for GetDrain {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Get)]
+    }
+}
+
+/// Progress of draining a broker name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DrainStatus {
+    /// Whether new messages are refused.
+    pub closed: bool,
+    /// Whether consumers have finished. Only the leader knows.
+    pub drained: bool,
+    /// What the leader waits for, in words without numbers.
+    pub waits_for: Vec<String>,
+}
+
+/// This node's view of the drain.
+#[derive(Debug, Default)]
+pub(super) struct DrainKeeper {
+    status: watch::Sender<Option<DrainStatus>>,
+    /// Held while the current step is read and the next one is applied.
+    change: Mutex<()>,
+}
+
+impl MembershipService {
+    /// Returns when the change is committed; the change goes on if the caller is cancelled.
+    pub async fn set_drain(&self, request: Authorized<'_, SetDrain>) -> Result<(), Error> {
+        // The state of a deposed leader may say wrongly that there is nothing to do.
+        if !self.node.is_confirmed_leader().await {
+            return Err(match self.node.is_serving() {
+                true => Error::new(Cause::Consensus, "no quorum confirms that this node leads"),
+                false => ChangeError::NotLeader.into(),
+            });
+        }
+        set(&self.node, &self.drain, request.notice).await
+    }
+
+    /// Returns the newest status, or `None` if the broker name is in service.
+    pub fn drain(&self, _: Authorized<'_, GetDrain>) -> Option<DrainStatus> {
+        self.drain.status.borrow().clone()
+    }
+
+    /// Returns a receiver that is notified of every change of the status, which the name servers must hear of.
+    pub fn drain_changes(&self) -> watch::Receiver<Option<DrainStatus>> {
+        self.drain.status.subscribe()
+    }
+}
+
+async fn set(
     node: &Arc<Node>,
     keeper: &Arc<DrainKeeper>,
     notice: Option<Duration>,
-) -> Result<(), Refusal> {
+) -> Result<(), Error> {
     let (node, keeper) = (Arc::clone(node), Arc::clone(keeper));
     let change = spawn(async move {
         let _one = keeper.change.lock().await;
@@ -69,10 +128,9 @@ pub(crate) async fn set(
             notice_ms: u64::try_from(notice.as_millis()).unwrap_or(u64::MAX),
         });
         tracing::info!(?next, "drain");
-        propose(&node, Command::put_drain(next)).await.map(drop)
+        node.propose(Command::put_drain(next)).await.map(drop)
     });
-    let failed =
-        |error: JoinError| Refusal::new(ResponseCode::SYSTEM_ERROR, format!("drain: {error}"));
+    let failed = |error: JoinError| Error::new(Cause::Internal, format!("drain: {error}"));
     change.await.map_err(failed)?
 }
 
@@ -83,19 +141,16 @@ async fn close(node: &Node, keeper: &DrainKeeper) {
     if !matches!(present, Some(Drain::Announced { .. })) {
         return;
     }
-    match propose(node, Command::put_drain(Some(Drain::Closed))).await {
+    match node.propose(Command::put_drain(Some(Drain::Closed))).await {
         Ok(_) => tracing::info!("drain: new messages are refused"),
         // The next check tries again.
-        Err(refusal) => tracing::warn!(
-            remark = refusal.remark,
-            "drain: failed to refuse new messages"
-        ),
+        Err(error) => tracing::warn!(remark = error.text, "drain: failed to refuse new messages"),
     }
 }
 
 /// Where to find what consumers still have to finish.
 #[derive(Clone, Debug)]
-pub(crate) struct Backlog {
+pub(super) struct Backlog {
     pub node: Arc<Node>,
     pub sessions: Arc<Sessions>,
     pub timers: Arc<Upcoming>,
@@ -118,7 +173,7 @@ impl<T: PartialEq> Lasting<T> {
 }
 
 /// Advances the drain from step to step for as long as the process runs.
-pub(crate) async fn run(keeper: Arc<DrainKeeper>, backlog: Backlog) {
+pub(super) async fn run(keeper: Arc<DrainKeeper>, backlog: Backlog) {
     let node = &backlog.node;
     let (mut steps, mut terms) = (Lasting(None), Lasting(None));
     loop {

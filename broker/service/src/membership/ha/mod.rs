@@ -2,30 +2,34 @@
 //! group and commits alone; its slaves are learners.
 //!
 //! A slave finds its master through the name servers or `haMasterAddress`, and asks to join (`join`,
-//! `slave`). `SYNC_MASTER` waits for slaves before it acknowledges a send ([`raftmq_service::replication`]).
+//! `slave`). `SYNC_MASTER` waits for slaves before it acknowledges a send ([`crate::replication`]).
 //! `run/role.rs` reconciles the configuration file with the data folder before Raft starts. A slave takes its
 //! master's place when an administrator promotes it (`promote`, `hand_over`, `turn`). The roles persist
 //! across restarts (`part`, `follow`).
+//!
+//! What is public here serves that start, which comes before there is a service.
 
-pub(crate) mod find;
-pub(crate) mod follow;
-pub(crate) mod hand_over;
-pub(crate) mod join;
-pub(crate) mod master;
-pub(crate) mod part;
-pub(crate) mod promote;
-pub(crate) mod relocation;
-pub(crate) mod slave;
-pub(crate) mod turn;
+pub mod claim;
+mod error;
+pub mod find;
+pub(super) mod follow;
+mod hand_over;
+mod join;
+pub mod master;
+mod part;
+pub(super) mod promote;
+pub(super) mod slave;
+mod turn;
 
-use std::{io, sync::Arc};
+use raftmq_replica::raft::{Seen, descends_from};
+use raftmq_telemetry::status::Member;
 
-pub(crate) use self::part::{HaRole, RoleKeeper};
-use crate::{
-    config::BrokerConfig,
-    net::Net,
-    raft::{Seen, Visitor, descends_from, see},
-    status::Member,
+pub use self::{
+    error::RoleError,
+    hand_over::{HandedOver, Successor},
+    join::{Joined, Newcomer},
+    part::{HaRole, RoleKeeper},
+    turn::{Candidate, TurnResponse},
 };
 
 /// Failed attempts for the same reason before it is logged: brokers that start together find each other by
@@ -36,7 +40,7 @@ const TRIES_PER_LINE: u32 = 300;
 
 /// Rate-limits log lines about why this broker waits for others.
 #[derive(Debug, Default)]
-pub(crate) struct Reasons {
+pub struct Reasons {
     last: String,
     tries: u32,
 }
@@ -44,7 +48,7 @@ pub(crate) struct Reasons {
 impl Reasons {
     /// Records why an attempt failed. Returns whether to log it: the reason has persisted, and was not logged
     /// recently.
-    pub(crate) fn is_due(&mut self, reason: &str) -> bool {
+    pub fn is_due(&mut self, reason: &str) -> bool {
         if self.last != reason {
             reason.clone_into(&mut self.last);
             self.tries = 0;
@@ -56,7 +60,7 @@ impl Reasons {
 
 /// Relation of another node's log to this node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Relation {
+pub enum Relation {
     /// They are the same log, or one of them has not begun yet.
     Same,
     /// The other log continues a copy of this one that lacks its end: its node was promoted.
@@ -66,7 +70,7 @@ pub(crate) enum Relation {
 }
 
 /// Compares two logs by their formation ids, see [`raftmq_state::State::formation`].
-pub(crate) fn relation(own: Option<&str>, other: Option<&str>) -> Relation {
+pub fn relation(own: Option<&str>, other: Option<&str>) -> Relation {
     match (own, other) {
         (Some(own), Some(other)) if own != other => match descends_from(other, own) {
             true => Relation::Successor,
@@ -84,24 +88,11 @@ pub(crate) fn has_lost_log(member: &Member, seen: &Seen) -> bool {
     is_another && seen.formation.is_none()
 }
 
-/// Asks the node at a Raft address for the identity of its log.
-pub(crate) async fn look_at(
-    config: &BrokerConfig,
-    net: &Arc<dyn Net>,
-    address: &str,
-) -> Result<Seen, io::Error> {
-    let visitor = Visitor {
-        cluster: &config.cluster_name,
-        group: &config.raft.group,
-        node_id: config.raft.self_id,
-    };
-    see(net, visitor, address).await
-}
-
 #[cfg(test)]
 mod tests {
+    use raftmq_replica::raft::recovered_formation;
+
     use super::*;
-    use crate::raft::recovered_formation;
 
     #[test]
     fn a_reason_is_logged_when_it_lasts_and_again_after_a_while() {

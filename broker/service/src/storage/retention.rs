@@ -1,7 +1,7 @@
 //! Retention: decides which part of the log to delete, by RocketMQ's rules.
 //!
 //! Segments expire after `fileReservedTime`. Expired segments are deleted in the hours of `deleteWhen`; at
-//! any hour if the disk usage exceeds `diskMaxUsedSpaceRatio` or request 329 asks for it. If the usage
+//! any hour if the disk usage exceeds `diskMaxUsedSpaceRatio` or an administrator asks for it. If the usage
 //! exceeds `diskSpaceCleanForciblyRatio`, segments are deleted before they expire, unless
 //! `cleanFileForciblyEnable` is false. To delete segments, the checkpoint at a segment boundary becomes the
 //! Raft snapshot, and Raft purges the log up to it. Every replica decides for itself.
@@ -19,17 +19,19 @@
 
 use std::{sync::Arc, time::Duration};
 
+use raftmq_host::process::blocking;
 use raftmq_remoting::name::TIMER_TOPIC;
-use raftmq_service::{
-    node::Node,
-    timers::{Upcoming, schedule},
-};
+use raftmq_replica::{checkpoint::RollPoint, machine::Machine};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
 
-use crate::{checkpoint::RollPoint, host::blocking, machine::Machine, successor};
+use crate::{
+    membership::MembershipService,
+    node::Node,
+    timers::{Upcoming, schedule},
+};
 
 /// Interval between cleanups. RocketMQ's `cleanResourceInterval`, 10 s.
 const CLEAN_INTERVAL: Duration = Duration::from_secs(10);
@@ -157,7 +159,12 @@ impl Situation {
 }
 
 /// Cleans up for as long as the process runs, and at once when `asked` is notified.
-pub(crate) async fn run(node: Arc<Node>, timers: Arc<Upcoming>, asked: Arc<Notify>) {
+pub(super) async fn run(
+    node: Arc<Node>,
+    membership: Arc<MembershipService>,
+    timers: Arc<Upcoming>,
+    asked: Arc<Notify>,
+) {
     let mut cleaned = Instant::now();
     let newest_ms = node.machine.last_store_timestamp_ms();
     let mut age = Age::begin(newest_ms, node.clock.now_ms());
@@ -175,7 +182,7 @@ pub(crate) async fn run(node: Arc<Node>, timers: Arc<Upcoming>, asked: Arc<Notif
         let is_damaged = situation.gone_until.is_some();
         if asked || is_forced || is_damaged || cleaned.elapsed() >= CLEAN_INTERVAL {
             clean(&node, &timers, situation).await;
-            leave_damaged_index(&node, &mut left).await;
+            leave_damaged_index(&node, &membership, &mut left).await;
             cleaned = Instant::now();
         }
     }
@@ -241,7 +248,11 @@ async fn clean(node: &Arc<Node>, timers: &Arc<Upcoming>, mut situation: Situatio
 
 /// Transfers the leadership if this node's consume queue is damaged, so that consumers cannot get some
 /// messages here. Each node has its own consume queue. `left` is the time of the last attempt.
-async fn leave_damaged_index(node: &Node, left: &mut Option<Instant>) {
+async fn leave_damaged_index(
+    node: &Node,
+    membership: &MembershipService,
+    left: &mut Option<Instant>,
+) {
     let consensus = &node.consensus;
     let is_early = left.is_some_and(|left| left.elapsed() < LEAVE_INTERVAL);
     let is_alone = consensus.status().borrow().voters.len() < 2;
@@ -249,7 +260,7 @@ async fn leave_damaged_index(node: &Node, left: &mut Option<Instant>) {
         return;
     }
     *left = Some(Instant::now());
-    match successor::hand_over(node).await {
+    match membership.resign().await {
         Ok(leader) => tracing::warn!(
             leader,
             "the consume queue is damaged; another node leads now"

@@ -5,14 +5,16 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::try_join_all;
+use raftmq_config::BrokerConfig;
+use raftmq_replica::raft::Consensus;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Reasons, Relation, RoleKeeper,
-    find::{self, Master, Silence},
-    look_at, part, relation, turn,
+    Reasons, Relation, RoleError, RoleKeeper,
+    find::{self, Discovery, Master, Silence},
+    part, relation, turn,
 };
-use crate::{broker::Broker, config::BrokerConfig, net::Net, raft::Consensus, run::RunError};
+use crate::membership::MembershipService;
 
 /// Interval between checks of the slaves.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -21,7 +23,7 @@ const LOOKS_PER_ASK: u32 = 2;
 
 /// Whether this broker may lead, as far as the others can tell.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub enum Place {
     /// It may. The field has the client addresses of masters that it has replaced, which become its slaves.
     Own(Vec<String>),
     /// Another broker was promoted in its place: its node id, or [`part::UNKNOWN`].
@@ -36,25 +38,25 @@ pub(crate) enum Place {
 ///
 /// # Errors
 /// When a slave was promoted in its place, and this broker has to restart.
-pub(crate) async fn run(broker: Arc<Broker>) -> Result<(), RunError> {
+pub(crate) async fn run(service: Arc<MembershipService>) -> Result<(), RoleError> {
     let (mut looks, mut reasons) = (0_u32, Reasons::default());
     // A slave was silent, and it is not certain yet that none was promoted meanwhile.
     let mut is_in_doubt = false;
     loop {
-        broker.until_serving().await;
-        if !broker.is_serving() {
+        service.node.until_serving().await;
+        if !service.node.is_serving() {
             // Raft has stopped, or another node leads again.
             sleep(CHECK_INTERVAL).await;
             continue;
         }
-        let config = Arc::clone(&broker.config());
-        let (consensus, net) = (broker.consensus(), &broker.part.net);
+        let config = Arc::clone(&service.node.config());
+        let (consensus, discovery) = (&service.node.consensus, &*service.part.discovery);
         looks = looks.wrapping_add(1);
         let successor = if is_in_doubt || looks.is_multiple_of(LOOKS_PER_ASK) {
             let begun = Instant::now();
-            let found = place(&config, consensus, net, true).await;
+            let found = place(&config, consensus, discovery, true).await;
             if matches!(found, Place::Own(_) | Place::Shared(_)) {
-                broker.in_sync.note_look(begun);
+                service.in_sync.note_look(begun);
                 is_in_doubt = false;
             }
             tell(&found, is_in_doubt, &config.broker_name, &mut reasons);
@@ -64,12 +66,12 @@ pub(crate) async fn run(broker: Arc<Broker>) -> Result<(), RunError> {
             }
         } else {
             let own = consensus.formation().unwrap_or_default();
-            ask_slaves(&config, consensus, net, &own).await.err()
+            ask_slaves(&config, consensus, discovery, &own).await.err()
         };
         if let Some(node) = successor {
             // Messages acknowledged from now on would be lost.
-            broker.proposer().close();
-            return Err(step_down(&config, &broker.part, node).await);
+            service.node.proposer.close();
+            return Err(step_down(&config, &service.part, node).await);
         }
         let pause = match is_in_doubt {
             true => find::ASK_PAUSE,
@@ -82,7 +84,7 @@ pub(crate) async fn run(broker: Arc<Broker>) -> Result<(), RunError> {
         };
         tokio::select! {
             biased;
-            is_back = broker.in_sync.slave_returns(pause) => is_in_doubt |= is_back,
+            is_back = service.in_sync.slave_returns(pause) => is_in_doubt |= is_back,
             () = meets_successor => {}
         }
     }
@@ -107,18 +109,18 @@ fn tell(found: &Place, is_in_doubt: bool, name: &str, reasons: &mut Reasons) {
 /// Checks whether a slave was promoted in place of this broker. Asks the slaves at the addresses in the log,
 /// and masters at those that the name servers know, because a promoted slave may have moved. `serves`: the
 /// name servers know this broker too.
-pub(crate) async fn place(
+pub async fn place(
     config: &BrokerConfig,
     consensus: &Consensus,
-    net: &Arc<dyn Net>,
+    discovery: &dyn Discovery,
     serves: bool,
 ) -> Place {
     let Some(own) = consensus.formation() else {
         // A log that has not begun cannot have been continued by another broker.
         return Place::Own(Vec::new());
     };
-    let asked = tokio::try_join!(ask_slaves(config, consensus, net, &own), async {
-        Ok::<_, u64>(find::masters(config, net).await)
+    let asked = tokio::try_join!(ask_slaves(config, consensus, discovery, &own), async {
+        Ok::<_, u64>(discovery.masters(config).await)
     });
     let (silent, masters) = match asked {
         Ok(told) => told,
@@ -131,7 +133,7 @@ pub(crate) async fn place(
         let Some(replicates) = master.replicates.as_ref().filter(others) else {
             continue;
         };
-        let seen = look_at(config, net, replicates).await;
+        let seen = discovery.look_at(config, replicates).await;
         // A broker that refuses has another name by now.
         let Some(seen) = seen.ok().filter(|seen| seen.refusal.is_none()) else {
             continue;
@@ -152,7 +154,7 @@ pub(crate) async fn place(
         return Place::Unknown(reason);
     }
     // Name servers learn of a new master only once it leads.
-    match turn::successor(consensus, config.raft.self_id).await {
+    match turn::successor(consensus, discovery, config.raft.self_id).await {
         Some(node) => Place::Unknown(format!(
             "node {node} was about to become the master less than a minute ago"
         )),
@@ -169,12 +171,12 @@ pub(crate) async fn place(
 async fn ask_slaves(
     config: &BrokerConfig,
     consensus: &Consensus,
-    net: &Arc<dyn Net>,
+    discovery: &dyn Discovery,
     own: &str,
 ) -> Result<Vec<String>, u64> {
     let (_, slaves) = consensus.members();
     let looks = slaves.into_iter().map(|slave| async move {
-        let seen = look_at(config, net, &slave.address).await;
+        let seen = discovery.look_at(config, &slave.address).await;
         let Ok(seen) = seen else {
             return Ok(Some(slave.address));
         };
@@ -219,7 +221,7 @@ fn doubt(
 }
 
 /// Makes this broker a slave of node `master` at the next start. Returns the error that causes the restart.
-pub(crate) async fn step_down(config: &BrokerConfig, keeper: &RoleKeeper, master: u64) -> RunError {
+pub async fn step_down(config: &BrokerConfig, keeper: &RoleKeeper, master: u64) -> RoleError {
     let part = keeper.role_under(config, master);
     let reason = format!(
         "another broker was made master of {} in place of this one, which is its slave from now on. Messages that only \

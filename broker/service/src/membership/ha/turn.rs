@@ -5,23 +5,18 @@
 //! A master asks them too, before it leads and after a slave was silent: a slave that has the turn may lead a
 //! moment later.
 
-use std::{
-    net::{Ipv4Addr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
+use raftmq_replica::raft::Consensus;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::part::UNKNOWN;
-use crate::{broker::Broker, raft::Consensus};
-
-/// Request code for asking another slave for the turn, on the Raft port. Not one of RocketMQ's; clients get
-/// no response to it.
-pub(crate) const TURN: RequestCode = RequestCode(0x5256);
+use super::{find::Discovery, part::UNKNOWN};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    membership::MembershipService,
+};
 
 /// Timeout for the other slaves. A healthy one needs a round trip.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +31,7 @@ const HEARS_MASTER: &str = "the master is running and still replicates to this s
 /// The slave that asks for the turn.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Candidate {
+pub struct Candidate {
     node_id: u64,
     /// End of its log. Unit: physical offset.
     log_end: u64,
@@ -45,10 +40,16 @@ struct Candidate {
     gives_back: bool,
 }
 
+impl Operation for Candidate {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Replicate)]
+    }
+}
+
 /// The response to a candidate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct TurnResponse {
+pub struct TurnResponse {
     /// Why it must not become the master; `None` if it may.
     refusal: Option<String>,
     /// Whether the reason is a master that the other slave hears, or heard a moment ago.
@@ -66,25 +67,25 @@ impl From<String> for TurnResponse {
     }
 }
 
-/// Answers a slave that asks for the turn. Returns `None` if the request is malformed.
-pub(crate) fn answer(broker: &Broker, command: &RemotingCommand) -> Option<RemotingCommand> {
-    let candidate: Candidate = body::decode(&command.body).ok()?;
-    let mut judged = judge(broker, &candidate).err().unwrap_or_default();
-    judged.has_turn = broker.part.turn.holder(Instant::now()).unwrap_or(UNKNOWN);
-    let response = RemotingCommand::response_to(command, ResponseCode::SUCCESS);
-    Some(response.with_body(body::encode(&judged)))
+impl MembershipService {
+    /// Answers a slave that asks for the turn.
+    pub fn grant_turn(&self, candidate: Authorized<'_, Candidate>) -> TurnResponse {
+        let mut judged = judge(self, &candidate).err().unwrap_or_default();
+        judged.has_turn = self.part.turn.holder(Instant::now()).unwrap_or(UNKNOWN);
+        judged
+    }
 }
 
-fn judge(broker: &Broker, candidate: &Candidate) -> Result<(), TurnResponse> {
+fn judge(service: &MembershipService, candidate: &Candidate) -> Result<(), TurnResponse> {
     if candidate.gives_back {
-        broker.part.turn.end(candidate.node_id);
+        service.part.turn.end(candidate.node_id);
         return Ok(());
     }
-    let address = broker.config().ha_address();
-    if broker.is_serving() {
+    let address = service.node.config().ha_address();
+    if service.node.is_serving() {
         return Err(format!("the master is running, at {address}").into());
     }
-    if broker.consensus().hears_leader() {
+    if service.node.consensus.hears_leader() {
         // The old master would go on to acknowledge what this slave copies, beside the new one.
         let refusal = format!(
             "the master is running: the slave at {address} hears from it. Stop the master first, or promote that slave"
@@ -95,7 +96,7 @@ fn judge(broker: &Broker, candidate: &Candidate) -> Result<(), TurnResponse> {
             ..TurnResponse::default()
         });
     }
-    let (end, theirs) = (broker.machine.log().max_physical(), candidate.log_end);
+    let (end, theirs) = (service.node.machine.log().max_physical(), candidate.log_end);
     if end > theirs {
         let refusal = format!(
             "the slave at {address} has more of the log than this one, up to physical offset {end} instead of \
@@ -103,11 +104,11 @@ fn judge(broker: &Broker, candidate: &Candidate) -> Result<(), TurnResponse> {
         );
         return Err(refusal.into());
     }
-    take(broker, candidate.node_id).map_err(TurnResponse::from)
+    take(service, candidate.node_id).map_err(TurnResponse::from)
 }
 
-fn take(broker: &Broker, node: u64) -> Result<(), String> {
-    let taken = broker.part.turn.take(node, Instant::now());
+fn take(service: &MembershipService, node: u64) -> Result<(), String> {
+    let taken = service.part.turn.take(node, Instant::now());
     taken.map_err(|other| {
         format!("node {other} is being made the master; check in a minute which broker leads, and try again")
     })
@@ -118,10 +119,10 @@ fn take(broker: &Broker, node: u64) -> Result<(), String> {
 ///
 /// # Errors
 /// Why another slave refuses.
-pub(crate) async fn begin(broker: &Arc<Broker>, log_end: u64) -> Result<(), String> {
-    let own = broker.config().raft.self_id;
+pub(crate) async fn begin(service: &Arc<MembershipService>, log_end: u64) -> Result<(), String> {
+    let own = service.node.config().raft.self_id;
     // Before asking the others: if two slaves ask at the same time, at least one of them finds this.
-    take(broker, own)?;
+    take(service, own)?;
     let candidate = Candidate {
         node_id: own,
         log_end,
@@ -130,9 +131,9 @@ pub(crate) async fn begin(broker: &Arc<Broker>, log_end: u64) -> Result<(), Stri
     let asked = Instant::now();
     loop {
         // This slave may hear a master that it cannot reach itself.
-        let refusal = match broker.consensus().hears_leader() {
+        let refusal = match service.node.consensus.hears_leader() {
             true => Some((HEARS_MASTER.to_owned(), true)),
-            false => ask_others(broker, &candidate).await,
+            false => ask_others(service, &candidate).await,
         };
         match refusal {
             None => return Ok(()),
@@ -144,57 +145,53 @@ pub(crate) async fn begin(broker: &Arc<Broker>, log_end: u64) -> Result<(), Stri
 
 /// Gives the turn back, also on the slaves that agreed to it, so that another slave need not wait for the
 /// timeout.
-pub(crate) async fn end(broker: &Arc<Broker>) {
-    let own = broker.config().raft.self_id;
-    broker.part.turn.end(own);
+pub(crate) async fn end(service: &Arc<MembershipService>) {
+    let own = service.node.config().raft.self_id;
+    service.part.turn.end(own);
     let candidate = Candidate {
         node_id: own,
         gives_back: true,
         ..Candidate::default()
     };
-    ask_others(broker, &candidate).await;
+    ask_others(service, &candidate).await;
 }
 
 /// Asks the other slaves. Returns the first refusal, if any, and whether a master that is heard is the
 /// reason.
-async fn ask_others(broker: &Arc<Broker>, candidate: &Candidate) -> Option<(String, bool)> {
-    let request = RemotingCommand::request(TURN).with_body(body::encode(candidate));
-    let (_, slaves) = broker.consensus().members();
+async fn ask_others(
+    service: &Arc<MembershipService>,
+    candidate: &Candidate,
+) -> Option<(String, bool)> {
+    let (_, slaves) = service.node.consensus.members();
     let others = slaves
         .into_iter()
         .filter(|slave| slave.id != candidate.node_id);
-    let request = &request;
     let asked = others.map(|slave| async move {
-        let consensus = broker.consensus();
-        let asked = consensus.ask_at(
-            &slave.address,
-            (broker.node.store_host, request),
-            ANSWER_TIMEOUT,
-        );
+        let asked = service
+            .peers
+            .turn(&slave.address, candidate, ANSWER_TIMEOUT);
         // A slave that is gone, or of an older release without this request, does not count.
-        let answer = asked.await.ok().flatten()?;
-        let judged: TurnResponse = body::decode(&answer.body).ok()?;
+        let judged = asked.await?;
         Some((judged.refusal?, judged.hears_master))
     });
     join_all(asked).await.into_iter().flatten().next()
 }
 
 /// Returns the slave that is about to replace this master, node `own`, as far as slaves answer.
-pub(super) async fn successor(consensus: &Consensus, own: u64) -> Option<u64> {
-    let question = Candidate {
+pub(super) async fn successor(
+    consensus: &Consensus,
+    discovery: &dyn Discovery,
+    own: u64,
+) -> Option<u64> {
+    let question = &Candidate {
         node_id: own,
         gives_back: true,
         ..Candidate::default()
     };
-    let request = RemotingCommand::request(TURN).with_body(body::encode(&question));
-    // The request does not come from a client.
-    let nobody = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let (_, slaves) = consensus.members();
-    let request = &request;
     let asked = slaves.into_iter().map(|slave| async move {
-        let asked = consensus.ask_at(&slave.address, (nobody, request), ANSWER_TIMEOUT);
-        let answer = asked.await.ok().flatten()?;
-        let judged: TurnResponse = body::decode(&answer.body).ok()?;
+        let asked = discovery.turn_at(consensus, &slave.address, question, ANSWER_TIMEOUT);
+        let judged = asked.await?;
         Some((slave.id, judged.has_turn))
     });
     let told: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
@@ -212,7 +209,7 @@ fn turn_holder(told: &[(u64, u64)]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ha::part::{TURN_TIME, Turn};
+    use crate::membership::ha::part::{TURN_TIME, Turn};
 
     #[test]
     fn one_slave_at_a_time_has_the_turn_for_a_while() {
