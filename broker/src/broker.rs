@@ -15,7 +15,6 @@ use std::{
         Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
-    time::Duration,
 };
 
 use arc_swap::Guard;
@@ -26,9 +25,10 @@ use raftmq_service::{
     filter::FilterParser,
     locks::LockService,
     membership::{MembershipService, ha::RoleKeeper},
-    messages::keys::Keys,
+    messages::MessageService,
     metadata::MetadataService,
-    node::{Node, disk_queue::DiskQueue},
+    monitoring::MonitoringService,
+    node::Node,
     offsets::{OffsetService, commits::OffsetCommits, resets::Resets},
     pop::{PopParts, PopService},
     produce::ProduceService,
@@ -40,12 +40,11 @@ use raftmq_service::{
     timers::TimerService,
     transactions::TransactionService,
 };
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 use crate::{
     budget::{self, Account, Budget},
     config::BrokerConfig,
-    console::History,
     long_poll::LongPoll,
     machine::Machine,
     metrics::Metrics,
@@ -54,15 +53,6 @@ use crate::{
     proposer::Proposer,
     raft::Consensus,
 };
-
-/// Concurrent searches for messages by key, over all clients. Each keeps a thread and the disk busy for up to
-/// half a second, and retention and checkpoints need the same threads.
-const SEARCHES_MAX: usize = 2;
-/// Timeout for a search, most of which may be spent waiting for earlier ones. `mqadmin` gives up after 5 s.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(4);
-/// Concurrent scrapes that read consumer lag. Anyone who reaches the HTTP port can scrape, and consumers need
-/// the same threads to read old messages.
-const NAME_READS_MAX: usize = 1;
 
 /// Shared by all handlers of one broker process.
 #[derive(Debug)]
@@ -93,8 +83,6 @@ pub struct Broker {
     pub stats: Arc<Stats>,
     pub(crate) produce: Arc<ProduceService>,
     pub(crate) transactions: Arc<TransactionService>,
-    /// Start of this process. Unit: ms since 1970.
-    pub boot_timestamp_ms: u64,
     pub(crate) locks: Arc<LockService>,
     pub(crate) clients: Arc<ClientService>,
     pub(crate) offsets: Arc<OffsetService>,
@@ -102,22 +90,16 @@ pub struct Broker {
     pub(crate) budget: Arc<Budget>,
     /// Memory account of the requests that other replicas forward.
     pub(crate) forwarded: Arc<Account>,
-    /// Searches by key that read the log instead of the index.
-    pub(crate) searches: DiskQueue,
     pub(crate) metadata: Arc<MetadataService>,
     pub(crate) settings: Arc<SettingsService>,
-    /// Permits for scrapes that read consumer lag.
-    pub(crate) name_reads: Arc<Semaphore>,
     /// Bytes of requests waiting for a leader; bounded in `server/dispatch.rs`.
     pub(crate) held_bytes: AtomicUsize,
-    /// The index of messages by key.
-    pub(crate) keys: Arc<Keys>,
+    pub(crate) messages: Arc<MessageService>,
+    pub(crate) monitoring: Arc<MonitoringService>,
     /// Sends waiting for slaves to replicate them.
     pub(crate) in_sync: Arc<InSync>,
     pub(crate) membership: Arc<MembershipService>,
     pub(crate) storage: StorageService,
-    /// Data for the console's charts.
-    pub(crate) history: Arc<History>,
     pub(crate) timers: Arc<TimerService>,
 }
 
@@ -255,15 +237,23 @@ impl Broker {
             Arc::clone(&clean_asked),
         );
 
-        // SLOT monitoring
+        let messages = Arc::new(MessageService::new(
+            Arc::clone(&node),
+            Arc::clone(&sessions),
+            Arc::clone(&filters),
+        ));
+        let monitoring = Arc::new(MonitoringService::new(
+            Arc::clone(&node),
+            Arc::clone(&sessions),
+            Arc::clone(&stats),
+            Arc::clone(&peers) as _,
+        ));
 
         Arc::new(Self {
             forwarded: budget.account(),
             budget,
-            searches: DiskQueue::new(SEARCHES_MAX, SEARCH_TIMEOUT),
-            name_reads: Arc::new(Semaphore::new(NAME_READS_MAX)),
-            keys: Arc::default(),
-            boot_timestamp_ms: node.clock.now_ms(),
+            messages,
+            monitoring,
             authorizer,
             metadata,
             settings,
@@ -278,7 +268,6 @@ impl Broker {
             in_sync,
             membership,
             storage,
-            history: Arc::default(),
             timers,
             produce,
             transactions,
@@ -349,14 +338,6 @@ impl Broker {
     /// Waits until this node serves, see [`Node::until_serving`].
     pub(crate) async fn until_serving(&self) {
         self.node.until_serving().await;
-    }
-
-    /// Asks the name servers to forget a topic that was deleted here, unless it exists under other broker
-    /// names; see [`Routes::forget`].
-    pub(crate) async fn forget_route(&self, topic: &str) -> Option<bool> {
-        let config = Arc::clone(&self.config());
-        let own = (config.cluster_name.as_str(), config.broker_name.as_str());
-        self.routes.forget(topic, own).await
     }
 
     /// Whether the disk has room for a message of `bytes` bytes.

@@ -11,7 +11,6 @@ pub mod fuzzing;
 mod handler;
 pub mod host;
 pub mod http;
-mod names;
 mod peer;
 mod port_keeper;
 mod refusal;
@@ -25,7 +24,7 @@ pub use raftmq_host::{clock, limits, net};
 pub use raftmq_namesrv as namesrv;
 pub(crate) use raftmq_replica::raft::RAFT_LOG_FILTER;
 pub use raftmq_replica::survivor;
-pub(crate) use raftmq_replica::{checkpoint, disk_guard, lag, long_poll, machine, proposer, raft};
+pub(crate) use raftmq_replica::{checkpoint, disk_guard, long_poll, machine, proposer, raft};
 pub use raftmq_telemetry::{metrics, status};
 pub use run::{
     RunError, open_other_survivor, open_survivor, run_broker, run_broker_on, run_namesrv,

@@ -40,7 +40,7 @@ use crate::{
     broker::{Broker, BrokerParts},
     clock::Clock,
     config::{BrokerConfig, NamesrvConfig},
-    console::ConsoleAccess,
+    console,
     disk_guard::RoomLimits,
     host::{Host, blocking},
     http::{self, AdminOps, StartupServer},
@@ -288,11 +288,7 @@ async fn serve_http(
     let metrics = Arc::clone(&broker.metrics);
     let admin: Arc<dyn AdminOps> = Arc::new(http::Admin::local(&broker));
     let pages = if broker.config().console_enable {
-        let access = ConsoleAccess {
-            admin: Arc::clone(&admin),
-            broker,
-        };
-        raftmq_console::router(Arc::new(access), closing.clone())
+        console::router(broker, closing.clone())
     } else {
         Router::new()
     };

@@ -50,6 +50,11 @@ pub trait Access: Send + Sync {
     /// Returns the state, consume queue and log of this broker.
     fn machine(&self) -> &Machine;
 
+    /// Whether the caller may see the messages of a topic. Asked for each message read from [`Self::machine`].
+    fn may_read(&self, _topic: &str) -> bool {
+        true
+    }
+
     /// Returns a receiver for the status of this node.
     fn status(&self) -> watch::Receiver<Arc<RaftStatus>>;
 

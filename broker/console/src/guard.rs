@@ -12,7 +12,7 @@ use std::net::IpAddr;
 
 use axum::{
     body::Bytes,
-    extract::{FromRequest, Request, State},
+    extract::{Extension, FromRequest, Request},
     http::{HeaderMap, HeaderValue, StatusCode, Uri, header, uri::Authority},
     middleware::Next,
     response::{IntoResponse as _, Response},
@@ -36,7 +36,7 @@ const LOCAL_DOMAINS: [&str; 5] = ["localhost", "local", "internal", "home.arpa",
 
 /// Refuses requests under a host name that may belong to another site.
 pub(crate) async fn check_host(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -142,11 +142,12 @@ struct Token {
     token: String,
 }
 
-impl<T: DeserializeOwned> FromRequest<Console> for Change<T> {
+impl<T: DeserializeOwned> FromRequest<()> for Change<T> {
     type Rejection = Problem;
 
-    async fn from_request(request: Request, console: &Console) -> Result<Self, Problem> {
-        if !console.access().settings().may_write {
+    async fn from_request(request: Request, (): &()) -> Result<Self, Problem> {
+        let console = request.extensions().get::<Console>();
+        if !console.is_some_and(|console| console.access().settings().may_write) {
             return Err(Problem::new(
                 StatusCode::FORBIDDEN,
                 "The console is read-only",
@@ -154,7 +155,7 @@ impl<T: DeserializeOwned> FromRequest<Console> for Change<T> {
             ));
         }
         let headers = request.headers().clone();
-        let body = Bytes::from_request(request, console).await.map_err(|_| {
+        let body = Bytes::from_request(request, &()).await.map_err(|_| {
             let text = "The request is larger than any form of the console.";
             Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "Nothing was changed", text)
         })?;

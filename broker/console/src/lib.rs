@@ -21,5 +21,5 @@ mod report;
 mod text;
 
 pub use access::{Access, Recipient, Settings};
-pub use page::router;
+pub use page::{router, router_with_admission};
 pub use report::{Election, Lag, MemberChange, Question, Repair, Report, Sample};

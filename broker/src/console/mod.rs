@@ -1,94 +1,58 @@
-//! Connects the console to its broker, and answers the consoles of the other members.
+//! Connects the console to its broker, on behalf of each browser.
 
-mod history;
-mod report;
-mod sampler;
+#[cfg(test)]
+mod access_test;
+mod relay;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use axum::{
+    Router,
+    extract::{ConnectInfo, Request},
+};
 use futures::future::BoxFuture;
 use raftmq_console::{Access, MemberChange, Question, Recipient, Report, Settings};
-use raftmq_remoting::{RemotingCommand, body};
-use raftmq_service::access::{Identity, Listener};
-use raftmq_store::{StoreError, timer::TimerUnit};
-use tokio::{
-    sync::watch,
-    time::{Instant, timeout},
+use raftmq_remoting::RemotingCommand;
+use raftmq_replica::machine::Machine;
+use raftmq_service::{
+    access::{Action, Caller, Identity, Listener, Permission},
+    metadata::ForgetRoute,
+    monitoring::{GetReport, ViewCluster, VisitBroker},
 };
+use raftmq_store::{StoreError, timer::TimerUnit};
+use raftmq_telemetry::status::RaftStatus;
+use tokio::{sync::watch, time::Instant};
 
-use self::report::answer;
-pub(crate) use self::{history::History, report::answer_question};
 use crate::{
     broker::Broker,
-    http::AdminOps,
-    machine::Machine,
-    peer::{members, membership::MEMBER_REPORT},
-    raft::ForwardError,
+    peer::members,
     server::{call, call_leader},
-    status::{RaftRole, RaftStatus},
 };
 
 /// Timeout for a response of the leader that a page needs.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for a member's report; the console gives up sooner.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for the report of a broker that is not a member yet: it must be connected to first, and may be far away.
-const VISIT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long the response to a form waits until this follower has applied the change. It takes milliseconds, unless
-/// the follower is far behind.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The console's access to the broker.
-pub(crate) struct ConsoleAccess {
-    pub broker: Arc<Broker>,
-    /// For status and metrics.
-    pub admin: Arc<dyn AdminOps>,
+/// Returns the routes of the console. Event streams end when `stopping` becomes true.
+pub(crate) fn router(broker: Arc<Broker>, stopping: watch::Receiver<bool>) -> Router {
+    raftmq_console::router_with_admission(move |request| admit(&broker, request), stopping)
 }
 
-impl ConsoleAccess {
-    async fn question(&self, member: u64, question: &Question, limit: Duration) -> Option<Report> {
-        let broker = &self.broker;
-        if member == broker.consensus().status().borrow().node_id {
-            return answer(broker, question).await;
-        }
-        let request = RemotingCommand::request(MEMBER_REPORT).with_body(body::encode(question));
-        let asked = broker.consensus().ask_member(
-            member,
-            (broker.node.store_host, &request),
-            Instant::now() + limit,
-        );
-        match asked.await {
-            Ok(Some(answer)) => match body::decode(&answer.body) {
-                Ok(report) => Some(report),
-                Err(_) => Some(self.without_report(member)),
-            },
-            Err(ForwardError::NotLeader) => Some(self.without_report(member)),
-            _ => None,
-        }
-    }
+fn admit(broker: &Arc<Broker>, request: &Request) -> Result<Arc<dyn Access>, String> {
+    let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
+    let peer = peer.ok_or("the address of the caller is unknown")?;
+    let caller = broker.caller(Identity::Anonymous, peer.0, Listener::Console);
+    caller.authorize(ViewCluster).map_err(|error| error.text)?;
+    let broker = Arc::clone(broker);
+    Ok(Arc::new(ConsoleAccess { broker, caller }))
+}
 
-    /// Builds a report from Raft's status for a member that responds without one, because it runs
-    /// an older release or has just started.
-    fn without_report(&self, member: u64) -> Report {
-        let status = self.broker.consensus().status();
-        let status = status.borrow();
-        let leads = status.leader_id == Some(member);
-        let role = if leads {
-            RaftRole::Leader
-        } else {
-            RaftRole::Follower
-        };
-        Report {
-            node: member,
-            role: role.name().to_owned(),
-            term: status.term,
-            has_quorum: leads,
-            ..Report::default()
-        }
-    }
+/// One request's access to the broker. It exists only for a caller who may [`ViewCluster`], which covers the settings,
+/// the status and the replicated state. Everything else is authorized when it is asked for.
+struct ConsoleAccess {
+    broker: Arc<Broker>,
+    caller: Caller,
 }
 
 impl Access for ConsoleAccess {
@@ -115,8 +79,13 @@ impl Access for ConsoleAccess {
         &self.broker.machine
     }
 
+    fn may_read(&self, topic: &str) -> bool {
+        let permission = Permission::topic(Action::Get, topic);
+        self.caller.require(permission).is_ok()
+    }
+
     fn status(&self) -> watch::Receiver<Arc<RaftStatus>> {
-        self.admin.status()
+        self.broker.node.consensus.status()
     }
 
     fn now_ms(&self) -> u64 {
@@ -133,10 +102,7 @@ impl Access for ConsoleAccess {
         request: RemotingCommand,
     ) -> BoxFuture<'_, Option<RemotingCommand>> {
         Box::pin(async move {
-            let address = self.broker.node.store_host;
-            let caller = self
-                .broker
-                .caller(Identity::Anonymous, address, Listener::Console);
+            let caller = self.caller.clone();
             match whom {
                 Recipient::Usual => call(&self.broker, caller, request).await,
                 Recipient::Leader => {
@@ -149,14 +115,9 @@ impl Access for ConsoleAccess {
 
     fn catch_up(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let consensus = self.broker.consensus();
-            let leader = consensus.status().borrow().leader_id;
-            let caught_up = async {
-                let report = self.ask(leader?, Question::without_samples()).await?;
-                consensus.until_applied(report.applied_index?).await;
-                Some(())
-            };
-            let _ = timeout(CATCH_UP_TIMEOUT, caught_up).await;
+            if let Ok(asked) = self.caller.authorize(ViewCluster) {
+                self.broker.monitoring.catch_up(asked).await;
+            }
         })
     }
 
@@ -164,39 +125,39 @@ impl Access for ConsoleAccess {
         &self,
         request: RemotingCommand,
     ) -> BoxFuture<'_, Vec<(String, Option<RemotingCommand>)>> {
-        Box::pin(async move { self.broker.routes.ask_all(&request).await })
+        Box::pin(async move {
+            if let Some(refusal) = relay::refusal(&self.caller, &request) {
+                return vec![("this broker".to_owned(), Some(refusal))];
+            }
+            self.broker.routes.ask_all(&request).await
+        })
     }
 
     fn forget_route<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Option<bool>> {
-        Box::pin(self.broker.forget_route(topic))
+        Box::pin(async move {
+            let asked = self.caller.authorize(ForgetRoute { topic }).ok()?;
+            self.broker.metadata.forget_route(asked).await
+        })
     }
 
     fn ask(&self, member: u64, question: Question) -> BoxFuture<'_, Option<Report>> {
-        Box::pin(async move { self.question(member, &question, REPORT_TIMEOUT).await })
+        Box::pin(async move {
+            let asked = self.caller.authorize(GetReport { member, question }).ok()?;
+            self.broker.monitoring.report(asked).await
+        })
     }
 
     fn visit(&self, raft_address: String) -> BoxFuture<'_, Result<Report, String>> {
         Box::pin(async move {
-            let question = Question::without_samples();
-            let request =
-                RemotingCommand::request(MEMBER_REPORT).with_body(body::encode(&question));
-            let peer = (self.broker.node.store_host, &request);
-            let consensus = self.broker.consensus();
-            let asked = consensus.ask_at(&raft_address, peer, VISIT_TIMEOUT).await;
-            let answer = asked.map_err(|error| error.to_string())?;
-            let report = answer.and_then(|answer| body::decode(&answer.body).ok());
-            report.ok_or_else(|| "it does not report its identity".to_owned())
+            let raft_address = &raft_address;
+            let asked = self.caller.authorize(VisitBroker { raft_address });
+            let asked = asked.map_err(|error| error.text)?;
+            self.broker.monitoring.visit(asked).await
         })
     }
 
     fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<(), String>> {
-        let broker = &self.broker;
-        let caller = broker.caller(
-            Identity::Anonymous,
-            broker.node.store_host,
-            Listener::Console,
-        );
-        Box::pin(async move { members::change(broker, &caller, change).await })
+        Box::pin(members::change(&self.broker, &self.caller, change))
     }
 
     fn ask_broker(
@@ -204,15 +165,21 @@ impl Access for ConsoleAccess {
         address: String,
         request: RemotingCommand,
     ) -> BoxFuture<'_, Option<RemotingCommand>> {
-        Box::pin(async move { self.broker.routes.ask_at(&address, request).await })
+        Box::pin(async move {
+            if let Some(refusal) = relay::refusal(&self.caller, &request) {
+                return Some(refusal);
+            }
+            self.broker.routes.ask_at(&address, request).await
+        })
     }
 
     fn metrics(&self) -> String {
-        let status = Arc::clone(&self.admin.status().borrow());
-        let scraped = self
-            .broker
-            .metrics
-            .scrape(Some((&status, self.admin.log())));
+        let Ok(asked) = self.caller.authorize(ViewCluster) else {
+            return String::new();
+        };
+        let status = Arc::clone(&self.status().borrow());
+        let log = self.broker.monitoring.log(asked);
+        let scraped = self.broker.metrics.scrape(Some((&status, log)));
         scraped.unwrap_or_else(|error| {
             tracing::error!(%error, "encode metrics");
             String::new()

@@ -10,6 +10,7 @@ use std::{
 };
 
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body, properties::Properties};
+use raftmq_service::access::{Authorizer, OpenAccess};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     sync::watch,
@@ -24,7 +25,7 @@ use crate::{
     host::Host,
     http::AdminOps,
     net::{Net as _, TcpNet},
-    run_broker_on,
+    run::run_authorized,
 };
 
 /// Timeout for anything in these tests.
@@ -37,7 +38,7 @@ const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 /// A running broker with a client. Tests of handlers use it too.
 pub(crate) struct Served {
     http: SocketAddr,
-    raft: SocketAddr,
+    pub(super) raft: SocketAddr,
     pub(crate) clients: FrameClient,
     /// Address for clients.
     pub(crate) address: String,
@@ -69,6 +70,10 @@ impl Served {
     }
 
     pub(crate) async fn start_with(settings: &str) -> Self {
+        Self::start_authorized(settings, Arc::new(OpenAccess)).await
+    }
+
+    pub(crate) async fn start_authorized(settings: &str, authorizer: Arc<dyn Authorizer>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let (http, raft) = (free_address().await, free_address().await);
         let clients = free_address().await;
@@ -85,7 +90,7 @@ impl Served {
         let (stop, stopping) = watch::channel(false);
         let host = Host::of_this_machine();
         let admin = host.admin.subscribe();
-        let broker = tokio::spawn(run_broker_on(host, config, stopping));
+        let broker = tokio::spawn(run_authorized(host, authorizer, config, stopping));
         let is_ready = async {
             while get(http, "/readyz")
                 .await
@@ -118,7 +123,7 @@ impl Served {
     }
 
     /// Submits a form from the browser it was made for.
-    async fn post(&self, path: &str, form: &str) -> (u16, String) {
+    pub(super) async fn post(&self, path: &str, form: &str) -> (u16, String) {
         self.post_as(path, form, &format!("Cookie: raftmq-console={TOKEN}\r\n"))
             .await
     }
@@ -157,7 +162,7 @@ impl Served {
 }
 
 /// Builds the request to store a hostile message with these properties.
-fn sending(topic: &str, pairs: &[(&str, &str)]) -> RemotingCommand {
+pub(super) fn sending(topic: &str, pairs: &[(&str, &str)]) -> RemotingCommand {
     let mut properties = Properties::new();
     for (name, value) in pairs {
         properties.set(name, value);

@@ -1,7 +1,6 @@
 //! Handles requests of clients and admin tools, one file per family. A handler parses its header,
 //! checks it, then proposes a command or reads, and encodes the response.
 
-mod admin;
 mod client;
 mod group;
 mod ha;
@@ -16,6 +15,7 @@ mod query;
 mod refused;
 mod reply;
 mod reset;
+mod runtime;
 pub(crate) mod send;
 mod send_back;
 mod settings;
@@ -114,26 +114,6 @@ pub(crate) async fn propose(node: &Node, command: Command) -> Result<Reply, Refu
     Ok(node.propose(command).await?)
 }
 
-/// Runs a handler that reads scattered old parts of the log on a thread that may block on the disk.
-async fn away(
-    broker: &Arc<Broker>,
-    request: &Request,
-    handler: impl FnOnce(&Arc<Broker>, &Request) -> Handled + Send + 'static,
-) -> Handled {
-    let reader = Arc::clone(broker);
-    // The memory reserved for the response stays with the original request.
-    let request = Request {
-        command: request.command.clone(),
-        caller: request.caller.clone(),
-        context: Context::detached(broker.budget.account(), None),
-    };
-    let handled = broker
-        .node
-        .cold_reads
-        .run(move || handler(&reader, &request));
-    handled.await?
-}
-
 /// A response with code 0.
 pub(crate) fn success(request: &Request) -> RemotingCommand {
     RemotingCommand::response_to(&request.command, ResponseCode::SUCCESS)
@@ -227,10 +207,7 @@ async fn route(broker: &Arc<Broker>, request: &Request) -> Handled {
         RequestCode::QUERY_MESSAGE => apart(query::query(broker, request)).await,
         RequestCode::VIEW_MESSAGE_BY_ID => apart(message::view(broker, request)).await,
         RequestCode::QUERY_CONSUME_QUEUE => {
-            away(broker, request, |broker, request| {
-                message::query_consume_queue(broker, request)
-            })
-            .await
+            apart(message::query_consume_queue(broker, request)).await
         }
         code => apart(admin_route(code, broker, request)).await,
     }
@@ -257,23 +234,23 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
         RequestCode::DELETE_SUBSCRIPTION_GROUP_LIST => group::delete_list(broker, request).await,
         RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => group::all(broker, request),
         RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG => group::get(broker, request),
-        RequestCode::GET_TOPIC_STATS_INFO => away(broker, request, stats::topic_stats).await,
-        RequestCode::GET_CONSUME_STATS => away(broker, request, stats::consume_stats).await,
+        RequestCode::GET_TOPIC_STATS_INFO => apart(stats::topic_stats(broker, request)).await,
+        RequestCode::GET_CONSUME_STATS => apart(stats::consume_stats(broker, request)).await,
         RequestCode::QUERY_TOPIC_CONSUME_BY_WHO => stats::consumed_by(broker, request),
         RequestCode::QUERY_TOPICS_BY_CONSUMER => stats::topics_of_group(broker, request),
         RequestCode::QUERY_SUBSCRIPTION_BY_CONSUMER => stats::subscription(broker, request),
         RequestCode::QUERY_CONSUME_TIME_SPAN => {
-            away(broker, request, stats::lists::time_span).await
+            apart(stats::lists::time_span(broker, request)).await
         }
         RequestCode::GET_BROKER_CONSUME_STATS => {
-            away(broker, request, stats::lists::of_all_groups).await
+            apart(stats::lists::of_all_groups(broker, request)).await
         }
         RequestCode::CLONE_GROUP_OFFSET => offset::clone(broker, request).await,
         RequestCode::VIEW_BROKER_STATS_DATA => stats::view(broker, request),
-        RequestCode::GET_BROKER_RUNTIME_INFO => away(broker, request, admin::runtime_info).await,
-        RequestCode::GET_ALL_DELAY_OFFSET => admin::delay_offsets(broker, request),
         RequestCode::GET_BROKER_CONFIG => settings::config(broker, request),
         RequestCode::UPDATE_BROKER_CONFIG => settings::update_config(broker, request).await,
+        RequestCode::GET_BROKER_RUNTIME_INFO => apart(runtime::runtime_info(broker, request)).await,
+        RequestCode::GET_ALL_DELAY_OFFSET => runtime::delay_offsets(broker, request),
         RequestCode::GET_CONSUMER_RUNNING_INFO => client::running_info(broker, request).await,
         RequestCode::CONSUME_MESSAGE_DIRECTLY => client::consume_directly(broker, request).await,
         RequestCode::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => {

@@ -158,16 +158,3 @@ fn encode_table(table: OffsetTable) -> Bytes {
         offset_table: rows.collect(),
     })
 }
-
-pub(super) fn queue_number(broker: &Broker, topic: &str, queue_id: i32) -> Option<u32> {
-    raftmq_service::lookup::queue_number(&broker.node, topic, queue_id)
-}
-
-pub(super) fn offset_at(
-    broker: &Broker,
-    queue: u32,
-    ms: i64,
-    is_upper: bool,
-) -> Result<u64, raftmq_store::StoreError> {
-    raftmq_service::lookup::offset_at(&broker.node, queue, ms, is_upper)
-}

@@ -8,14 +8,14 @@ use raftmq_remoting::{
     body::{SubscriptionGroupConfig, TopicConfig},
 };
 use raftmq_service::{
-    access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission},
+    access::{Authorized, Caller, Identity, Listener, Operation},
     error::{Cause, Error},
     membership::{
         AddLearner, ChangeVoters, FormGroup, GetDrain, GetPromotion, Promote, RemoveLearner,
         SetDrain, TransferLeader,
     },
     metadata::{ForgetRoute, GetGroup, GetTopic},
-    timers::schedule,
+    monitoring::ViewCluster,
 };
 use tokio::sync::watch;
 
@@ -24,7 +24,6 @@ use crate::{
     config::Followed,
     http::{AdminError, AdminOps, DrainStatus, LogEnd, MetadataChange, Promotion},
     metrics::{LogReading, NameReading},
-    names,
     raft::{ChangeError, Consensus},
     refusal::Refusal,
     server,
@@ -114,15 +113,6 @@ impl Admin {
     }
 }
 
-/// Reads the status and the metrics of this node.
-struct GetStatus;
-
-impl Operation for GetStatus {
-    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
-        [Permission::cluster(Action::Get)]
-    }
-}
-
 impl AdminOps for Admin {
     fn for_peer(&self, address: SocketAddr) -> Option<Arc<dyn AdminOps>> {
         let broker = Arc::clone(&self.broker);
@@ -131,7 +121,7 @@ impl AdminOps for Admin {
     }
 
     fn authorize_status(&self) -> Result<(), AdminError> {
-        self.authorize(GetStatus).map(|_| ())
+        self.authorize(ViewCluster).map(|_| ())
     }
 
     fn status(&self) -> watch::Receiver<Arc<RaftStatus>> {
@@ -139,33 +129,9 @@ impl AdminOps for Admin {
     }
 
     fn log(&self) -> LogReading {
-        let broker = &self.broker;
-        let log = broker.machine.log();
-        let (delayed_messages, pending_transactions, popped_messages) = {
-            let state = broker.machine.state();
-            let (half, popped) = (state.half_messages.count(), state.pops.count());
-            (
-                schedule::waiting_messages(&state),
-                half as u64,
-                popped as u64,
-            )
-        };
-        LogReading {
-            first_physical: log.min_physical(),
-            end_physical: log.max_physical(),
-            preallocated_bytes: log.space().preallocated_bytes(),
-            waiting_bytes: broker.proposer().waiting_bytes() as u64,
-            oldest_unflushed: log.oldest_unflushed_since().unwrap_or_default(),
-            disk_used_percent: broker.node.disk.used_percent(),
-            disk_full: !broker.accepts_message(0),
-            // A damaged consume queue counts until a restart rebuilds it, as consumers miss messages until
-            // then.
-            damaged_places: log.damage().count() as u64
-                + u64::from(broker.machine.index().is_damaged()),
-            delayed_messages,
-            pending_transactions,
-            popped_messages,
-        }
+        let asked = self.authorize(ViewCluster);
+        let reading = asked.map(|asked| self.broker.monitoring.log(asked));
+        reading.unwrap_or_default()
     }
 
     fn log_end(&self) -> LogEnd {
@@ -179,7 +145,12 @@ impl AdminOps for Admin {
     }
 
     fn names(&self) -> BoxFuture<'_, NameReading> {
-        Box::pin(names::read(&self.broker))
+        Box::pin(async move {
+            match self.authorize(ViewCluster) {
+                Ok(asked) => self.broker.monitoring.names(asked).await,
+                Err(_) => NameReading::default(),
+            }
+        })
     }
 
     fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), AdminError>> {

@@ -10,6 +10,7 @@ pub(crate) mod membership;
 pub(crate) mod offsets;
 pub(crate) mod registry;
 pub(crate) mod reply;
+pub(crate) mod report;
 mod settings;
 
 use std::{net::SocketAddr, sync::Arc};

@@ -18,7 +18,7 @@ use super::dispatch::serve;
 use crate::{
     broker::Broker,
     budget::{Account, Holder, NoRoom},
-    console, forwarding,
+    forwarding,
     framing::intake::REQUEST_COST_BYTES,
     handler::{Refusal, Request},
     peer::{
@@ -39,12 +39,12 @@ async fn answer_replica(
     command: &RemotingCommand,
 ) -> Option<ForwardOutcome> {
     let answer = match RequestCode(command.code) {
-        MEMBER_REPORT => console::answer_question(broker, command).await,
         CHANGE_MEMBERS => Some(peer::members::answer(broker, member, command).await),
         JOIN => Box::pin(answer_join(&broker.membership, member, command)).await,
         TURN => answer_turn(&broker.membership, member, command),
         HAND_OVER => Box::pin(answer_hand_over(&broker.membership, member, command)).await,
         peer::reply::PUSH_REPLY => peer::reply::answer(broker, member, command).await,
+        MEMBER_REPORT => peer::report::answer(broker, member, command).await,
         peer::clients::MEMBER_CONSUMERS => peer::clients::answer(broker, member, command),
         peer::offsets::MEMBER_RESET => peer::offsets::answer_reset(broker, member, command),
         peer::offsets::HELD_OFFSETS => peer::offsets::answer_held(broker, member, command).await,

@@ -1,7 +1,7 @@
 //! Overview of the group: leader, activity, lag, disk usage and recent events.
 
 use askama::Template;
-use axum::{extract::State, http::HeaderMap, response::Response};
+use axum::{extract::Extension, http::HeaderMap, response::Response};
 
 use super::{Console, Frame, Problem, render};
 use crate::{
@@ -52,7 +52,7 @@ struct Concern {
 }
 
 pub(super) async fn show(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let overview = console.overview().await;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use axum::{
-    extract::{Query, State},
+    extract::{Extension, Query},
     http::HeaderMap,
     response::Response,
 };
@@ -53,7 +53,7 @@ struct KeyRow {
 type Told = (String, BTreeMap<String, String>);
 
 pub(super) async fn show(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::{
-    extract::{Query, State},
+    extract::{Extension, Query},
     http::HeaderMap,
     response::Response,
 };
@@ -38,7 +38,7 @@ struct DeadLettersPage {
 }
 
 pub(super) async fn show(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -60,7 +60,8 @@ pub(super) async fn show(
             before: options.before,
             ..Wanted::default()
         };
-        let read = console.read(move |access| newest(access.machine(), &topic, wanted));
+        console.check_readable(&topic)?;
+        let read = console.read(move |access| newest(access, &topic, wanted));
         (messages, has_more) = read.await??;
     }
     let overview = console.overview().await;

@@ -1,7 +1,7 @@
 //! Changes the settings of consumer groups, and deletes groups.
 
 use axum::{
-    extract::{Query, State},
+    extract::{Extension, Query},
     http::HeaderMap,
     response::Response,
 };
@@ -33,7 +33,7 @@ pub(super) struct Put {
 }
 
 pub(super) async fn put(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(form): Change<Put>,
 ) -> Result<Response, Problem> {
     let name = form.name.trim();
@@ -70,7 +70,7 @@ pub(super) struct Delete {
 }
 
 pub(super) async fn question(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(Delete { name }): Query<Delete>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -124,7 +124,7 @@ pub(super) async fn question(
 }
 
 pub(super) async fn delete(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(Delete { name }): Change<Delete>,
 ) -> Result<Response, Problem> {
     tracing::info!(group = name, "console: delete a group");

@@ -7,7 +7,7 @@ use std::{
 
 use askama::Template;
 use axum::{
-    extract::{Query, State},
+    extract::{Extension, Query},
     http::HeaderMap,
     response::Response,
 };
@@ -73,7 +73,7 @@ struct GroupsPage {
 }
 
 pub(super) async fn list(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(options): Query<ListOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -173,7 +173,7 @@ impl GroupPage {
 }
 
 pub(super) async fn show(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(options): Query<ShowOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -365,7 +365,7 @@ struct ResetPage {
 }
 
 pub(super) async fn preview(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(reset): Query<Reset>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -391,7 +391,7 @@ pub(super) async fn preview(
 }
 
 pub(super) async fn reset(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(reset): Change<Reset>,
 ) -> Result<Response, Problem> {
     let request = RemotingCommand::request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET)

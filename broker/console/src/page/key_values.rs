@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::{
-    extract::{Query, State},
+    extract::{Extension, Query},
     http::{HeaderMap, StatusCode},
     response::Response,
 };
@@ -93,7 +93,7 @@ impl KeyValue {
 }
 
 pub(super) async fn put(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(form): Change<KeyValue>,
 ) -> Result<Response, Problem> {
     let request = form.request(RequestCode::PUT_KV_CONFIG);
@@ -102,7 +102,7 @@ pub(super) async fn put(
 }
 
 pub(super) async fn question(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(form): Query<KeyValue>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -139,7 +139,7 @@ pub(super) async fn question(
 }
 
 pub(super) async fn delete(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(form): Change<KeyValue>,
 ) -> Result<Response, Problem> {
     tell_all(&console, form.request(RequestCode::DELETE_KV_CONFIG)).await?;

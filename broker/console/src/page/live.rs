@@ -5,7 +5,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use askama::Template;
 use axum::{
-    extract::State,
+    extract::Extension,
     http::{HeaderMap, StatusCode},
     response::{
         IntoResponse as _, Response,
@@ -56,8 +56,8 @@ impl News {
 }
 
 /// Serves a stream of events.
-pub(super) async fn events(State(console): State<Console>) -> Response {
-    let Ok(permit) = Arc::clone(&console.0.streams).try_acquire_owned() else {
+pub(super) async fn events(Extension(console): Extension<Console>) -> Response {
+    let Ok(permit) = Arc::clone(&console.shared.streams).try_acquire_owned() else {
         let text = "Close some pages of the console. This one is shown, but does not update.";
         let status = StatusCode::SERVICE_UNAVAILABLE;
         return Problem::new(status, "Too many pages are open", text).into_response();
@@ -70,7 +70,7 @@ pub(super) async fn events(State(console): State<Console>) -> Response {
         ticks,
         leader,
         status,
-        stopping: console.0.stopping.clone(),
+        stopping: console.shared.stopping.clone(),
         _permit: permit,
     };
     Sse::new(stream::unfold(news, |mut news| async move {
@@ -88,7 +88,7 @@ struct FramePage {
 
 /// Serves only the frame of a page, for pages that refresh nothing else.
 pub(super) async fn frame(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let overview = console.overview().await;

@@ -4,7 +4,7 @@ use std::iter::once;
 
 use askama::Template;
 use axum::{
-    extract::{Query, State},
+    extract::{Extension, Query},
     http::{HeaderMap, StatusCode},
     response::Response,
 };
@@ -48,7 +48,7 @@ pub(super) struct Options {
 }
 
 pub(super) async fn show(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -129,7 +129,7 @@ impl Choice {
 }
 
 pub(super) async fn preview(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(choice): Query<Choice>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -174,7 +174,7 @@ fn question(
 }
 
 pub(super) async fn change(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(choice): Change<Choice>,
 ) -> Result<Response, Problem> {
     let overview = console.overview().await;
@@ -222,7 +222,7 @@ pub(super) struct Newcomer {
 
 /// Only as a form, not by URL: otherwise other sites could make this broker connect to any address.
 pub(super) async fn look(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     headers: HeaderMap,
     Change(newcomer): Change<Newcomer>,
 ) -> Result<Response, Problem> {
@@ -235,7 +235,7 @@ pub(super) async fn look(
 }
 
 pub(super) async fn add(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(newcomer): Change<Newcomer>,
 ) -> Result<Response, Problem> {
     let report = visit(&console, &newcomer.address).await?;

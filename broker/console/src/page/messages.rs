@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::{
-    extract::{Query, State},
+    extract::{Extension, Query},
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse as _, Redirect, Response},
 };
@@ -56,7 +56,7 @@ struct MessagesPage {
 }
 
 pub(super) async fn list(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(mut options): Query<ListOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -107,7 +107,8 @@ pub(super) async fn list(
             return Err(Problem::not_found("topic", &topic));
         }
         let wanted = wanted(options)?;
-        let read = console.read(move |access| newest(access.machine(), &topic, wanted));
+        console.check_readable(&topic)?;
+        let read = console.read(move |access| newest(access, &topic, wanted));
         let (messages, has_more) = read.await??;
         page.older = messages
             .last()
@@ -212,6 +213,7 @@ pub(super) async fn with_key(
     match ResponseCode(answer.code) {
         ResponseCode::SUCCESS => Ok(records(answer.body)),
         ResponseCode::QUERY_NOT_FOUND => Ok(Vec::new()),
+        ResponseCode::NO_PERMISSION => Err(Problem::denied(answer.remark.unwrap_or_default())),
         _ => Err(Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "The search was not done",
@@ -253,6 +255,9 @@ pub(super) async fn find(
             Problem::new(status, "The message cannot be read", error.to_string())
         });
     }
+    if ResponseCode(answer.code) == ResponseCode::NO_PERMISSION {
+        return Err(Problem::denied(remark));
+    }
     // RocketMQ uses the same code for a missing message and a failed read.
     if remark.starts_with(NOT_FOUND_REMARK) {
         let text = "It has expired, or this broker has not received it yet.";
@@ -271,7 +276,7 @@ pub(super) struct Saved {
 
 /// Serves the whole decompressed body as a download. It may contain anything, so browsers must not display it.
 pub(super) async fn save(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(Saved { at }): Query<Saved>,
 ) -> Result<Response, Problem> {
     let message = find(&console, at).await?;
@@ -325,7 +330,7 @@ impl MessagePage {
 }
 
 pub(super) async fn show(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(options): Query<ShowOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {

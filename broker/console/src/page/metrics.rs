@@ -1,7 +1,7 @@
 //! The metrics for Prometheus, and how to configure it.
 
 use askama::Template;
-use axum::{extract::State, http::HeaderMap, response::Response};
+use axum::{extract::Extension, http::HeaderMap, response::Response};
 
 use super::{Console, Frame, Problem, render};
 use crate::overview::MemberRow;
@@ -44,7 +44,7 @@ fn quoted(text: &str) -> String {
 }
 
 pub(super) async fn show(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let overview = console.overview().await;

@@ -28,7 +28,7 @@ use std::{
 use askama::Template;
 use axum::{
     Router,
-    extract::DefaultBodyLimit,
+    extract::{DefaultBodyLimit, Request, State},
     http::{HeaderMap, HeaderValue, StatusCode, header},
     middleware,
     response::{Html, IntoResponse, Redirect, Response},
@@ -57,16 +57,25 @@ const READS_MAX: usize = 4;
 /// Timeout for a read, including the wait for its turn.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the routes of the console. Event streams end when `stopping` becomes true.
+/// Returns the routes of a console that treats all browsers alike. Event streams end when `stopping` becomes true.
 pub fn router(access: Arc<dyn Access>, stopping: watch::Receiver<bool>) -> Router {
-    let console = Console(Arc::new(Parts {
-        access,
+    router_with_admission(move |_| Ok(Arc::clone(&access)), stopping)
+}
+
+/// Like [`router`], but asks `admission` about each request. It returns the access on behalf of that caller, which is
+/// the page's only way to the broker, or the reason for a 403.
+pub fn router_with_admission(
+    admission: impl Fn(&Request) -> Result<Arc<dyn Access>, String> + Send + Sync + 'static,
+    stopping: watch::Receiver<bool>,
+) -> Router {
+    let shared = Arc::new(Parts {
+        admission: Box::new(admission),
         overviews: Overviews::default(),
         groups: Mutex::default(),
         streams: Arc::new(Semaphore::new(live::STREAMS_MAX)),
         reads: Arc::new(Semaphore::new(READS_MAX)),
         stopping,
-    }));
+    });
     Router::new()
         .route("/", get(cluster::show))
         .route("/members", get(members::show))
@@ -111,16 +120,17 @@ pub fn router(access: Arc<dyn Access>, stopping: watch::Receiver<bool>) -> Route
         .route("/assets/{name}", get(assets::asset))
         .fallback(missing)
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
-        .layer(middleware::map_response_with_state(
-            console.clone(),
-            requests::await_change,
-        ))
-        .layer(middleware::from_fn_with_state(
-            console.clone(),
-            guard::check_host,
-        ))
+        .layer(middleware::map_response(requests::await_change))
+        .layer(middleware::from_fn(guard::check_host))
+        .layer(middleware::map_request_with_state(shared, admit))
         .layer(middleware::map_response(guard::fence))
-        .with_state(console)
+}
+
+/// Gives a request its [`Console`], or refuses it.
+async fn admit(State(shared): State<Arc<Parts>>, mut request: Request) -> Result<Request, Problem> {
+    let access = (shared.admission)(&request).map_err(Problem::denied)?;
+    request.extensions_mut().insert(Console { access, shared });
+    Ok(request)
 }
 
 async fn missing() -> Problem {
@@ -128,15 +138,21 @@ async fn missing() -> Problem {
     Problem::new(StatusCode::NOT_FOUND, "There is no such page", text)
 }
 
-/// State shared by the pages.
+/// The console as one request sees it.
 #[derive(Clone)]
-pub(crate) struct Console(Arc<Parts>);
+pub(crate) struct Console {
+    access: Arc<dyn Access>,
+    shared: Arc<Parts>,
+}
 
 /// A cached value with the time it was read.
 type Kept<T> = Option<(Instant, Arc<T>)>;
 
+type Admission = dyn Fn(&Request) -> Result<Arc<dyn Access>, String> + Send + Sync;
+
+/// State shared by all requests. It may only cache what every admitted caller may see.
 struct Parts {
-    access: Arc<dyn Access>,
+    admission: Box<Admission>,
     overviews: Overviews,
     groups: Mutex<Kept<Vec<GroupRow>>>,
     streams: Arc<Semaphore>,
@@ -146,16 +162,25 @@ struct Parts {
 
 impl Console {
     pub(crate) fn access(&self) -> &dyn Access {
-        &*self.0.access
+        &*self.access
+    }
+
+    /// Fails unless the caller may see the messages of a topic.
+    fn check_readable(&self, topic: &str) -> Result<(), Problem> {
+        if self.access.may_read(topic) {
+            return Ok(());
+        }
+        let text = format!("You may not read the messages of {topic}.");
+        Err(Problem::denied(text))
     }
 
     async fn overview(&self) -> Arc<Overview> {
-        self.0.overviews.get(self.access()).await
+        self.shared.overviews.get(self.access()).await
     }
 
     /// Returns all consumer groups from a recent read. Each open cluster page needs them every two seconds.
     async fn groups(&self) -> Result<Arc<Vec<GroupRow>>, Problem> {
-        let parts = Arc::clone(&self.0);
+        let parts = Arc::clone(&self.shared);
         let read = self.read(move |access| {
             // Concurrent requests wait here and share the result.
             let mut kept = parts.groups.lock().unwrap_or_else(PoisonError::into_inner);
@@ -176,7 +201,7 @@ impl Console {
         &self,
         work: impl FnOnce(&dyn Access) -> T + Send + 'static,
     ) -> Result<T, Problem> {
-        let (access, reads) = (Arc::clone(&self.0.access), Arc::clone(&self.0.reads));
+        let (access, reads) = (Arc::clone(&self.access), Arc::clone(&self.shared.reads));
         let read = async {
             let permit = reads.acquire_owned().await;
             // The permit belongs to the work, which continues even if the page has given up.
@@ -441,6 +466,10 @@ impl Problem {
         let title = format!("There is a {what} {name} already");
         let text = "Nothing was changed. Its own page changes it.";
         Self::new(StatusCode::CONFLICT, title, text)
+    }
+
+    fn denied(text: String) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "Access denied", text)
     }
 
     fn bad(text: impl Into<String>) -> Self {

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::{
-    extract::{Query, State},
+    extract::{Extension, Query},
     http::HeaderMap,
     response::Response,
 };
@@ -72,7 +72,7 @@ struct BrokerRow {
 }
 
 pub(super) async fn show(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {

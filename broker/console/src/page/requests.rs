@@ -1,7 +1,7 @@
 //! Sends requests to the broker and converts refusals to error pages.
 
 use axum::{
-    extract::State,
+    extract::Extension,
     http::{Method, StatusCode},
     response::Response,
 };
@@ -33,7 +33,7 @@ pub(super) async fn change(
 /// Holds back the redirect after a form until this broker has the change: the leader has made it, but the next page
 /// reads this broker's state.
 pub(super) async fn await_change(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     method: Method,
     response: Response,
 ) -> Response {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use axum::{extract::State, http::StatusCode, response::Response};
+use axum::{extract::Extension, http::StatusCode, response::Response};
 use bytes::Bytes;
 use raftmq_remoting::{
     RemotingCommand, RequestCode, message::MessageRecord, properties::Properties, sys_flag,
@@ -57,7 +57,7 @@ pub(super) struct One {
 }
 
 pub(super) async fn one(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(form): Change<One>,
 ) -> Result<Response, Problem> {
     let message = find(&console, form.at).await?;
@@ -75,7 +75,7 @@ pub(super) async fn one(
 
 /// Sends the selected dead letters. The form has one `group`, and an `at` for each message.
 pub(super) async fn many(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(fields): Change<Vec<(String, String)>>,
 ) -> Result<Response, Problem> {
     let values = |name: &'static str| {

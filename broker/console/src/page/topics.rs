@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::{
-    extract::{Query, State},
+    extract::{Extension, Query},
     http::HeaderMap,
     response::Response,
 };
@@ -85,7 +85,7 @@ impl TopicsPage {
 }
 
 pub(super) async fn list(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(options): Query<ListOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -172,7 +172,7 @@ impl TopicPage {
 }
 
 pub(super) async fn show(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Query(options): Query<ShowOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -220,7 +220,7 @@ pub(super) struct Put {
 }
 
 pub(super) async fn put(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(form): Change<Put>,
 ) -> Result<Response, Problem> {
     let name = form.name.trim();
@@ -257,7 +257,7 @@ pub(super) struct Delete {
 }
 
 pub(super) async fn delete(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(form): Change<Delete>,
 ) -> Result<Response, Problem> {
     if form.typed.trim() != form.name {
@@ -290,7 +290,7 @@ pub(super) struct Send {
 }
 
 pub(super) async fn send(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     Change(form): Change<Send>,
 ) -> Result<Response, Problem> {
     let mut properties = Properties::new();

@@ -1,7 +1,7 @@
 //! Pending messages: delayed messages, timer messages, open transactions and popped messages.
 
 use askama::Template;
-use axum::{extract::State, http::HeaderMap, response::Response};
+use axum::{extract::Extension, http::HeaderMap, response::Response};
 use raftmq_store::StoreError;
 
 use super::{Console, Frame, Problem, render};
@@ -48,14 +48,14 @@ fn find(access: &dyn Access) -> Result<Found, StoreError> {
     });
     Ok(Found {
         levels: waiting::levels(machine, &access.settings().delay_levels_ms)?,
-        timers: waiting::timers(machine, &units),
-        halves: waiting::half_messages(machine),
+        timers: waiting::timers(access, &units),
+        halves: waiting::half_messages(access),
         popped: machine.state().pops.count() as u64,
     })
 }
 
 pub(super) async fn show(
-    State(console): State<Console>,
+    Extension(console): Extension<Console>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let found = console.read(find).await??;

@@ -9,7 +9,10 @@ use raftmq_replica::machine::Machine;
 use raftmq_store::{StoreError, index::IndexUnit};
 
 use super::{Records, cut, topics};
-use crate::text::{Size, Time};
+use crate::{
+    access::Access,
+    text::{Size, Time},
+};
 
 /// Most messages on one page.
 pub(crate) const MESSAGES_MAX: usize = 50;
@@ -79,10 +82,11 @@ impl MessageRow {
 /// Returns the newest selected messages, newest first, and whether there are older ones. Reads the
 /// log and the consume queue, which may be on disk.
 pub(crate) fn newest(
-    machine: &Machine,
+    access: &dyn Access,
     topic: &str,
     wanted: Wanted,
 ) -> Result<(Vec<MessageRow>, bool), StoreError> {
+    let machine = access.machine();
     let mut places: Vec<(u32, u64, IndexUnit)> = Vec::new();
     let mut has_more = false;
     for (queue_id, number) in topics::numbers(machine, topic) {
@@ -107,7 +111,7 @@ pub(crate) fn newest(
         has_more |= places.len() > MESSAGES_MAX;
         places.truncate(MESSAGES_MAX);
     }
-    let mut records = Records::of(machine);
+    let mut records = Records::of(access);
     let rows = places.into_iter().map(|(queue_id, queue_offset, unit)| {
         match records.read(unit.physical_offset, unit.size) {
             Ok(message) => MessageRow {

@@ -9,8 +9,10 @@ pub(crate) mod topics;
 pub(crate) mod trace;
 pub(crate) mod waiting;
 
-use raftmq_remoting::message::MessageRecord;
-use raftmq_replica::machine::Machine;
+use raftmq_remoting::{message::MessageRecord, properties::PROPERTY_REAL_TOPIC};
+use raftmq_service::messages::real_topic;
+
+use crate::access::Access;
 
 /// Characters of a property shown in a list; a message may have 32 KiB of them.
 const WORDS_CHARS: usize = 80;
@@ -18,6 +20,8 @@ const WORDS_CHARS: usize = 80;
 const READ_BYTES_MAX: usize = 16 << 20;
 /// Shown for a message that cannot be read from the log.
 const UNREADABLE: &str = "cannot be read";
+/// Shown for a message of a topic that the caller may not read.
+const DENIED: &str = "access denied";
 /// Shown for a message beyond [`READ_BYTES_MAX`].
 const TOO_LARGE: &str = "too large for this list";
 
@@ -43,15 +47,15 @@ pub(crate) fn cut(value: &str) -> String {
 
 /// Reads the messages of one page.
 pub(crate) struct Records<'a> {
-    machine: &'a Machine,
+    access: &'a dyn Access,
     /// Bytes that may still be read.
     left: usize,
 }
 
 impl<'a> Records<'a> {
-    pub(crate) fn of(machine: &'a Machine) -> Self {
+    pub(crate) fn of(access: &'a dyn Access) -> Self {
         Self {
-            machine,
+            access,
             left: READ_BYTES_MAX,
         }
     }
@@ -64,8 +68,11 @@ impl<'a> Records<'a> {
     ) -> Result<MessageRecord, &'static str> {
         self.left = self.left.checked_sub(size as usize).ok_or(TOO_LARGE)?;
         // It may have been purged meanwhile.
-        let record = self.machine.read_record(physical_offset, size);
-        MessageRecord::decode(&record.map_err(|_| UNREADABLE)?).map_err(|_| UNREADABLE)
+        let record = self.access.machine().read_record(physical_offset, size);
+        let record = record.map_err(|_| UNREADABLE)?;
+        let message = MessageRecord::decode(&record).map_err(|_| UNREADABLE)?;
+        let topic = real_topic(&message.topic, message.properties.get(PROPERTY_REAL_TOPIC));
+        self.access.may_read(topic).then_some(message).ok_or(DENIED)
     }
 }
 

@@ -13,7 +13,10 @@ use raftmq_state::HalfMessage;
 use raftmq_store::{StoreError, timer::TimerUnit};
 
 use super::{Records, cut};
-use crate::text::{Span, Time};
+use crate::{
+    access::Access,
+    text::{Span, Time},
+};
 
 /// Most half messages on a page, oldest first.
 const HALF_MESSAGES_MAX: usize = 50;
@@ -72,14 +75,15 @@ pub(crate) struct Half {
 }
 
 /// Returns the oldest open transactions, and the number of all.
-pub(crate) fn half_messages(machine: &Machine) -> (Vec<Half>, usize) {
+pub(crate) fn half_messages(access: &dyn Access) -> (Vec<Half>, usize) {
+    let machine = access.machine();
     let (halves, total): (Vec<HalfMessage>, usize) = {
         let state = machine.state();
         let oldest = state.half_messages.iter_from(0).take(HALF_MESSAGES_MAX);
         let oldest = oldest.map(|(_, half)| *half).collect();
         (oldest, state.half_messages.count())
     };
-    let mut records = Records::of(machine);
+    let mut records = Records::of(access);
     let rows = halves.into_iter().map(|half| {
         let message = records.read(half.physical_offset, half.size);
         Half {
@@ -105,8 +109,9 @@ pub(crate) struct Timer {
 }
 
 /// Returns the messages of these units of the due index, in the same order.
-pub(crate) fn timers(machine: &Machine, units: &[TimerUnit]) -> Vec<Timer> {
-    let mut records = Records::of(machine);
+pub(crate) fn timers(access: &dyn Access, units: &[TimerUnit]) -> Vec<Timer> {
+    let machine = access.machine();
+    let mut records = Records::of(access);
     let timer = |unit: &TimerUnit| {
         let message = records.read(unit.physical_offset, unit.size);
         // A long wait is split into parts, and the index only has the end of the current one.

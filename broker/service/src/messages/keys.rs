@@ -56,7 +56,7 @@ const LEFT_OUT_MAX: u64 = 4_096;
 
 /// The key index as searches see it.
 #[derive(Debug)]
-pub struct Keys {
+pub(super) struct Keys {
     index: OnceLock<Arc<KeyIndex>>,
     asked: Notify,
     /// First entry that is not indexed yet.
@@ -75,12 +75,12 @@ impl Default for Keys {
 
 impl Keys {
     /// Returns the index once it is open. It never is if `messageIndexEnable` is off.
-    pub fn index(&self) -> Option<&Arc<KeyIndex>> {
+    pub(super) fn index(&self) -> Option<&Arc<KeyIndex>> {
         self.index.get()
     }
 
     /// Waits briefly until all entries before `end` are indexed. Returns whether they are.
-    pub async fn reach(&self, end: u64) -> bool {
+    pub(super) async fn reach(&self, end: u64) -> bool {
         if self.index().is_none() {
             return false;
         }
@@ -92,12 +92,12 @@ impl Keys {
 }
 
 /// Returns the hash under which a message of `topic` is indexed by one of its keys, including the unique one.
-pub fn hash_of_key(topic: &str, key: &str) -> u32 {
+pub(super) fn hash_of_key(topic: &str, key: &str) -> u32 {
     key_hash(key_hash(0, topic), key)
 }
 
 /// Returns the hash under which a message of `topic` is indexed by its tag.
-pub fn hash_of_tag(topic: &str, tag: &str) -> u32 {
+pub(super) fn hash_of_tag(topic: &str, tag: &str) -> u32 {
     key_hash(key_hash(key_hash(0, topic), "T"), tag)
 }
 
@@ -112,7 +112,7 @@ enum Step {
 
 impl Keys {
     /// Maintains the index for as long as the process runs.
-    pub async fn run(
+    pub(super) async fn run(
         self: Arc<Self>,
         node: Arc<Node>,
         config: Arc<BrokerConfig>,

@@ -1,3 +1,59 @@
-//! Finds stored messages by their id or key.
+//! Finds stored messages by their id or key, and shows consume queues.
 
-pub mod keys;
+mod consume_queue;
+mod keys;
+mod query;
+mod search;
+mod view;
+
+use std::{sync::Arc, time::Duration};
+
+use raftmq_store::Disk;
+
+use self::keys::Keys;
+pub use self::{
+    consume_queue::{ConsumeQueuePart, ReadConsumeQueue},
+    query::{KeyKind, QueryMessages, QueryOutcome},
+    view::{ViewMessage, real_topic},
+};
+use crate::{
+    clients::session::Sessions,
+    filter::FilterParser,
+    node::{Node, disk_queue::DiskQueue},
+};
+
+/// Concurrent searches for messages by key, over all clients. Each keeps a thread and the disk busy for up to
+/// half a second, and retention and checkpoints need the same threads.
+const SEARCHES_MAX: usize = 2;
+/// Timeout for a search, most of which may be spent waiting for earlier ones. `mqadmin` gives up after 5 s.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Reads single messages for tools, on any member.
+#[derive(Debug)]
+pub struct MessageService {
+    node: Arc<Node>,
+    sessions: Arc<Sessions>,
+    filters: Arc<FilterParser>,
+    /// The index of messages by key.
+    keys: Arc<Keys>,
+    /// Searches by key that read the log instead of the index.
+    searches: DiskQueue,
+}
+
+impl MessageService {
+    pub fn new(node: Arc<Node>, sessions: Arc<Sessions>, filters: Arc<FilterParser>) -> Self {
+        Self {
+            node,
+            sessions,
+            filters,
+            keys: Arc::default(),
+            searches: DiskQueue::new(SEARCHES_MAX, SEARCH_TIMEOUT),
+        }
+    }
+
+    /// Maintains the key index for as long as the process runs.
+    pub async fn run(self: Arc<Self>, disk: Arc<dyn Disk>) {
+        let (node, config) = (Arc::clone(&self.node), Arc::clone(&self.node.config()));
+        Arc::clone(&self.keys).run(node, config, disk).await;
+    }
+}

@@ -1,1 +1,108 @@
 //! What tools, the console and metrics show about a broker.
+
+mod consumers;
+mod history;
+mod names;
+mod progress;
+pub mod report;
+mod reporting;
+mod runtime;
+mod sampler;
+
+use std::sync::Arc;
+
+use tokio::{
+    sync::Semaphore,
+    time::{MissedTickBehavior, interval},
+};
+
+use self::history::History;
+pub use self::{
+    consumers::{GetSubscription, ListGroupsOfTopic, ListTopicsOfGroup},
+    progress::{
+        GetAllProgress, GetProgress, GetTimeSpans, GetTopicStats, QueueProgress, QueueStats,
+        TimeSpan, TopicProgress, TopicStats,
+    },
+    reporting::{GetReport, ReportPeers, ReportToMember, VisitBroker},
+    runtime::{DelayLevel, GetCounter, RuntimeInfo},
+    sampler::SendTimes,
+};
+use crate::{
+    access::{Action, Operation, Permission},
+    clients::session::Sessions,
+    error::Error,
+    node::Node,
+    stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
+};
+
+/// Concurrent scrapes that read consumer lag. Anyone who reaches the HTTP port can scrape, and consumers need
+/// the same threads to read old messages.
+const NAME_READS_MAX: usize = 1;
+
+/// Looks at the broker as a whole: its health, and the names and counters of all topics and groups, but no messages.
+#[derive(Debug)]
+pub struct ViewCluster;
+
+impl Operation for ViewCluster {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Get)]
+    }
+}
+
+/// Reads statistics, on any member. It changes nothing.
+#[derive(Debug)]
+pub struct MonitoringService {
+    node: Arc<Node>,
+    sessions: Arc<Sessions>,
+    stats: Arc<Stats>,
+    peers: Arc<dyn ReportPeers>,
+    history: History,
+    /// Permits for scrapes that read consumer lag.
+    name_reads: Arc<Semaphore>,
+    /// Start of this process. Unit: ms since 1970.
+    boot_timestamp_ms: u64,
+}
+
+impl MonitoringService {
+    pub fn new(
+        node: Arc<Node>,
+        sessions: Arc<Sessions>,
+        stats: Arc<Stats>,
+        peers: Arc<dyn ReportPeers>,
+    ) -> Self {
+        Self {
+            boot_timestamp_ms: node.clock.now_ms(),
+            node,
+            sessions,
+            stats,
+            peers,
+            history: History::default(),
+            name_reads: Arc::new(Semaphore::new(NAME_READS_MAX)),
+        }
+    }
+
+    /// Samples the counters for as long as the process runs.
+    pub async fn run(self: Arc<Self>) {
+        let (node, stats) = (&self.node, &self.stats);
+        tokio::join!(sample_stats(node, stats), self.history.run(node, stats));
+    }
+
+    /// Runs a read of scattered old parts of the log on a thread that may block on the disk.
+    async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let this = Arc::clone(self);
+        self.node.cold_reads.run(move || work(&this)).await?
+    }
+}
+
+async fn sample_stats(node: &Node, stats: &Stats) {
+    let mut ticks = interval(SAMPLE_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let local_ms = node.clock.now_ms() + node.clock.local_offset_ms();
+        stats.sample(node.uptime_ms(), local_ms / MS_PER_DAY);
+    }
+}

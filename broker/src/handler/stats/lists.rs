@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use raftmq_host::process::blocking;
 use raftmq_remoting::{
     ResponseCode,
-    body::{self, ConsumeStats, MessageQueue, OffsetWrapper},
+    body::{self, MessageQueue},
 };
+use raftmq_service::monitoring::{GetAllProgress, GetTimeSpans, TopicProgress};
 use serde::Serialize;
 
-use super::{committed_topics, progress, queue_of, signed, store_timestamp};
+use super::{queue_of, signed, stats_of};
 use crate::{
     broker::Broker,
     handler::{Handled, Refusal, Request, success},
@@ -34,70 +36,45 @@ struct TimeSpans {
 }
 
 /// 303: store times of the first and last message of each queue, and of the last one that a group consumed.
-pub(in crate::handler) fn time_span(broker: &Arc<Broker>, request: &Request) -> Handled {
+pub(in crate::handler) async fn time_span(broker: &Broker, request: &Request) -> Handled {
     let fields = &request.command.ext_fields;
     let (topic, group) = (fields.text("topic"), fields.text("group"));
-    if broker.machine.state().topic(topic).is_none() {
-        let remark = format!("topic[{topic}] not exist");
-        return Err(Refusal::new(ResponseCode::TOPIC_NOT_EXIST, remark));
-    }
-    let now_ms = signed(broker.node.clock.now_ms());
-    let mut spans = Vec::new();
-    for (queue_id, (number, committed)) in progress(broker, group, topic).enumerate() {
-        let (min, max) = broker.machine.index().bounds(number);
-        // RocketMQ uses -1 for a missing message.
-        let time_of = |offset: Option<u64>| match offset.filter(|at| (min..max).contains(at)) {
-            Some(offset) => store_timestamp(broker, number, offset),
-            None => Ok(-1),
-        };
-        let first = time_of(Some(min))?;
-        spans.push(QueueTimeSpan {
-            consume_time_stamp: match committed {
-                0 => first,
-                _ => time_of(committed.checked_sub(1))?,
-            },
-            delay_time: match committed < max {
-                true => now_ms
-                    .saturating_sub(time_of(Some(committed.max(min)))?)
-                    .max(0),
-                false => 0,
-            },
-            max_time_stamp: time_of(max.checked_sub(1))?,
-            message_queue: queue_of(broker, topic, queue_id),
-            min_time_stamp: first,
-        });
-    }
+    let asked = request.authorize(GetTimeSpans { group, topic })?;
+    let spans = broker.monitoring.time_spans(asked).await?;
+    // RocketMQ uses -1 for a missing message.
+    let time = |time_ms: Option<u64>| time_ms.map_or(-1, signed);
+    let spans = spans.iter().enumerate().map(|(id, span)| QueueTimeSpan {
+        consume_time_stamp: time(span.consumed_ms),
+        delay_time: signed(span.delay_ms),
+        max_time_stamp: time(span.newest_ms),
+        message_queue: queue_of(broker, topic, id),
+        min_time_stamp: time(span.oldest_ms),
+    });
     let answer = TimeSpans {
-        consume_time_span_set: spans,
+        consume_time_span_set: spans.collect(),
     };
     Ok(success(request).with_body(body::encode(&answer)))
 }
 
 /// 317: the progress of every group in the topics where it has offsets; `isOrder` selects orderly groups.
-pub(in crate::handler) fn of_all_groups(broker: &Arc<Broker>, request: &Request) -> Handled {
+pub(in crate::handler) async fn of_all_groups(broker: &Arc<Broker>, request: &Request) -> Handled {
     let ordered = request.command.ext_fields.optional_bool("isOrder")? == Some(true);
-    let groups: Vec<String> = {
-        let state = broker.machine.state();
-        state
-            .groups
-            .iter()
-            .map(|group| group.group_name.clone())
-            .collect()
-    };
+    let asked = request.authorize(GetAllProgress { ordered })?;
+    let groups = broker.monitoring.all_progress(asked).await?;
+    // Writing megabytes would delay the clients on this thread.
+    let broker = Arc::clone(broker);
+    let text = blocking(move || encode_groups(&broker, groups)).await;
+    let text = text.map_err(|error| Refusal::new(ResponseCode::SYSTEM_ERROR, error.to_string()))?;
+    Ok(success(request).with_body(text))
+}
+
+fn encode_groups(broker: &Broker, groups: Vec<(String, Vec<TopicProgress>)>) -> String {
     let mut total_diff = 0;
     let mut rows = Vec::with_capacity(groups.len());
-    for group in groups {
+    for (group, topics) in groups {
         let mut stats_of_group = Vec::new();
-        for topic in committed_topics(broker, &group) {
-            let is_wanted = {
-                let state = broker.machine.state();
-                let found = state.topic(&topic);
-                found.is_some_and(|topic| topic.config.order == ordered)
-            };
-            if !is_wanted {
-                continue;
-            }
-            let stats = stats_of(broker, &group, &topic)?;
+        for progress in topics {
+            let stats = stats_of(broker, &progress);
             total_diff += stats.offset_table.iter().fold(0, |sum: i64, (_, queue)| {
                 sum.saturating_add(queue.broker_offset - queue.consumer_offset)
             });
@@ -110,32 +87,9 @@ pub(in crate::handler) fn of_all_groups(broker: &Arc<Broker>, request: &Request)
     let address = broker.config().addresses.broker();
     let address = String::from_utf8_lossy(&body::encode(&address)).into_owned();
     // A map keyed by objects, which serde_json cannot write.
-    let text = format!(
+    format!(
         "{{\"brokerAddr\":{address},\"consumeStatsList\":[{}],\"totalDiff\":{total_diff},\
          \"totalInflightDiff\":0}}",
         rows.join(",")
-    );
-    Ok(success(request).with_body(text))
-}
-
-/// Returns the progress of a group in the queues of a topic.
-pub(super) fn stats_of(broker: &Broker, group: &str, topic: &str) -> Result<ConsumeStats, Refusal> {
-    let mut stats = ConsumeStats::default();
-    for (queue_id, (number, committed)) in progress(broker, group, topic).enumerate() {
-        let wrapper = OffsetWrapper {
-            broker_offset: signed(broker.machine.index().bounds(number).1),
-            consumer_offset: signed(committed),
-            last_timestamp: match committed.checked_sub(1) {
-                Some(last) => store_timestamp(broker, number, last)?,
-                None => 0,
-            },
-            pull_offset: signed(committed),
-        };
-        let queue = queue_of(broker, topic, queue_id);
-        stats.offset_table.push((queue, wrapper));
-    }
-    stats.consume_tps = broker
-        .stats
-        .group_get_tps(group, topic, broker.node.uptime_ms());
-    Ok(stats)
+    )
 }

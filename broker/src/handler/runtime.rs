@@ -1,37 +1,37 @@
-//! Admin requests about the broker itself: 28 runtime info, 45 delay levels.
+//! The broker's own figures: 28 GET_BROKER_RUNTIME_INFO and 45 GET_ALL_DELAY_OFFSET.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use prometheus::core::Collector;
 use raftmq_remoting::{
     RequestCode, ResponseCode,
     body::{self, DataVersion, KvTable},
-    name::SCHEDULE_TOPIC,
     version,
 };
-use raftmq_service::stats::{Rates, Summary};
-use raftmq_store::EntryKind;
+use raftmq_service::{
+    monitoring::{RuntimeInfo, ViewCluster},
+    stats::{Rates, Summary},
+};
 use serde::Serialize;
 
 use super::{Handled, Request, success};
 use crate::broker::Broker;
 
-/// Entries at the start of the log searched for the first message.
-const EARLIEST_ENTRIES: u64 = 64;
-const EARLIEST_BYTES: u64 = 64 << 10;
-
 type Rows = BTreeMap<String, String>;
 
 /// 28: the table shown by `mqadmin`, the dashboard and the exporter. The exporter drops a broker if
 /// any key is missing, so every key is present, even where nothing corresponds to it.
-pub(super) fn runtime_info(broker: &Arc<Broker>, request: &Request) -> Handled {
+pub(super) async fn runtime_info(broker: &Broker, request: &Request) -> Handled {
+    let asked = request.authorize(ViewCluster)?;
+    let info = broker.monitoring.runtime_info(asked).await?;
     let mut rows = Rows::new();
-    identity_rows(broker, &mut rows);
-    raft_rows(broker, &mut rows);
-    counter_rows(broker, &mut rows);
-    store_rows(broker, &mut rows);
-    schedule_rows(broker, &mut rows);
-    queue_rows(broker, &mut rows);
+    put(&mut rows, "putMessageFailedTimes", failed_sends(broker));
+    identity_rows(&info, &mut rows);
+    raft_rows(&info, &mut rows);
+    counter_rows(&info, &mut rows);
+    store_rows(&info, &mut rows);
+    schedule_rows(&info, &mut rows);
+    queue_rows(&info, &mut rows);
     Ok(success(request).with_body(body::encode(&KvTable { table: rows })))
 }
 
@@ -44,13 +44,11 @@ struct DelayOffsets {
 }
 
 /// 45: how far the messages of each delay level have been delivered.
-pub(super) fn delay_offsets(broker: &Arc<Broker>, request: &Request) -> Handled {
-    let levels = delay_levels(broker).into_iter();
+pub(super) fn delay_offsets(broker: &Broker, request: &Request) -> Handled {
+    let asked = request.authorize(ViewCluster)?;
     let offsets = DelayOffsets {
         data_version: DataVersion::default(),
-        offset_table: levels
-            .map(|(level, _, delivered)| (level, delivered))
-            .collect(),
+        offset_table: broker.monitoring.delay_offsets(asked),
     };
     Ok(success(request).with_body(body::encode(&offsets)))
 }
@@ -59,47 +57,32 @@ fn put(rows: &mut Rows, key: &str, value: impl ToString) {
     rows.insert(key.to_owned(), value.to_string());
 }
 
-fn identity_rows(broker: &Broker, rows: &mut Rows) {
+fn identity_rows(info: &RuntimeInfo, rows: &mut Rows) {
     put(rows, "brokerVersionDesc", version::CURRENT_NAME);
     put(rows, "brokerVersion", version::CURRENT);
-    put(rows, "bootTimestamp", broker.boot_timestamp_ms);
+    put(rows, "bootTimestamp", info.started_ms);
     // Not in RocketMQ: `raftmq doctor` compares clocks with it.
-    put(rows, "currentTimestamp", broker.node.clock.now_ms());
+    put(rows, "currentTimestamp", info.now_ms);
     // Consoles of other brokers link to it.
-    put(rows, "httpAddress", console_address(broker));
+    let console = info.console_address.as_deref();
+    put(rows, "httpAddress", console.unwrap_or_default());
     put(
         rows,
         "runtime",
-        run_time(Duration::from_millis(broker.node.uptime_ms())),
+        run_time(Duration::from_millis(info.uptime_ms)),
     );
     put(rows, "startAcceptSendRequestTimeStamp", 0);
-    put(rows, "brokerActive", broker.is_serving());
+    put(rows, "brokerActive", info.is_serving);
 }
 
 /// Not in RocketMQ: shown by `raftmq top`. A leader cut off from the others still considers itself
 /// leader, but soon loses its quorum.
-fn raft_rows(broker: &Broker, rows: &mut Rows) {
-    let status = broker.consensus().status().borrow().clone();
-    put(rows, "raftTerm", status.term);
-    put(rows, "raftHasQuorum", status.has_quorum);
+fn raft_rows(info: &RuntimeInfo, rows: &mut Rows) {
+    put(rows, "raftTerm", info.term);
+    put(rows, "raftHasQuorum", info.has_quorum);
 }
 
-/// Returns the address of this broker's console; empty if it has none.
-fn console_address(broker: &Broker) -> String {
-    let status = broker.consensus().status();
-    let addresses = status.borrow().addresses.clone();
-    // The HTTP listener may be bound to 0.0.0.0, so take the broker's host.
-    let host = addresses.broker.rsplit_once(':');
-    let port = addresses.http.rsplit_once(':');
-    match (host, port) {
-        (Some((host, _)), Some((_, port))) if broker.config().console_enable => {
-            format!("{host}:{port}")
-        }
-        _ => String::new(),
-    }
-}
-
-fn counter_rows(broker: &Broker, rows: &mut Rows) {
+fn counter_rows(info: &RuntimeInfo, rows: &mut Rows) {
     let Summary {
         put_messages,
         put_bytes,
@@ -113,7 +96,7 @@ fn counter_rows(broker: &Broker, rows: &mut Rows) {
         missed_rates,
         pull_rates,
         transferred_rates,
-    } = broker.stats.summary(broker.node.uptime_ms());
+    } = info.totals;
     put(rows, "msgPutTotalTodayNow", put_messages);
     put(rows, "msgPutTotalTodayMorning", put_today_morning);
     put(rows, "msgPutTotalYesterdayMorning", put_yesterday_morning);
@@ -121,7 +104,6 @@ fn counter_rows(broker: &Broker, rows: &mut Rows) {
     put(rows, "msgGetTotalTodayMorning", get_today_morning);
     put(rows, "msgGetTotalYesterdayMorning", get_yesterday_morning);
     put(rows, "putMessageTimesTotal", put_messages);
-    put(rows, "putMessageFailedTimes", failed_sends(broker));
     put(rows, "putMessageSizeTotal", put_bytes);
     let average = if put_messages == 0 {
         0.0
@@ -129,7 +111,7 @@ fn counter_rows(broker: &Broker, rows: &mut Rows) {
         put_bytes as f64 / put_messages as f64
     };
     put(rows, "putMessageAverageSize", format!("{average:.2}"));
-    latency_rows(broker, rows);
+    latency_rows(info, rows);
     put(rows, "putMessageEntireTimeMax", 0);
     put(rows, "getMessageEntireTimeMax", 0);
     put(rows, "putTps", rates_text(put_rates));
@@ -157,8 +139,8 @@ const SEND_RANGES: [(&str, f64); 13] = [
     ("10s~", f64::INFINITY),
 ];
 
-fn latency_rows(broker: &Broker, rows: &mut Rows) {
-    let times = broker.history.send_times();
+fn latency_rows(info: &RuntimeInfo, rows: &mut Rows) {
+    let times = &info.send_times;
     for (key, part) in [("putLatency99", 0.99), ("putLatency999", 0.999)] {
         put(rows, key, format!("{:.2}", times.quantile_ms(part)));
     }
@@ -171,22 +153,19 @@ fn latency_rows(broker: &Broker, rows: &mut Rows) {
     put(rows, "putMessageDistributeTime", ranges.concat());
 }
 
-fn store_rows(broker: &Broker, rows: &mut Rows) {
-    let log = broker.machine.log();
-    let space = log.look_at_space().unwrap_or_default();
-    let used = f64::from(space.used_percent()) / 100.0;
-    let end = log.max_physical();
-    put(rows, "commitLogMinOffset", log.min_physical());
-    put(rows, "commitLogMaxOffset", end);
+fn store_rows(info: &RuntimeInfo, rows: &mut Rows) {
+    let used = f64::from(info.disk_used_percent) / 100.0;
+    put(rows, "commitLogMinOffset", info.log.start);
+    put(rows, "commitLogMaxOffset", info.log.end);
     put(rows, "commitLogDiskRatio", format!("{used:.4}"));
     put(rows, "consumeQueueDiskRatio", format!("{used:.4}"));
     let capacity = format!(
         "Total : {}, Free : {}.",
-        byte_count(space.total_bytes()),
-        byte_count(space.available_bytes)
+        byte_count(info.disk_bytes),
+        byte_count(info.disk_free_bytes)
     );
     put(rows, "commitLogDirCapacity", capacity);
-    let unflushed = end.saturating_sub(log.flushed_physical());
+    let unflushed = info.unflushed_bytes;
     put(rows, "remainHowManyDataToFlush", byte_count(unflushed));
     put(rows, "remainHowManyDataToCommit", byte_count(0));
     // There is no transient store pool that could run empty.
@@ -197,44 +176,22 @@ fn store_rows(broker: &Broker, rows: &mut Rows) {
     put(
         rows,
         "earliestMessageTimeStamp",
-        earliest_store_timestamp(broker).unwrap_or(-1),
+        info.earliest_ms.map_or(-1, i128::from),
     );
 }
 
-/// Returns each delay level with the number of its queue and the offset delivered so far.
-fn delay_levels(broker: &Broker) -> Vec<(u32, u32, u64)> {
-    let state = broker.machine.state();
-    let topic = state.topic(SCHEDULE_TOPIC);
-    let queues = topic.map_or(&[][..], |topic| &topic.queues);
-    let numbered = (1_u32..)
-        .zip(queues)
-        .take(broker.config().message_delay_levels.len());
-    numbered
-        .map(|(level, queue)| (level, queue.number, state.schedule.get(level)))
-        .collect()
-}
-
-fn schedule_rows(broker: &Broker, rows: &mut Rows) {
-    for (level, queue, delivered) in delay_levels(broker) {
-        let (_, max) = broker.machine.index().bounds(queue);
-        put(
-            rows,
-            &format!("scheduleMessageOffset_{level}"),
-            format!("{delivered},{max}"),
-        );
+fn schedule_rows(info: &RuntimeInfo, rows: &mut Rows) {
+    for delay in &info.delay_levels {
+        let key = format!("scheduleMessageOffset_{}", delay.level);
+        put(rows, &key, format!("{},{}", delay.delivered, delay.end));
     }
 }
 
 /// Requests do not queue for thread pools here, so these are RocketMQ's capacities and zeros. A
 /// send waits only for the disk.
-fn queue_rows(broker: &Broker, rows: &mut Rows) {
-    let disk_wait = broker
-        .machine
-        .log()
-        .oldest_unflushed_since()
-        .unwrap_or_default();
+fn queue_rows(info: &RuntimeInfo, rows: &mut Rows) {
     let pools = [
-        ("send", 10_000, disk_wait.as_millis()),
+        ("send", 10_000, info.oldest_unflushed.as_millis()),
         ("pull", 100_000, 0),
         ("litePull", 100_000, 0),
         ("query", 20_000, 0),
@@ -275,21 +232,6 @@ fn failed_sends(broker: &Broker) -> u64 {
     failed
         .map(|metric| metric.get_counter().get_value() as u64)
         .sum()
-}
-
-/// Returns the store time of the oldest commands in the log. Unit: ms since 1970.
-fn earliest_store_timestamp(broker: &Broker) -> Option<i64> {
-    let log = broker.machine.log();
-    let first = log.first_index();
-    // A concurrent purge may delete the entries; then the time is unknown for now.
-    let entries = log
-        .read(first, first + EARLIEST_ENTRIES, EARLIEST_BYTES)
-        .ok()?;
-    let oldest = entries
-        .iter()
-        .find(|entry| entry.kind == EntryKind::Normal)?;
-    let (store_timestamp_ms, _) = raftmq_state::decode_payload(&oldest.payload).ok()?;
-    i64::try_from(store_timestamp_ms).ok()
 }
 
 fn rates_text(rates: Rates) -> String {

@@ -1,13 +1,15 @@
 //! Samples the broker's metrics for the history.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use prometheus::{Histogram, core::Collector};
-use raftmq_console::{Election, Repair, Sample};
-use raftmq_service::{node::Node, stats::Stats};
 use tokio::time::sleep;
 
-use super::History;
+use super::{
+    History,
+    report::{Election, Repair, Sample},
+};
+use crate::{node::Node, stats::Stats};
 
 /// Cumulative histogram of send durations: upper bounds in seconds, with the number of sends up to each.
 pub(super) type Buckets = Vec<(f64, u64)>;
@@ -22,9 +24,9 @@ struct Counted {
 
 impl History {
     /// Records samples, leaders and repairs as long as the process runs.
-    pub(crate) async fn run(self: Arc<Self>, node: Arc<Node>, stats: Arc<Stats>) {
+    pub(super) async fn run(&self, node: &Node, stats: &Stats) {
         let mut role = node.consensus.role();
-        let mut last = Counted::now(&node, &stats);
+        let mut last = Counted::now(node, stats);
         self.put_sends(last.sends.clone());
         // Starts at 0 to include repairs made before the log was opened.
         let mut mended = 0;
@@ -48,7 +50,7 @@ impl History {
                     }
                 }
                 () = sleep(Duration::from_millis(pause)) => {
-                    let now = Counted::now(&node, &stats);
+                    let now = Counted::now(node, stats);
                     let at = now_ms / Sample::SPAN_MS;
                     self.put(now.since(&last, at));
                     self.put_sends(now.sends.clone());
@@ -106,16 +108,16 @@ pub(super) fn difference(now: &Buckets, before: &Buckets) -> Buckets {
 
 /// How long the sends of the last minute took.
 #[derive(Debug, Default)]
-pub(crate) struct SendTimes(pub(super) Buckets);
+pub struct SendTimes(pub(super) Buckets);
 
 impl SendTimes {
     /// Returns the quantile `part`. Unit: ms.
-    pub(crate) fn quantile_ms(&self, part: f64) -> f64 {
+    pub fn quantile_ms(&self, part: f64) -> f64 {
         quantile_us(&self.0, part) as f64 / 1e3
     }
 
     /// Returns how many took at most this long, which must be the bound of a bucket.
-    pub(crate) fn within(&self, seconds: f64) -> u64 {
+    pub fn within(&self, seconds: f64) -> u64 {
         let bucket = self.0.iter().rfind(|(bound, _)| *bound <= seconds);
         bucket.map_or(0, |(_, count)| *count)
     }

@@ -6,9 +6,10 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use raftmq_console::{Election, Repair, Sample};
-
-use super::sampler::{Buckets, SendTimes, difference};
+use super::{
+    report::{Election, Repair, Sample},
+    sampler::{Buckets, SendTimes, difference},
+};
 
 /// Readings of the send durations that span a minute.
 const READINGS_KEPT: usize = (60_000 / Sample::SPAN_MS) as usize + 1;
@@ -23,13 +24,13 @@ struct Inner {
 
 /// Past samples, leaders and repairs. The lock is held only to copy or add them.
 #[derive(Debug, Default)]
-pub(crate) struct History {
+pub(super) struct History {
     inner: Mutex<Inner>,
 }
 
 impl History {
     /// Returns the samples after the interval `at`, and the elections seen.
-    pub(crate) fn after(&self, at: u64) -> (Vec<Sample>, Vec<Election>) {
+    pub(super) fn after(&self, at: u64) -> (Vec<Sample>, Vec<Election>) {
         let inner = self.lock();
         let samples = inner.samples.iter().filter(|sample| sample.at > at);
         (
@@ -39,12 +40,12 @@ impl History {
     }
 
     /// Returns the repairs of damaged data, oldest first.
-    pub(crate) fn repairs(&self) -> Vec<Repair> {
+    pub(super) fn repairs(&self) -> Vec<Repair> {
         self.lock().repairs.iter().copied().collect()
     }
 
     /// Returns how long the sends of the last minute took.
-    pub(crate) fn send_times(&self) -> SendTimes {
+    pub(super) fn send_times(&self) -> SendTimes {
         let sends = &self.lock().sends;
         let ends = sends.back().zip(sends.front());
         SendTimes(ends.map_or_else(Vec::new, |(now, before)| difference(now, before)))

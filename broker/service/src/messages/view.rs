@@ -1,0 +1,78 @@
+//! One message by its physical offset, and who may see a message.
+
+use bytes::Bytes;
+use raftmq_remoting::{
+    limits::PROPERTIES_BYTES_MAX,
+    message::MessageView,
+    name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC},
+    properties::PROPERTY_REAL_TOPIC,
+};
+
+use super::MessageService;
+use crate::{
+    access::{Action, Authorized, Caller, Operation, Permission},
+    context::Context,
+    error::{Cause, Error},
+    lookup,
+};
+
+/// Reads a message. The permission on its topic is checked once that is known.
+#[derive(Debug)]
+pub struct ViewMessage {
+    pub physical_offset: i64,
+}
+
+impl Operation for ViewMessage {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        []
+    }
+}
+
+impl MessageService {
+    /// Returns the stored record; `None` if no message begins there.
+    pub async fn view(
+        &self,
+        request: Authorized<'_, ViewMessage>,
+        context: &Context,
+    ) -> Result<Option<Bytes>, Error> {
+        // The length is known only from the log, so reserve room for the longest message.
+        let bytes = self.node.config().max_message_size as usize + PROPERTIES_BYTES_MAX;
+        context.reserve(&self.node.metrics, bytes).await?;
+        let found = lookup::find_old(&self.node, request.physical_offset).await?;
+        if let Some(record) = &found {
+            check_readable(request.caller(), record)?;
+        }
+        Ok(found)
+    }
+}
+
+/// Fails unless the caller may see this stored message.
+pub(super) fn check_readable(caller: &Caller, record: &[u8]) -> Result<(), Error> {
+    let message =
+        MessageView::new(record).map_err(|error| Error::new(Cause::Storage, error.to_string()))?;
+    let topic = real_topic(message.topic(), message.property(PROPERTY_REAL_TOPIC));
+    caller.require(Permission::topic(Action::Get, topic))
+}
+
+/// Returns the topic whose readers may see a message. Its property `REAL_TOPIC` counts only while it waits in a topic
+/// of the broker: elsewhere a producer may have set it.
+pub fn real_topic<'a>(stored_in: &'a str, property: Option<&'a str>) -> &'a str {
+    match stored_in {
+        SCHEDULE_TOPIC | TIMER_TOPIC | TRANSACTION_HALF_TOPIC | TRANSACTION_CHECK_MAX_TOPIC => {
+            property.unwrap_or(stored_in)
+        }
+        _ => stored_in,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_waiting_message_belongs_to_another_topic() {
+        assert_eq!(real_topic(TIMER_TOPIC, Some("Orders")), "Orders");
+        assert_eq!(real_topic(TIMER_TOPIC, None), TIMER_TOPIC);
+        assert_eq!(real_topic("Bills", Some("Orders")), "Bills");
+    }
+}

@@ -1,0 +1,278 @@
+//! The offsets and times of queues, and how far groups have consumed them.
+//!
+//! Lists of queues are in the order of their ids, from 0. Store times are in ms since 1970, and `None` if the message
+//! is purged or missing.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use raftmq_remoting::name;
+use raftmq_replica::lag;
+
+use super::MonitoringService;
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    error::{Cause, Error},
+};
+
+/// Gets the offsets of each queue of a topic.
+#[derive(Debug)]
+pub struct GetTopicStats<'a> {
+    pub topic: &'a str,
+}
+
+impl Operation for GetTopicStats<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::topic(Action::Get, self.topic)]
+    }
+}
+
+/// Gets the offsets of a group.
+#[derive(Debug)]
+pub struct GetProgress<'a> {
+    pub group: &'a str,
+    /// `None` for all in which it has offsets.
+    pub topics: Option<BTreeSet<String>>,
+}
+
+impl Operation for GetProgress<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        let topics = self.topics.iter().flatten();
+        let topics = topics.map(|topic| Permission::topic(Action::Get, topic));
+        [Permission::group(Action::Get, self.group)]
+            .into_iter()
+            .chain(topics)
+    }
+}
+
+/// Gets the progress of every group in the topics where it has offsets.
+#[derive(Debug)]
+pub struct GetAllProgress {
+    /// Selects either the ordered topics or the others.
+    pub ordered: bool,
+}
+
+impl Operation for GetAllProgress {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Get)]
+    }
+}
+
+/// Gets the progress of a group in a topic as times.
+#[derive(Debug)]
+pub struct GetTimeSpans<'a> {
+    pub group: &'a str,
+    pub topic: &'a str,
+}
+
+impl Operation for GetTimeSpans<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [
+            Permission::group(Action::Get, self.group),
+            Permission::topic(Action::Get, self.topic),
+        ]
+    }
+}
+
+#[derive(Debug)]
+pub struct TopicStats {
+    pub queues: Vec<QueueStats>,
+    /// Unit: messages/s.
+    pub store_rate: f64,
+}
+
+#[derive(Debug)]
+pub struct QueueStats {
+    pub min_offset: u64,
+    pub max_offset: u64,
+    pub newest_ms: Option<u64>,
+}
+
+/// The progress of a group in the readable queues of a topic.
+#[derive(Debug)]
+pub struct TopicProgress {
+    pub topic: String,
+    pub queues: Vec<QueueProgress>,
+    /// Unit: messages/s.
+    pub consume_rate: f64,
+}
+
+#[derive(Debug)]
+pub struct QueueProgress {
+    pub max_offset: u64,
+    pub committed: u64,
+    /// Store time of the last consumed message.
+    pub consumed_ms: Option<u64>,
+}
+
+/// Store times in one queue.
+#[derive(Debug)]
+pub struct TimeSpan {
+    pub oldest_ms: Option<u64>,
+    pub newest_ms: Option<u64>,
+    /// Of the last consumed message, or of the oldest if the group has consumed none.
+    pub consumed_ms: Option<u64>,
+    /// Age of the next message for the group; 0 if there is none. Unit: ms.
+    pub delay_ms: u64,
+}
+
+impl MonitoringService {
+    pub async fn topic_stats(
+        self: &Arc<Self>,
+        request: Authorized<'_, GetTopicStats<'_>>,
+    ) -> Result<TopicStats, Error> {
+        let topic = request.topic.to_owned();
+        self.read(move |this| this.read_topic_stats(&topic)).await
+    }
+
+    pub async fn progress(
+        self: &Arc<Self>,
+        request: Authorized<'_, GetProgress<'_>>,
+    ) -> Result<Vec<TopicProgress>, Error> {
+        let GetProgress { group, topics } = request.into_inner();
+        let group = group.to_owned();
+        let read = self.read(move |this| {
+            let mut topics = topics.unwrap_or_else(|| this.committed_topics(&group));
+            // For a group that is online, only its current subscriptions count, with the retries of what it pops.
+            if let Some(online) = this.sessions.consumer_group(&group)
+                && !online.subscriptions.is_empty()
+            {
+                let subscribes = |topic: &str| online.subscriptions.contains_key(topic);
+                topics.retain(|topic| {
+                    subscribes(topic) || name::popped_topic(topic, &group).is_some_and(subscribes)
+                });
+            }
+            this.read_progress(&group, topics)
+        });
+        read.await
+    }
+
+    /// Returns the name of each group with its progress.
+    pub async fn all_progress(
+        self: &Arc<Self>,
+        request: Authorized<'_, GetAllProgress>,
+    ) -> Result<Vec<(String, Vec<TopicProgress>)>, Error> {
+        let ordered = request.ordered;
+        let read = self.read(move |this| {
+            let machine = &this.node.machine;
+            let groups: Vec<String> = {
+                let state = machine.state();
+                let groups = state.groups.iter();
+                groups.map(|group| group.group_name.clone()).collect()
+            };
+            let rows = groups.into_iter().map(|group| {
+                let mut topics = this.committed_topics(&group);
+                topics.retain(|topic| {
+                    let state = machine.state();
+                    let found = state.topic(topic);
+                    found.is_some_and(|topic| topic.config.order == ordered)
+                });
+                let progress = this.read_progress(&group, topics)?;
+                Ok((group, progress))
+            });
+            rows.collect()
+        });
+        read.await
+    }
+
+    pub async fn time_spans(
+        self: &Arc<Self>,
+        request: Authorized<'_, GetTimeSpans<'_>>,
+    ) -> Result<Vec<TimeSpan>, Error> {
+        let (group, topic) = (request.group.to_owned(), request.topic.to_owned());
+        self.read(move |this| this.read_time_spans(&group, &topic))
+            .await
+    }
+
+    fn read_topic_stats(&self, topic: &str) -> Result<TopicStats, Error> {
+        let numbers: Vec<u32> = {
+            let state = self.node.machine.state();
+            let found = state.topic(topic).ok_or_else(|| no_topic(topic))?;
+            let config = &found.config;
+            let shown = config.read_queue_nums.max(config.write_queue_nums);
+            let queues = found.queues.iter().take(shown as usize);
+            queues.map(|queue| queue.number).collect()
+        };
+        let mut queues = Vec::with_capacity(numbers.len());
+        for number in numbers {
+            let (min_offset, max_offset) = self.node.machine.index().bounds(number);
+            queues.push(QueueStats {
+                min_offset,
+                max_offset,
+                newest_ms: self.store_time(number, max_offset.checked_sub(1))?,
+            });
+        }
+        let store_rate = self.stats.topic_put_tps(topic, self.node.uptime_ms());
+        Ok(TopicStats { queues, store_rate })
+    }
+
+    fn read_progress(
+        &self,
+        group: &str,
+        topics: BTreeSet<String>,
+    ) -> Result<Vec<TopicProgress>, Error> {
+        let of_topic = |topic: String| {
+            let mut queues = Vec::new();
+            for (number, committed) in self.committed(group, &topic) {
+                queues.push(QueueProgress {
+                    max_offset: self.node.machine.index().bounds(number).1,
+                    committed,
+                    consumed_ms: self.store_time(number, committed.checked_sub(1))?,
+                });
+            }
+            let now_ms = self.node.uptime_ms();
+            Ok(TopicProgress {
+                consume_rate: self.stats.group_get_tps(group, &topic, now_ms),
+                topic,
+                queues,
+            })
+        };
+        topics.into_iter().map(of_topic).collect()
+    }
+
+    fn read_time_spans(&self, group: &str, topic: &str) -> Result<Vec<TimeSpan>, Error> {
+        if self.node.machine.state().topic(topic).is_none() {
+            return Err(no_topic(topic));
+        }
+        let now_ms = self.node.clock.now_ms();
+        let mut spans = Vec::new();
+        for (number, committed) in self.committed(group, topic) {
+            let (min, max) = self.node.machine.index().bounds(number);
+            let time_of = |offset: Option<u64>| {
+                self.store_time(number, offset.filter(|at| (min..max).contains(at)))
+            };
+            let oldest_ms = time_of(Some(min))?;
+            spans.push(TimeSpan {
+                oldest_ms,
+                newest_ms: time_of(max.checked_sub(1))?,
+                consumed_ms: match committed {
+                    0 => oldest_ms,
+                    _ => time_of(committed.checked_sub(1))?,
+                },
+                delay_ms: match committed < max {
+                    true => now_ms.saturating_sub(time_of(Some(committed.max(min)))?.unwrap_or(0)),
+                    false => 0,
+                },
+            });
+        }
+        Ok(spans)
+    }
+
+    /// Returns the number of each readable queue with the group's offset; nothing for a missing topic.
+    fn committed(&self, group: &str, topic: &str) -> impl Iterator<Item = (u32, u64)> + use<> {
+        let queues = lag::queues_of(&self.node.machine, group, topic).into_iter();
+        let readable = queues.filter(|queue| queue.is_readable);
+        readable.map(|queue| (queue.number, queue.committed.unwrap_or(0)))
+    }
+
+    fn store_time(&self, queue: u32, offset: Option<u64>) -> Result<Option<u64>, Error> {
+        let Some(offset) = offset else {
+            return Ok(None);
+        };
+        let units = self.node.machine.index().read(queue, offset, 1)?;
+        Ok(units.first().map(|unit| unit.store_timestamp_ms))
+    }
+}
+
+fn no_topic(topic: &str) -> Error {
+    Error::new(Cause::TopicNotFound, format!("topic[{topic}] not exist"))
+}
