@@ -7,13 +7,14 @@ import re
 import pytest
 
 import cluster as e2e
+import command_line
 import configured
 import pops
 import remoting
 
 pytestmark = pytest.mark.e2e
 
-SEND, RUNTIME_INFO, HEARTBEAT, UPDATE_GROUP, CONSUME_STATS = 10, 28, 34, 200, 208
+SEND, RUNTIME_INFO, HEARTBEAT, UPDATE_GROUP, CONSUME_STATS, ALL_CONSUME_STATS = 10, 28, 34, 200, 208, 317
 
 
 @pytest.fixture
@@ -40,22 +41,38 @@ def pulled(client, topic):
         return remoting.pull(connection, topic, 0, 0)[1]
 
 
-def lags(broker, client):
-    """The lag of the group by request 208, by the metrics and by the console."""
-    body = client.call(CONSUME_STATS, {"consumerGroup": pops.GROUP})[1]
-    rows = map(json.loads, re.findall(rb"\{[^{}]*brokerOffset[^{}]*\}", body))
-    page = e2e.http_get(broker.all_nodes["n1"]["httpAddress"], "/groups").decode()
-    shown = re.search(rf"{pops.GROUP}\s+(\d+)", re.sub("<[^>]*>", " ", page))
-    by_request = sum(row["brokerOffset"] - row["consumerOffset"] for row in rows)
-    return by_request, broker.metric("n1", "raftmq_group_lag_messages"), int(shown[1])
+def assert_lag(broker, client, expected):
+    """Checks the lag of the group in everything that shows it."""
+
+    def by_request(code, **fields):
+        rows = map(json.loads, re.findall(rb"\{[^{}]*brokerOffset[^{}]*\}", client.call(code, fields)[1]))
+        return sum(row["brokerOffset"] - row["consumerOffset"] for row in rows)
+
+    def on_page(path, after):
+        page = e2e.http_get(broker.all_nodes["n1"]["httpAddress"], path).decode()
+        return int(re.search(rf"{after}\s+(\d+)", re.sub("<[^>]*>", " ", page))[1])
+
+    e2e.await_that("a route", 20, lambda: remoting.master(broker.name_server(), "T"))
+    lags = {
+        "consumerProgress": by_request(CONSUME_STATS, consumerGroup=pops.GROUP),
+        "brokerConsumeStats": by_request(ALL_CONSUME_STATS, isOrder="false"),
+        "group lag": command_line.CommandLine(broker.name_server()).json("group", "lag", pops.GROUP)["lag"],
+        "metrics": broker.metric("n1", "raftmq_group_lag_messages"),
+        "first page": on_page("/", pops.GROUP),
+        "list of groups": on_page("/groups", pops.GROUP),
+        "page of the group": on_page(f"/group?name={pops.GROUP}", "Lag"),
+    }
+    assert lags == dict.fromkeys(lags, expected)
 
 
-def test_queues_that_a_group_has_not_begun_count_as_lag(broker, client):
-    for number in range(40):
+@pytest.mark.parametrize("order", ["false", "true"])
+def test_queues_that_a_group_has_not_begun_count_as_lag(broker, client, order):
+    remoting.create_topic(client.address(), "T", 8, order=order)
+    for number in range(300):
         client.send("T", number % 8, f"{number:032X}")
     remoting.create_group(client.address(), pops.GROUP)
     remoting.commit_offset(client.address(), pops.GROUP, "T", 0, 2)
-    assert lags(broker, client) == (38, 38, 38)
+    assert_lag(broker, client, 298)
 
 
 def test_messages_that_wait_to_be_popped_again_count_as_lag(broker, client):
@@ -66,10 +83,25 @@ def test_messages_that_wait_to_be_popped_again_count_as_lag(broker, client):
         send(client, key)
     assert len(pops.pop(client, "T", invisibleTime=100)) == 5
     e2e.await_that("the retries", 20, lambda: broker.metric("n1", "raftmq_pops_retried_total") == 5)
-    assert lags(broker, client) == (5, 5, 5)
+    assert_lag(broker, client, 5)
 
 
-def test_a_group_that_only_pops_has_the_topic_by_which_tools_find_it(broker, client):
+def test_retries_count_as_lag_if_an_earlier_leader_has_only_created_their_topic(broker, client):
+    send(client, 1)
+    (message,) = pops.pop(client, "T", invisibleTime=60_000)
+    remoting.create_topic(client.address(), f"%RETRY%{pops.GROUP}_T", 1)
+    assert pops.change(client, message, 1)
+    e2e.await_that("the retry", 20, lambda: broker.metric("n1", "raftmq_pops_retried_total") == 1)
+    assert_lag(broker, client, 1)
+
+
+@pytest.mark.parametrize("has_offsets", [False, True])
+def test_a_group_that_only_pops_has_the_topic_by_which_tools_find_it(broker, client, has_offsets):
+    if has_offsets:
+        remoting.create_group(client.address(), pops.GROUP)
+        for queue_id in range(8):
+            remoting.commit_offset(client.address(), pops.GROUP, "T", queue_id, 0)
+        send(client, 1)
     pops.pop(client, "T")
     route = e2e.await_that("a route", 20, lambda: remoting.master(broker.name_server(), f"%RETRY%{pops.GROUP}"))
     assert route == client.address()
@@ -82,6 +114,7 @@ def test_an_orderly_pop_repeats_everything_from_the_first_open_message(client):
     assert [pops.ack(client, message) for message in first[1:]] == [0, 0]
     again = e2e.await_that("the messages", 20, lambda: pops.pop(client, "T", order="true"))
     assert [message.key for message in again] == [0, 1, 2]
+    assert again[0].counts == "0 qo0%0 1;0 qo0%1 1;0 qo0%2 1;0 0 1"
     assert [pops.ack(client, message) for message in again] == [0, 0, 0]
     assert remoting.committed_offset(client.address(), pops.GROUP, "T", 0) == 3
 

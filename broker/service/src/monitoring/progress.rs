@@ -47,7 +47,7 @@ impl Operation for GetProgress<'_> {
 /// Gets the progress of every group in the topics where it has offsets.
 #[derive(Debug)]
 pub struct GetAllProgress {
-    /// Selects either the ordered topics or the others.
+    /// Whether to count only ordered topics.
     pub ordered: bool,
 }
 
@@ -164,7 +164,7 @@ impl MonitoringService {
                 topics.retain(|topic| {
                     let state = machine.state();
                     let found = state.topic(topic);
-                    found.is_some_and(|topic| topic.config.order == ordered)
+                    found.is_some_and(|topic| topic.config.order || !ordered)
                 });
                 let progress = this.read_progress(&group, topics)?;
                 Ok((group, progress))

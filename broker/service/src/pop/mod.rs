@@ -19,7 +19,7 @@ mod sources;
 mod take;
 mod waits;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicU64};
 
 use raftmq_replica::long_poll::LongPoll;
 
@@ -60,12 +60,17 @@ pub struct PopParts {
 pub struct PopService {
     parts: PopParts,
     waits: PopWaits,
+    /// Uptime until which pops create no retry topics.
+    creation_paused_until_ms: AtomicU64,
 }
 
 impl PopService {
     pub fn new(parts: PopParts) -> Self {
-        let waits = PopWaits::default();
-        Self { parts, waits }
+        Self {
+            parts,
+            waits: PopWaits::default(),
+            creation_paused_until_ms: AtomicU64::new(0),
+        }
     }
 
     /// Redelivers the messages that were not acknowledged in time.

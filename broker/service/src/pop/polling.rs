@@ -120,14 +120,8 @@ impl PopService {
         request: Authorized<'_, CountWaitingPops<'_>>,
     ) -> Result<usize, Error> {
         let CountWaitingPops(queues) = request.into_inner();
-        if self
-            .parts
-            .node
-            .machine
-            .state()
-            .topic(queues.topic)
-            .is_none()
-        {
+        let node = &self.parts.node;
+        if node.machine.state().topic(queues.topic).is_none() {
             return Err(Error::topic_not_found(queues.topic));
         }
         Ok(self.waits.waiting(&key_of(queues)))
@@ -196,7 +190,7 @@ fn look_again(node: &Node, pop: &Pop<'_>) -> Duration {
 fn is_unavailable(cause: Cause) -> bool {
     matches!(
         cause,
-        Cause::NotLeader | Cause::ShuttingDown | Cause::DiskFull
+        Cause::NotLeader | Cause::MasterAway | Cause::ShuttingDown | Cause::DiskFull
     )
 }
 

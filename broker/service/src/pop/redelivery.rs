@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{ahead::Ahead, waits::PopWaits};
 use crate::{
+    catalog::{PERM_READ_WRITE, ensure_topic},
     error::{Cause, Error},
     node::{Node, purged},
     produce::dead_letter,
@@ -358,34 +359,31 @@ impl<'a> Destinations<'a> {
         let [retry, dead] = &mut self.known;
         let is_known = if is_dead { dead } else { retry };
         if !*is_known {
-            create(self.node, &self.group, &topic, is_dead).await?;
+            let config = TopicConfig::new(topic.clone(), 1, PERM_READ_WRITE);
+            ensure_topic(self.node, config).await?;
+            if !is_dead && let Err(error) = show_as_lag(self.node, &self.group, &topic).await {
+                tracing::debug!(topic, %error, "failed to set the first offset of a retry topic");
+            }
             *is_known = true;
         }
         Ok(topic)
     }
 }
 
-async fn create(node: &Node, group: &str, topic: &str, is_dead: bool) -> Result<(), Error> {
-    if node.machine.state().topic(topic).is_some() {
+/// Gives the group an offset in its retry topic unless it has one: tools count lag only in such topics.
+async fn show_as_lag(node: &Node, group: &str, topic: &str) -> Result<(), Error> {
+    let committed = node.machine.state().consumer_offset(group, topic, 0);
+    if committed.is_some() {
         return Ok(());
     }
-    let create = Command::PutTopic {
-        config: TopicConfig::new(topic.to_owned(), 1, 6),
-        only_if_absent: true,
-    };
-    node.propose(create).await?;
-    if !is_dead {
-        // So that tools show the waiting messages as lag from the start.
-        let begin = OffsetCommit {
-            group: group.to_owned(),
-            topic: topic.to_owned(),
-            queue_id: 0,
-            offset: 0,
-            mode: CommitMode::Max,
-        };
-        let commits = vec![begin];
-        node.propose(Command::CommitOffsets { commits }).await?;
-    }
+    let commits = vec![OffsetCommit {
+        group: group.to_owned(),
+        topic: topic.to_owned(),
+        queue_id: 0,
+        offset: 0,
+        mode: CommitMode::Max,
+    }];
+    node.propose(Command::CommitOffsets { commits }).await?;
     Ok(())
 }
 

@@ -1,10 +1,13 @@
 //! One attempt of a pop: choosing messages, and proposing to take them.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use raftmq_host::budget::NoRoom;
-use raftmq_remoting::{message::views, pop::PopSource};
+use raftmq_remoting::{message::views, name, pop::PopSource};
 use raftmq_replica::long_poll::TagFilter;
 use raftmq_state::{
     Command, CommitMode, OffsetCommit, Places, Pop as PopCommand, PopPart, PopTake, Reject, Reply,
@@ -39,6 +42,8 @@ const SKIPPED_MAX: u64 = 32;
 const ATTEMPTS_MAX: usize = 64;
 /// How long a client that does not read its responses may block a queue for the rest of its group.
 const ROOM_TIMEOUT: Duration = Duration::from_millis(500);
+/// Pause after a retry topic was refused. At the limit of topics, each pop would otherwise cost another log entry.
+const CREATION_PAUSE_MS: u64 = 1_000;
 
 /// The messages chosen from one queue.
 struct Chosen<'a> {
@@ -98,14 +103,7 @@ impl PopService {
             }
             let is_moving = batch.is_moving;
             let wanted = batch.messages;
-            if batch
-                .chosen
-                .iter()
-                .any(|chosen| chosen.part.expected.is_none())
-            {
-                // A group behind a proxy sends no heartbeat, which would do this. The pop itself does not need it.
-                let _ = Box::pin(create_group(node, pop.queues.group, false)).await;
-            }
+            self.show_to_tools(pop.queues.group).await;
             let popped_ms = node.clock.now_ms();
             propose_take(node, pop, popped_ms, &mut batch).await?;
             if batch.messages > 0 {
@@ -119,6 +117,20 @@ impl PopService {
         }
         context.release();
         Ok(None)
+    }
+
+    /// Creates the retry topic by which tools find a group. A heartbeat would do this, but a group behind a proxy
+    /// sends none. The pop itself does not need it.
+    async fn show_to_tools(&self, group: &str) {
+        let (node, paused_until) = (&self.parts.node, &self.creation_paused_until_ms);
+        let topic = name::retry_topic(group);
+        let exists = node.machine.state().topic(&topic).is_some();
+        if exists || node.uptime_ms() < paused_until.load(Ordering::Relaxed) {
+            return;
+        }
+        if Box::pin(create_group(node, group, false)).await.is_err() {
+            paused_until.store(node.uptime_ms() + CREATION_PAUSE_MS, Ordering::Relaxed);
+        }
     }
 }
 
