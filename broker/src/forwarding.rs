@@ -26,7 +26,11 @@ pub(crate) async fn to_leader(
     command: &RemotingCommand,
     deadline: Instant,
 ) -> Result<Option<RemotingCommand>, ForwardError> {
-    let command = stamped(command, caller, node.machine.level());
+    let command = stamped(
+        command,
+        (&caller.identity, &caller.listener),
+        node.machine.level(),
+    );
     node.consensus
         .forward(caller.address, &command, deadline)
         .await
@@ -35,21 +39,21 @@ pub(crate) async fn to_leader(
 /// Returns the request with its caller, for a group of this feature level.
 pub(crate) fn stamped<'a>(
     command: &'a RemotingCommand,
-    caller: &Caller,
+    (identity, listener): (&Identity, &Listener),
     level: u8,
 ) -> Cow<'a, RemotingCommand> {
     let mut command = Cow::Borrowed(command);
     while command.ext_fields.contains(CALLER) {
         command.to_mut().ext_fields.remove(CALLER);
     }
-    if level < LEVEL || (&caller.identity, &caller.listener) == (&ORDINARY.0, &ORDINARY.1) {
+    if level < LEVEL || (identity, listener) == (&ORDINARY.0, &ORDINARY.1) {
         return command;
     }
-    let identity = match caller.identity {
+    let identity = match identity {
         Identity::Anonymous => "anonymous",
         Identity::Member => "member",
     };
-    let (listener, name) = match &caller.listener {
+    let (listener, name) = match listener {
         Listener::Remoting => ("remoting", ""),
         Listener::External(name) => ("external:", &**name),
         Listener::Admin => ("admin", ""),
@@ -86,10 +90,7 @@ fn parse(field: &str) -> Option<(Identity, Listener)> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use raftmq_remoting::RequestCode;
-    use raftmq_service::access::OpenAccess;
 
     use super::*;
 
@@ -105,12 +106,11 @@ mod tests {
             Listener::Admin,
             Listener::Console,
         ] {
-            let (rules, address) = (Arc::new(OpenAccess), "10.0.0.1:9".parse().unwrap());
-            let caller = Caller::new(rules, Identity::Anonymous, address, listener.clone());
+            let caller = (&Identity::Anonymous, &listener);
             for command in [&plain, &forged] {
-                let seen = origin_of(&stamped(command, &caller, LEVEL), LEVEL);
+                let seen = origin_of(&stamped(command, caller, LEVEL), LEVEL);
                 assert_eq!(seen, (Identity::Anonymous, listener.clone()));
-                let for_older = stamped(command, &caller, LEVEL - 1);
+                let for_older = stamped(command, caller, LEVEL - 1);
                 assert!(for_older.ext_fields.is_empty());
             }
         }

@@ -22,7 +22,7 @@ import remoting
 import transactions
 
 # The feature level of the old release, and the one to which this release raises a group.
-OLD_LEVEL, NEW_LEVEL = 1, 3
+OLD_LEVEL, NEW_LEVEL = 1, 4
 LOAD = {"rate": 400, "connections": 4, "in_flight": 1, "queues": 4}
 # Number of messages between two steps.
 MESSAGES = 200
@@ -39,6 +39,7 @@ class Mixed(own.Brokers):
         self.old = old
         # Nodes that run the old release. `is_held` keeps the new one from raising the level.
         self.are_old = set(self.all_nodes)
+        self.old_level = OLD_LEVEL
         self.is_held = True
 
     def binary_of(self, name):
@@ -47,7 +48,7 @@ class Mixed(own.Brokers):
     def properties(self, name):
         text = super().properties(name)
         # The old release does not know this setting.
-        return text + ("" if name in self.are_old or not self.is_held else f"raftFeatureLevelMax={OLD_LEVEL}\n")
+        return text + ("" if name in self.are_old or not self.is_held else f"raftFeatureLevelMax={self.old_level}\n")
 
     def levels(self):
         """Returns the feature levels that the brokers of the new release report."""
@@ -63,7 +64,8 @@ def run(checks):
         try:
             group.start()
             # Programs of the first level do not report it.
-            if group.status(group.await_leader()).get("featureLevelMax") == NEW_LEVEL:
+            group.old_level = group.status(group.await_leader()).get("featureLevelMax") or OLD_LEVEL
+            if group.old_level == NEW_LEVEL:
                 under_load(checks, group, rolls_at_one_level, rounds)
             else:
                 under_load(checks, group, rolls, rounds)
@@ -96,15 +98,16 @@ def rolls(checks, group, load, rounds):
     """Rolls forward and back while the level is held, then forward to the new level."""
     for number in range(rounds):
         roll(group, load, set())
-        checks.check(group.levels() == {OLD_LEVEL}, f"roll {number + 1}: all are new, the level is held", group.levels())
-        check_refused(checks, group)
+        checks.check(group.levels() == {group.old_level}, f"roll {number + 1}: all are new, the level is held", group.levels())
+        if group.old_level == OLD_LEVEL:
+            check_refused(checks, group)
         roll(group, load, set(group.all_nodes))
         checks.check(True, f"roll {number + 1}: all are of the old release again")
     group.is_held = False
     some = list(group.all_nodes)
     roll(group, load, set(some[2:]))
     checks.check(
-        group.levels() == {OLD_LEVEL}, "while one member is of the old release the level stays", group.levels()
+        group.levels() == {group.old_level}, "while one member is of the old release the level stays", group.levels()
     )
     roll(group, load, set())
     e2e.await_that("the level to be raised", 30, lambda: group.levels() == {NEW_LEVEL})

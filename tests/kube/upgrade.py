@@ -23,7 +23,7 @@ NAMESPACE = "upgrade"
 EARLIER = "raftmq:earlier"
 
 # The feature level to which this release raises a group.
-LEVEL = 3
+LEVEL = 4
 
 # Timeout of a roll. Unit: seconds.
 ROLL_TIMEOUT = 240

@@ -48,7 +48,7 @@ pub(crate) async fn change(
     }
     let request = RemotingCommand::request(CHANGE_MEMBERS).with_body(body::encode(&change));
     let deadline = Instant::now() + ANSWER_TIMEOUT;
-    let request = forwarding::stamped(&request, caller, broker.node.machine.level());
+    let request = forwarding::stamped(&request, (&caller.identity, &caller.listener), broker.node.machine.level());
     let peer = (caller.address, &*request);
     match broker.consensus().ask_member(leader, peer, deadline).await {
         Ok(Some(answer)) if ResponseCode(answer.code) == ResponseCode::SUCCESS => Ok(()),

@@ -3,15 +3,21 @@
 use futures::future::BoxFuture;
 use raftmq_config::Properties;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_service::settings::SettingsPeers;
+use raftmq_service::{
+    access::{Identity, Listener},
+    settings::SettingsPeers,
+};
 use tokio::time::Instant;
 
 use super::PeerClient;
+use crate::forwarding::stamped;
 
 impl SettingsPeers for PeerClient {
     fn leader_config(&self, deadline: Instant) -> BoxFuture<'_, Option<Properties>> {
         Box::pin(async move {
             let command = RemotingCommand::request(RequestCode::GET_BROKER_CONFIG);
+            let level = self.consensus.status().borrow().feature_level;
+            let command = stamped(&command, (&Identity::Member, &Listener::Raft), level);
             let asked = self.consensus.forward(self.address, &command, deadline);
             let answer = asked.await.ok()??;
             if answer.code != ResponseCode::SUCCESS.0 {

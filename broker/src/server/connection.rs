@@ -163,6 +163,9 @@ impl Connection {
 
     /// Queues the response to a request with this code, with addresses that the client can reach.
     pub(super) fn answer(&self, code: RequestCode, response: &RemotingCommand) {
+        if let Some(refusal) = self.farewell.instead_of(code, response) {
+            return self.send(&refusal);
+        }
         let origin = self.origin.as_ref();
         match origin.and_then(|origin| origin.readdressed(code, response)) {
             Some(readdressed) => self.send(&readdressed),
@@ -322,13 +325,17 @@ pub(crate) async fn serve<P: Future<Output = ()>>(
     let mut intake = Intake::new(reader, account);
     let mut write = pin!(write(&connection, writer));
     let parting = parting(Arc::clone(&connection));
+    let stopped = async {
+        // A dropped sender means the same as a stop.
+        let _ = stopping.wait_for(|stop| *stop).await;
+        connection.farewell.before_stop().await;
+    };
     let mut has_parted = false;
     let ended = tokio::select! {
         biased;
         result = read(&connection, &mut intake, dispatch, refused) => Some(result),
         result = &mut write => Some(result),
-        // A dropped sender means the same as a stop.
-        _ = stopping.wait_for(|stop| *stop) => None,
+        () = stopped => None,
         // Polled after the reader, so that no request that has arrived is lost.
         () = parting => {
             has_parted = true;

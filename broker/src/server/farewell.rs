@@ -5,6 +5,10 @@
 //! clients do not know this response. For them, all responses are held back for a moment. Once every request
 //! has one, no client thread can send another, and the responses are written together with the end of the
 //! connection.
+//!
+//! Go consumers pull again the moment they have a result, and do not notice that the connection has ended with that
+//! pull unanswered: they wait 30 s for it, and then pause for 3 s. So their last pulls are refused, also when the broker
+//! stops. That leaves only the pause, after which they connect again.
 
 use std::{
     sync::{
@@ -51,6 +55,8 @@ pub(super) struct Farewell {
     holds: AtomicBool,
     /// The client understands `GO_AWAY`.
     understands: AtomicBool,
+    /// The client is a Go consumer.
+    pulls_blindly: AtomicBool,
     /// Number of requests answered with `GO_AWAY`.
     sent_away: AtomicUsize,
     /// The connection was relayed by a port keeper.
@@ -70,6 +76,9 @@ impl Farewell {
             let response = RemotingCommand::response_to(command, ResponseCode::GO_AWAY);
             return Some(response.with_remark("another broker leads: connect again"));
         }
+        if command.language == LanguageCode::GO && command.code == RequestCode::PULL_MESSAGE.0 {
+            self.pulls_blindly.store(true, Ordering::Relaxed);
+        }
         if RequestCode(command.code) == RequestCode::HEART_BEAT {
             let mut heartbeat = self
                 .heartbeat
@@ -78,6 +87,30 @@ impl Farewell {
             *heartbeat = Some(Instant::now());
         }
         None
+    }
+
+    /// Returns the refusal that replaces a response after which the client would send into the ending connection.
+    pub(super) fn instead_of(
+        &self,
+        code: RequestCode,
+        response: &RemotingCommand,
+    ) -> Option<RemotingCommand> {
+        let is_last_pull = code == RequestCode::PULL_MESSAGE
+            && self.pulls_blindly.load(Ordering::Relaxed)
+            && self.is_begun();
+        // The news of a reset is told only once, and the client pauses after it anyway.
+        (is_last_pull && response.code != ResponseCode::PULL_OFFSET_MOVED.0).then(|| {
+            RemotingCommand::response_to(response, ResponseCode::SERVICE_NOT_AVAILABLE)
+                .with_remark("this connection ends: connect again")
+        })
+    }
+
+    /// Returns when a stopping broker may stop reading: a pull that is on its way must still get its refusal.
+    pub(super) async fn before_stop(&self) {
+        if self.pulls_blindly.load(Ordering::Relaxed) {
+            self.begin(true);
+            sleep(HOLD_MAX).await;
+        }
     }
 
     /// Records that the connection was relayed by a port keeper.

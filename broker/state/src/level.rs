@@ -6,6 +6,7 @@
 //! | 1 | commands 1-14, checkpoint version 1 |
 //! | 2 | commands 15-21 (transactions, timers), checkpoint version 2 |
 //! | 3 | commands 22-25 (popped messages), half messages that were given up, checkpoint version 3 |
+//! | 4 | key-values `subscription` and `offset-epochs`; between members, callers and offsets that a slave has held |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -27,7 +28,7 @@ use crate::output::Reject;
 pub const LEVEL_MIN: u8 = 1;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 3;
+pub const LEVEL_MAX: u8 = 4;
 
 impl Tag {
     /// The level that this command belongs to.

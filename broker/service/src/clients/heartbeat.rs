@@ -8,11 +8,13 @@ use raftmq_remoting::{
     body::{ConsumerData, HeartbeatData, SubscriptionData},
     name,
 };
-use tokio::time::Instant;
+use raftmq_state::Command;
+use tokio::time::{Instant, timeout};
 
 use super::{
     ClientService,
     session::{self, Client},
+    subscriptions,
 };
 use crate::{
     access::{Action, Authorized, Operation, Permission},
@@ -23,6 +25,8 @@ use crate::{
 
 /// How long a replica waits for the leader to create the groups of a heartbeat.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a heartbeat waits for its subscriptions to be stored. Its client has other brokers to tell.
+const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Registers a client and its groups.
 #[derive(Debug)]
@@ -75,19 +79,21 @@ impl Operation for CheckSubscription<'_> {
 }
 
 impl ClientService {
-    /// Only the leader creates groups. If one is missing on a replica, `forward` sends it the same call, and returns
-    /// whether it has answered by the given deadline.
+    /// Only the leader creates groups and stores subscriptions. If a replica needs that, `forward` sends the leader the
+    /// same call, and returns whether it has answered by the given deadline.
     pub async fn heartbeat<'f>(
         &self,
         request: Authorized<'_, Heartbeat<'_>>,
         context: &Context,
-        forward: impl FnOnce(Instant) -> BoxFuture<'f, bool>,
+        forward: impl Fn(Instant) -> BoxFuture<'f, bool>,
     ) -> Result<(), Error> {
         let data = request.data;
         session::check_names(data).map_err(|text| Error::new(Cause::InvalidArgument, text))?;
-        // A heartbeat forwarded by a replica only creates groups: the replica keeps the session.
+        // The replica that has forwarded a heartbeat keeps the session.
         let Some(channel) = &context.channel else {
             self.create_groups(&self.groups_to_create(data)).await;
+            let changes = subscriptions::changes(&self.node, &self.sessions, data);
+            self.store(changes).await;
             return Ok(());
         };
         let bytes = session::bytes_of(data, request.encoded_bytes);
@@ -118,7 +124,21 @@ impl ClientService {
             // The channel closed meanwhile, and its sessions may have been dropped before this one was added.
             self.channel_closed(channel.id());
         }
+        let changes = subscriptions::changes(&self.node, &self.sessions, data);
+        if self.node.is_serving() {
+            self.store(changes).await;
+        } else if missing.is_empty() && !changes.is_empty() && !self.node.has_lost_master() {
+            // If this fails, the next heartbeat tries again.
+            forward(Instant::now() + STORE_TIMEOUT).await;
+        }
         Ok(())
+    }
+
+    async fn store(&self, changes: Vec<Command>) {
+        let stored = subscriptions::store(&self.node, changes);
+        if let Ok(Err(error)) = timeout(STORE_TIMEOUT, stored).await {
+            tracing::debug!(%error, "failed to store a subscription; the next heartbeat tries again");
+        }
     }
 
     pub fn unregister(&self, request: Authorized<'_, UnregisterClient<'_>>, context: &Context) {

@@ -4,6 +4,7 @@ mod heartbeat;
 mod inspect;
 mod members;
 pub mod session;
+pub(crate) mod subscriptions;
 
 use std::{sync::Arc, time::Duration};
 

@@ -8,6 +8,7 @@ use raftmq_state::{Command, State};
 use super::{MetadataService, system::refuse_system_topic};
 use crate::{
     access::{Action, Authorized, Operation, Permission},
+    clients::subscriptions,
     error::{Cause, Error},
     node::Node,
     pop::forget_request_modes,
@@ -92,6 +93,7 @@ impl MetadataService {
         for topic in doomed {
             node.propose(Command::DeleteTopic { topic }).await?;
         }
+        subscriptions::forget(node, topic).await?;
         forget_request_modes(node, topic).await
     }
 
@@ -120,6 +122,7 @@ impl MetadataService {
         if is_own {
             node.propose(Command::DeleteTopic { topic: retry }).await?;
         }
+        subscriptions::forget(node, group).await?;
         forget_request_modes(node, group).await
     }
 }

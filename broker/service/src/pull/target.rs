@@ -13,6 +13,7 @@ use super::{FilterSource, Pull, PullParts};
 use crate::{
     access::Authorized,
     catalog::find_or_create_group,
+    clients::subscriptions,
     error::{Cause, Error},
     filter::Filter,
     node::Node,
@@ -129,7 +130,10 @@ impl Target {
 fn subscription(parts: &PullParts, pull: &Pull<'_>, version: i64) -> Option<SubscriptionData> {
     let is_current = |known: &SubscriptionData| known.sub_version >= version;
     let heard = parts.sessions.subscription(pull.group, pull.topic);
-    heard.filter(is_current)
+    heard.filter(is_current).or_else(|| {
+        let state = parts.node.machine.state();
+        subscriptions::stored(&state, pull.group, pull.topic).filter(is_current)
+    })
 }
 
 fn of_expression(

@@ -1,0 +1,171 @@
+//! Keeps the filter of each consumer group in the log. A new leader or a restarted broker then filters at once,
+//! although the next heartbeat may be 30 s away.
+//!
+//! A heartbeat that changes a subscription is answered after the change is applied. One that cannot be stored is
+//! removed, because an outdated filter would skip messages; its pulls then wait for a heartbeat.
+
+use futures::future::join_all;
+use raftmq_remoting::{
+    body::{HeartbeatData, SubscriptionData},
+    name,
+    tags::{TagExpression, tags_code},
+};
+use raftmq_state::{Command, State, limits::KEY_VALUES_MAX};
+
+use super::session::Sessions;
+use crate::{error::Error, node::Node};
+
+/// Feature level from which subscriptions are stored. An older leader would not keep them up to date.
+const LEVEL: u8 = 4;
+/// Namespace in the key-value table. A key is `GROUP@TOPIC`, and a value `VERSION TYPE EXPRESSION`.
+const NAMESPACE: &str = "subscription";
+/// Most stored subscriptions. The table has other users.
+const STORED_MAX: usize = KEY_VALUES_MAX / 4;
+/// Longest value. Unit: bytes.
+const VALUE_BYTES_MAX: usize = 2048;
+/// Most changes for one heartbeat. The next one makes the others.
+const CHANGES_MAX: usize = 256;
+
+/// Returns the stored subscription of a group to a topic.
+pub(crate) fn stored(state: &State, group: &str, topic: &str) -> Option<SubscriptionData> {
+    let value = state
+        .key_values
+        .get(NAMESPACE, &format!("{group}@{topic}"))?;
+    let (sub_version, kind, text) = parse(value)?;
+    let mut code_set = Vec::new();
+    if kind != "SQL92" {
+        let tags = TagExpression::parse(text).ok()?;
+        let codes = tags.tags().iter().map(|tag| tags_code(Some(tag)));
+        code_set.extend(codes.filter_map(|code| i32::try_from(code).ok()));
+    }
+    Some(SubscriptionData {
+        topic: topic.to_owned(),
+        expression_type: kind.to_owned(),
+        sub_string: text.to_owned(),
+        sub_version,
+        code_set,
+        ..SubscriptionData::default()
+    })
+}
+
+fn parse(value: &str) -> Option<(i64, &str, &str)> {
+    let (version, filter) = value.split_once(' ')?;
+    let (kind, text) = filter.split_once(' ')?;
+    Some((version.parse().ok()?, kind, text))
+}
+
+/// Returns the commands that bring the log up to date with a heartbeat.
+pub(super) fn changes(node: &Node, sessions: &Sessions, data: &HeartbeatData) -> Vec<Command> {
+    let mut commands = Vec::new();
+    if node.machine.level() < LEVEL {
+        return commands;
+    }
+    let mut room = None;
+    for consumer in &data.consumer_data_set {
+        let group = consumer.group_name.as_str();
+        for said in &consumer.subscription_data_set {
+            let topic = said.topic.as_str();
+            if commands.len() >= CHANGES_MAX || name::group_of_retry_topic(topic) == Some(group) {
+                continue;
+            }
+            // Among the connected members, the newest version wins.
+            let heard = sessions.subscription(group, topic);
+            let newer = heard.filter(|heard| heard.sub_version > said.sub_version);
+            let state = node.machine.state();
+            if state.group(group).is_none() || state.topic(topic).is_none() {
+                continue;
+            }
+            let key = format!("{group}@{topic}");
+            let known = state.key_values.get(NAMESPACE, &key);
+            if known.is_none() {
+                let count = || state.key_values.iter(NAMESPACE).count();
+                match room.get_or_insert_with(|| STORED_MAX.saturating_sub(count())) {
+                    0 => continue,
+                    room => *room -= 1,
+                }
+            }
+            commands.extend(change(key, known, newer.as_ref().unwrap_or(said)));
+        }
+    }
+    commands
+}
+
+/// Another filter replaces the stored one whatever its version: clients count versions by different clocks.
+fn change(key: String, known: Option<&str>, wanted: &SubscriptionData) -> Option<Command> {
+    let (kind, text) = (&*wanted.expression_type, &*wanted.sub_string);
+    if let Some((version, known_kind, known_text)) = known.and_then(parse)
+        && (known_kind, known_text) == (kind, text)
+        && version >= wanted.sub_version
+    {
+        return None;
+    }
+    let namespace = NAMESPACE.to_owned();
+    let value = format!("{} {kind} {text}", wanted.sub_version);
+    if value.len() > VALUE_BYTES_MAX || !matches!(kind, "" | "TAG" | "SQL92") {
+        return known.map(|_| Command::DeleteKv { namespace, key });
+    }
+    Some(Command::PutKv {
+        namespace,
+        key,
+        value,
+    })
+}
+
+/// Proposes commands together, so that they share a log entry.
+pub(super) async fn store(node: &Node, commands: Vec<Command>) -> Result<(), Error> {
+    let results = join_all(commands.into_iter().map(|command| node.propose(command))).await;
+    results.into_iter().try_for_each(|result| result.map(drop))
+}
+
+/// Removes the subscriptions of a group, or to a topic, that had this name and was deleted.
+pub(crate) async fn forget(node: &Node, deleted: &str) -> Result<(), Error> {
+    let commands = {
+        let state = node.machine.state();
+        let is_gone = |(group, topic): (&str, &str)| {
+            (group == deleted && state.group(group).is_none())
+                || (topic == deleted && state.topic(topic).is_none())
+        };
+        let keys = state.key_values.iter(NAMESPACE).map(|(key, _)| key);
+        let gone = keys.filter(|key| key.split_once('@').is_some_and(is_gone));
+        let delete = |key: &str| Command::DeleteKv {
+            namespace: NAMESPACE.to_owned(),
+            key: key.to_owned(),
+        };
+        gone.map(delete).collect()
+    };
+    store(node, commands).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(known: Option<&str>, sub_version: i64, text: &str) -> Option<String> {
+        let wanted = SubscriptionData {
+            sub_version,
+            sub_string: text.to_owned(),
+            ..SubscriptionData::default()
+        };
+        change("g@T".to_owned(), known, &wanted).map(|command| match command {
+            Command::PutKv { value, .. } => value,
+            _ => "removed".to_owned(),
+        })
+    }
+
+    #[test]
+    fn only_a_new_filter_or_a_later_version_costs_a_log_entry() {
+        let known = Some("5 TAG A || B");
+        assert_eq!(after(None, 5, "A || B").as_deref(), known);
+        assert_eq!(after(known, 5, "A || B"), None);
+        assert_eq!(after(known, 4, "A || B"), None);
+        assert_eq!(after(known, 6, "A || B").unwrap(), "6 TAG A || B");
+        assert_eq!(after(known, 1, "C").unwrap(), "1 TAG C");
+    }
+
+    #[test]
+    fn a_filter_that_is_too_long_to_store_leaves_no_older_one_behind() {
+        let long = "A".repeat(VALUE_BYTES_MAX);
+        assert_eq!(after(Some("5 TAG B"), 6, &long).unwrap(), "removed");
+        assert_eq!(after(None, 6, &long), None);
+    }
+}
