@@ -147,6 +147,7 @@ impl From<Error> for Refusal {
             Cause::ShuttingDown => ResponseCode::SERVICE_NOT_AVAILABLE,
             Cause::DiskFull => ResponseCode::SERVICE_NOT_AVAILABLE,
             Cause::NoRoomForMessages => ResponseCode::SERVICE_NOT_AVAILABLE,
+            Cause::ReadOnly => ResponseCode::SERVICE_NOT_AVAILABLE,
             Cause::Overloaded => ResponseCode::SYSTEM_BUSY,
             Cause::HandingOver => ResponseCode::SYSTEM_BUSY,
             Cause::ChangeInProgress => ResponseCode::SYSTEM_BUSY,

@@ -52,6 +52,8 @@ impl BrokerConfig {
         report.clamp("transactionCheckMax", checks, 1..=100_000);
         let probability = &mut self.pops.from_retry_probability;
         report.clamp("popFromRetryProbability", probability, 0..=100);
+        let probability = &mut self.pops.priority_retry_probability;
+        report.clamp("popFromRetryProbabilityForPriority", probability, 0..=100);
         let delay = &mut self.timers.max_delay_sec;
         report.clamp("timerMaxDelaySec", delay, 1..=31_622_400);
         let window = &mut self.timers.roll_window_sec;

@@ -90,6 +90,18 @@ pub struct BrokerConfig {
     pub max_transfer_bytes_on_message_in_memory: u32,
     /// `notifyConsumerIdsChangedEnable`.
     pub notify_consumer_ids_changed_enable: bool,
+    /// `clusterTopicEnable`: clients may use the topic that is named after the cluster.
+    pub cluster_topic_enable: bool,
+    /// `brokerTopicEnable`: clients may use the topic that is named after the broker.
+    pub broker_topic_enable: bool,
+    /// `clearRetryTopicWhenDeleteTopic`: the retry topics of pop consumers are deleted with their topic.
+    pub clear_retry_topics: bool,
+    /// `storeReplyMessageEnable`: a reply is stored, besides being pushed to its requester.
+    pub store_replies: bool,
+    /// `litePullMessageEnable`: serves lite pull consumers; only those of RocketMQ 5 can be told apart.
+    pub lite_pull_enable: bool,
+    /// `serverLoadBalancerEnable`: consumers that ask the broker for queues get a share; otherwise all.
+    pub server_load_balancer: bool,
     /// `configBlackList`: keys that the admin protocol may not change.
     pub config_black_list: Vec<String>,
     /// `httpPort` (own key): metrics, probes, status and the admin service. 0 = none. Not set: 5557,
@@ -249,6 +261,12 @@ impl BrokerConfig {
             max_transfer_count_on_message_in_memory: 32,
             max_transfer_bytes_on_message_in_memory: 256 << 10,
             notify_consumer_ids_changed_enable: true,
+            cluster_topic_enable: true,
+            broker_topic_enable: true,
+            clear_retry_topics: true,
+            store_replies: true,
+            lite_pull_enable: true,
+            server_load_balancer: true,
             config_black_list: vec!["configBlackList".to_owned(), "brokerConfigPath".to_owned()],
             http_port: None,
             http_bind_address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),

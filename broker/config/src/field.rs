@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use super::peers::RaftPeer;
-use super::{BrokerRole, ExternalListener, FlushDiskType, GroupFormation};
+use super::{BrokerRole, ConsumeMode, ExternalListener, FlushDiskType, GroupFormation};
 
 /// A configuration value that has a text form.
 pub(super) trait Field {
@@ -33,6 +33,17 @@ macro_rules! number_field {
 }
 
 number_field!(u8, u16, u32, u64);
+
+impl Field for i32 {
+    fn set(&mut self, text: &str) -> Result<(), String> {
+        *self = text.parse().map_err(|_| "a number".to_owned())?;
+        Ok(())
+    }
+
+    fn show(&self) -> String {
+        self.to_string()
+    }
+}
 
 impl Field for bool {
     fn set(&mut self, text: &str) -> Result<(), String> {
@@ -112,6 +123,25 @@ impl Field for FlushDiskType {
         match self {
             Self::SyncFlush => "SYNC_FLUSH",
             Self::AsyncFlush => "ASYNC_FLUSH",
+        }
+        .to_owned()
+    }
+}
+
+impl Field for ConsumeMode {
+    fn set(&mut self, text: &str) -> Result<(), String> {
+        *self = match text {
+            "PULL" => Self::Pull,
+            "POP" => Self::Pop,
+            _ => return Err("PULL or POP".to_owned()),
+        };
+        Ok(())
+    }
+
+    fn show(&self) -> String {
+        match self {
+            Self::Pull => "PULL",
+            Self::Pop => "POP",
         }
         .to_owned()
     }

@@ -45,7 +45,7 @@ pub use peers::{GroupFormation, RaftConfig, RaftPeer};
 pub use ports::{ClientAddresses, ClientPort, ExternalListener, LeaderPort};
 pub use properties::{Entry, Properties};
 pub use source::Source;
-pub use waiting::{PopConfig, TimerConfig, TransactionConfig};
+pub use waiting::{ConsumeMode, PopConfig, TimerConfig, TransactionConfig};
 
 /// A remark on a configuration file that does not keep the process from starting, such as a key
 /// without effect or a repeated key. Displays as `file:line: text`.

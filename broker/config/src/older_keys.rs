@@ -54,7 +54,7 @@ pub(super) const BROKER_OLDER: &[NoEffect] = &[
         commitLogRollingMinimumSize maxCommitJitter",
     },
     NoEffect {
-        why: "the queues of a message are chosen by its producer",
+        why: "set serverLoadBalancerEnable",
         names: "serverLoadBalancerEnabled",
     },
     NoEffect {

@@ -36,6 +36,8 @@ pub struct TimerConfig {
     pub roll_window_sec: u64,
     /// `recallMessageEnable`: producers may recall a timer message.
     pub recall_enable: bool,
+    /// `allowRecallWhenBrokerNotWriteable`: recalls are accepted even if `brokerPermission` forbids writing.
+    pub recall_when_read_only: bool,
 }
 
 impl Default for TimerConfig {
@@ -45,8 +47,18 @@ impl Default for TimerConfig {
             max_delay_sec: 259_200,
             roll_window_sec: 172_800,
             recall_enable: false,
+            recall_when_read_only: true,
         }
     }
+}
+
+/// How consumers fetch messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConsumeMode {
+    /// `PULL`.
+    Pull,
+    /// `POP`.
+    Pop,
 }
 
 /// Pop consumption.
@@ -61,6 +73,14 @@ pub struct PopConfig {
     pub polling_size: u32,
     /// `maxPopPollingSize`: pops that may wait in all.
     pub polling_size_all: u32,
+    /// `defaultMessageRequestMode`: mode of consumers that ask the broker for queues, unless their group has one.
+    pub default_mode: ConsumeMode,
+    /// `defaultPopShareQueueNum`: number of other consumers whose queues such a consumer also pops; below 1: all.
+    pub default_share: i32,
+    /// `popFromRetryProbabilityForPriority`: replaces `popFromRetryProbability` in pops by priority.
+    pub priority_retry_probability: u32,
+    /// `priorityOrderAsc`: a greater number is a higher priority; otherwise 0 is the highest.
+    pub priority_ascending: bool,
 }
 
 impl Default for PopConfig {
@@ -70,6 +90,10 @@ impl Default for PopConfig {
             from_retry_probability: 20,
             polling_size: 1_024,
             polling_size_all: 100_000,
+            default_mode: ConsumeMode::Pull,
+            default_share: -1,
+            priority_retry_probability: 0,
+            priority_ascending: true,
         }
     }
 }

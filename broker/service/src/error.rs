@@ -18,6 +18,8 @@ pub enum Cause {
     DiskFull,
     /// The disk is too full for messages, which are refused earlier than offsets and metadata. Nothing was done.
     NoRoomForMessages,
+    /// The broker is configured to take no changes for now. Nothing was done.
+    ReadOnly,
     /// Memory or a queue is used up. Nothing was done.
     Overloaded,
     /// A member that can answer better is taking over. Nothing was done.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftmq_remoting::{
-    ExtFields, RemotingCommand, ResponseCode,
+    RemotingCommand, RequestCode, ResponseCode,
     sys_flag::{self, PULL_COMMIT_OFFSET, PULL_SUBSCRIPTION, PULL_SUSPEND},
 };
 use raftmq_service::pull::{
@@ -21,7 +21,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const COMMITS_OFFSETS: &str = "commitsOffsets";
 
 pub(super) async fn pull(broker: &Broker, request: &Request) -> Handled {
-    let pull = request.authorize(decode(&request.command.ext_fields)?)?;
+    let pull = request.authorize(decode(&request.command)?)?;
     let leader = Forwarder { broker, request };
     let pulled = broker.pull.pull(pull, &request.context, &leader).await?;
     Ok(match pulled {
@@ -30,7 +30,8 @@ pub(super) async fn pull(broker: &Broker, request: &Request) -> Handled {
     })
 }
 
-fn decode(fields: &ExtFields) -> Result<Pull<'_>, Refusal> {
+fn decode(command: &RemotingCommand) -> Result<Pull<'_>, Refusal> {
+    let fields = &command.ext_fields;
     let messages_max = fields.required_i32("maxMsgNums")?;
     let bytes_max = fields.optional_i32("maxMsgBytes")?.unwrap_or(i32::MAX);
     let flags = fields.required_i32("sysFlag")?;
@@ -56,6 +57,7 @@ fn decode(fields: &ExtFields) -> Result<Pull<'_>, Refusal> {
         wait: has(PULL_SUSPEND).then_some(suspend),
         commit: commit.filter(|_| has(PULL_COMMIT_OFFSET)),
         commits_offsets: fields.contains(COMMITS_OFFSETS),
+        is_lite: RequestCode(command.code) == RequestCode::LITE_PULL_MESSAGE,
     })
 }
 

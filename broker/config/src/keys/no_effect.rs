@@ -58,7 +58,7 @@ pub(super) const BROKER_NO_EFFECT: &[NoEffect] = &[
         endTransactionPoolQueueCapacity adminBrokerThreadPoolQueueCapacity
         loadBalanceThreadPoolQueueCapacity enableFastChannelEventProcess asyncSendEnable
         transactionCheckRocksdbCoreThreads transactionCheckRocksdbMaxThreads
-        transactionCheckRocksdbQueueCapacity litePullMessageEnable" },
+        transactionCheckRocksdbQueueCapacity" },
     NoEffect { why: "waiting requests are limited by their size, not by their time in a queue",
         names: "brokerFastFailureEnable waitTimeMillsInSendQueue waitTimeMillsInPullQueue
         waitTimeMillsInLitePullQueue waitTimeMillsInHeartbeatQueue waitTimeMillsInTransactionQueue
@@ -154,8 +154,7 @@ pub(super) const BROKER_NO_EFFECT: &[NoEffect] = &[
         timerRocksDBRollIntervalHours timerRocksDBRollMaxTps timerRocksDBRollRangeHours
         timerRocksDBStopScan timerRocksDBTimeExpiredMaxTps appendTopicForTimerDeleteKey
         enableScheduleAsyncDeliver scheduleAsyncDeliverMaxPendingLimit
-        scheduleAsyncDeliverMaxResendNum2Blocked
-        allowRecallWhenBrokerNotWriteable" },
+        scheduleAsyncDeliverMaxResendNum2Blocked" },
     NoEffect { why: "the outcome of a transaction is part of the replicated state, not a message",
         names: "transactionOpBatchInterval transactionOpMsgMaxSize" },
     NoEffect { why: "light queues (LMQ) are not available in this version",
@@ -177,13 +176,11 @@ pub(super) const BROKER_NO_EFFECT: &[NoEffect] = &[
         popCkOffsetMaxQueueSize enablePopBatchAck popLongPollingForceNotifyInterval
         enableNotifyAfterPopOrderLockRelease enableNotifyBeforePopCalculateLag
         enablePopMessageThreshold popInflightMessageThreshold initPopOffsetByCheckMsgInMem
-        popFromRetryProbabilityForPriority popReviveConcurrency
+        popReviveConcurrency
         popReviveMaxAttemptTimes popReviveMaxReturnSizePerRead popReviveSkipIfGroupAbsent
         popResponseReturnActualRetryTopic retrieveMessageFromPopRetryTopicV1
         enableSkipLongAwaitingAck skipWhenCKRePutReachMaxTimes appendAckAsync appendCkAsync
-        useMessageFilterForNotification maxMessageFilterNumForNotification priorityOrderAsc" },
-    NoEffect { why: "a group pulls unless it is set to pop with mqadmin setConsumeMode",
-        names: "defaultPopShareQueueNum defaultMessageRequestMode serverLoadBalancerEnable" },
+        useMessageFilterForNotification maxMessageFilterNumForNotification" },
     NoEffect { why: "lite topics are not available in this version",
         names: "enableLiteEventMode enableLitePopLog liteEventCheckInterval
         liteEventFullDispatchDelayTime liteEventFullDispatchDelayTimeForWildcardGroup
@@ -196,9 +193,6 @@ pub(super) const BROKER_NO_EFFECT: &[NoEffect] = &[
     NoEffect { why: "reads are bounded by bytes in flight", names: "coldDataFlowControlEnable
         coldDataScanEnable coldCtrStrategyEnable usePIDColdCtrStrategy cgColdReadThreshold
         globalColdReadThreshold consumerFallbehindThreshold disableConsumeIfConsumerReadSlowly" },
-    NoEffect { why: "the topics named after the cluster and the broker always exist",
-        names: "clusterTopicEnable brokerTopicEnable" },
-    NoEffect { why: "a reply is always stored as well", names: "storeReplyMessageEnable" },
     NoEffect { why: "subscriptions come from the heartbeats of consumers",
         names: "useStaticSubscription" },
     NoEffect { why: "pull consumers are always served", names: "rejectPullConsumerEnable" },
@@ -210,7 +204,6 @@ pub(super) const BROKER_NO_EFFECT: &[NoEffect] = &[
     NoEffect { why: "system groups need not be created", names: "enableCreateSysGroup" },
     NoEffect { why: "system topics are always protected from changes",
         names: "validateSystemTopicWhenUpdateTopic" },
-    NoEffect { why: "pop retry topics are always deleted with their topic", names: "clearRetryTopicWhenDeleteTopic" },
     NoEffect { why: "a topic accepts every supported message type",
         names: "enableMixedMessageType" },
     NoEffect { why: "broadcasting consumers store their offsets themselves",

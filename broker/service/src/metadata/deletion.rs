@@ -86,10 +86,11 @@ impl MetadataService {
         let node = &self.node;
         // Otherwise pending commits would apply to the next topic of this name.
         self.commits.flush(node).await;
-        let doomed: Vec<String> = {
-            let retries = retry_topics_of(&node.machine.state(), topic);
-            retries.into_iter().chain([topic.to_owned()]).collect()
-        };
+        let mut doomed = Vec::new();
+        if node.config().clear_retry_topics {
+            doomed = retry_topics_of(&node.machine.state(), topic);
+        }
+        doomed.push(topic.to_owned());
         for topic in doomed {
             node.propose(Command::DeleteTopic { topic }).await?;
         }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use raftmq_config::BrokerConfig;
 use raftmq_remoting::{
     body::{PERM_INHERIT, TopicConfig},
     name,
@@ -76,7 +77,8 @@ impl MetadataService {
 async fn create_system_topics(node: &Node) {
     while node.is_serving() {
         let wanted = system_topic_configs(node);
-        let missing = missing(&node.machine.state(), wanted);
+        let mut missing = missing(&node.machine.state(), wanted);
+        missing.extend(switched(&node.machine.state(), &node.config()));
         // Proposed together to share a log entry.
         let proposals = missing.into_iter();
         let proposals = proposals.map(|command| node.propose(command));
@@ -117,6 +119,33 @@ pub(super) fn missing(state: &State, wanted: Vec<TopicConfig>) -> Vec<Command> {
         .collect()
 }
 
+/// Returns the commands that open or close the existing topics named after the cluster and the broker.
+fn switched(state: &State, config: &BrokerConfig) -> Vec<Command> {
+    let switch = |name: &String| {
+        let (present, perm) = (&state.topic(name)?.config, own_perm(config, name));
+        // With any other permission, a user has created the topic before the broker got this name.
+        let is_own = matches!(present.perm, PERM_ALL | PERM_INHERIT);
+        (is_own && present.perm != perm).then(|| Command::PutTopic {
+            config: TopicConfig {
+                perm,
+                ..present.clone()
+            },
+            only_if_absent: false,
+        })
+    };
+    let names = [&config.cluster_name, &config.broker_name];
+    names.into_iter().filter_map(switch).collect()
+}
+
+/// Returns the permission of the topic that is named after the cluster or the broker.
+fn own_perm(config: &BrokerConfig, topic: &str) -> i32 {
+    let is_enabled = match topic == config.broker_name {
+        true => config.broker_topic_enable,
+        false => config.cluster_topic_enable,
+    };
+    if is_enabled { PERM_ALL } else { PERM_INHERIT }
+}
+
 /// Returns the system topics of this broker, with RocketMQ's queue counts and permissions.
 fn system_topic_configs(node: &Node) -> Vec<TopicConfig> {
     let config = node.config();
@@ -126,14 +155,12 @@ fn system_topic_configs(node: &Node) -> Vec<TopicConfig> {
     let mut rows = vec![
         row(name::SELF_TEST_TOPIC, 1),
         row(name::BENCHMARK_TOPIC, 1024),
-        TopicConfig {
-            perm: PERM_ALL,
-            ..row(cluster, 16)
-        },
-        TopicConfig {
-            perm: PERM_ALL,
-            ..row(&config.broker_name, 1)
-        },
+        TopicConfig::new(cluster, 16, own_perm(&config, cluster)),
+        TopicConfig::new(
+            &config.broker_name,
+            1,
+            own_perm(&config, &config.broker_name),
+        ),
         row(name::OFFSET_MOVED_EVENT, 1),
         row(
             name::SCHEDULE_TOPIC,

@@ -50,13 +50,13 @@ impl PopService {
         request: Authorized<'_, QueryAssignment<'_>>,
     ) -> Result<Option<Assignment>, Error> {
         let (parts, client) = (&self.parts, request.client_id);
-        let mode = mode_of(&parts.node.machine.state(), request.topic, request.group);
+        let mode = mode_of(&parts.node, request.topic, request.group);
         // While no name server responds, the consumer keeps its queues, as in RocketMQ.
         let queues = queues_of(parts, request.topic).await.unwrap_or_default();
         let members = parts.clients.consumers_of(request.group).await;
         let own = if queues.is_empty() {
             None
-        } else if request.is_broadcast {
+        } else if request.is_broadcast || !parts.node.config().server_load_balancer {
             Some(queues)
         } else if !members.iter().any(|member| member == client) {
             // Its heartbeat has not arrived yet, for example after a failover.

@@ -1,5 +1,6 @@
 //! Whether a group pops or pulls a topic. The modes are stored in the replicated key-value table.
 
+use raftmq_config::ConsumeMode;
 use raftmq_remoting::{
     body::{self, MessageRequestMode},
     name,
@@ -101,11 +102,22 @@ impl PopService {
     }
 }
 
-pub(super) fn mode_of(state: &State, topic: &str, group: &str) -> RequestMode {
-    let stored = state.key_values.get(MODES, &key_of(topic, group));
-    match stored.and_then(decoded) {
+/// Returns the mode that was set, or else the configured one. Retry topics are always pulled, and so is everything
+/// while the feature level has no pops.
+pub(super) fn mode_of(node: &Node, topic: &str, group: &str) -> RequestMode {
+    let stored = {
+        let state = node.machine.state();
+        let text = state.key_values.get(MODES, &key_of(topic, group));
+        text.and_then(decoded)
+    };
+    let pops = node.config().pops;
+    let can_pop = || !name::is_retry_topic(topic) && check_level(node).is_ok();
+    match stored {
         Some(stored) if stored.mode == POP => RequestMode::Pop {
             others: stored.pop_share_queue_num,
+        },
+        None if pops.default_mode == ConsumeMode::Pop && can_pop() => RequestMode::Pop {
+            others: pops.default_share,
         },
         _ => RequestMode::Pull,
     }

@@ -43,6 +43,7 @@ fn is_by_priority(state: &State, queues: Queues<'_>, is_ordered: bool, chance: u
 /// retry topics. These come first now and then, so that a busy topic does not starve them.
 pub(super) fn sources(node: &Node, queues: Queues<'_>, is_ordered: bool) -> Vec<Source> {
     let chance = random_number();
+    let pops = node.config().pops;
     let state = node.machine.state();
     let of_topic = |kind: PopSource| {
         let topic = kind.topic(queues.topic, queues.group);
@@ -64,7 +65,11 @@ pub(super) fn sources(node: &Node, queues: Queues<'_>, is_ordered: bool) -> Vec<
     match queues.queue_id {
         Some(queue_id) => own.retain(|source| source.queue_id == queue_id),
         None if own.is_empty() => {}
-        None if is_by_priority => own.reverse(),
+        None if is_by_priority => {
+            if pops.priority_ascending {
+                own.reverse();
+            }
+        }
         None => {
             let first = chance / 100 % own.len() as u64;
             own.rotate_left(usize::try_from(first).unwrap_or(0));
@@ -75,8 +80,11 @@ pub(super) fn sources(node: &Node, queues: Queues<'_>, is_ordered: bool) -> Vec<
     }
     let mut retries = of_topic(PopSource::RetryV1);
     retries.extend(of_topic(PopSource::RetryV2));
-    let are_retries_first = chance % 100 < u64::from(node.config().pops.from_retry_probability);
-    if are_retries_first && !is_by_priority {
+    let retries_first = match is_by_priority {
+        true => pops.priority_retry_probability,
+        false => pops.from_retry_probability,
+    };
+    if chance % 100 < u64::from(retries_first) {
         retries.extend(own);
         retries
     } else {

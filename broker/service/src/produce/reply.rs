@@ -1,5 +1,5 @@
-//! Replies of the request-reply pattern. A reply is pushed to the client waiting for it and also stored, as in
-//! RocketMQ.
+//! Replies of the request-reply pattern. A reply is pushed to the client waiting for it and by default also stored,
+//! as in RocketMQ.
 //!
 //! Producers send heartbeats to the leader they know and stay there for a while after a leader change. A leader that
 //! does not know the requester therefore asks the other members to push the reply.
@@ -68,6 +68,9 @@ impl ProduceService {
         // Clients with a namespace have their own reply topic.
         let prepared = self.prepare_with_topics(&request.message, peer).await?;
         let pushed = self.push(request.into_inner(), peer).await;
+        if !self.node.config().store_replies {
+            return pushed.map(|()| None);
+        }
         let outcome = self.node.proposer.propose_entry(prepared.command).await;
         let sent = self.complete(prepared.summary, outcome).ok();
         if sent.is_none() {

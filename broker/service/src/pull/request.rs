@@ -25,6 +25,8 @@ pub struct Pull<'a> {
     pub commit: Option<u64>,
     /// A forwarding member says that the consumer commits its offsets to the broker.
     pub commits_offsets: bool,
+    /// Whether it comes from a lite pull consumer.
+    pub is_lite: bool,
 }
 
 impl Operation for Pull<'_> {

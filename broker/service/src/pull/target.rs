@@ -68,6 +68,12 @@ impl Target {
             let ip = &node.config().addresses.broker_ip1;
             return forbidden(format!("the broker[{ip}] pulling message is forbidden"));
         }
+        if pull.is_lite && !node.config().lite_pull_enable {
+            let ip = &node.config().addresses.broker_ip1;
+            return forbidden(format!(
+                "the broker[{ip}] for lite pull consumer is forbidden"
+            ));
+        }
         let (known, topic) = {
             let state = node.machine.state();
             let known = state.group(pull.group).cloned();

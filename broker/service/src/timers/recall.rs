@@ -2,6 +2,7 @@
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE};
 use raftmq_remoting::{
+    body::PERM_WRITE,
     message::MessageRecord,
     name::{self, TIMER_TOPIC},
     properties::{
@@ -45,6 +46,10 @@ impl TimerService {
         if !node.config().timers.recall_enable {
             let text = "recall failed, operation is forbidden";
             return Err(Error::new(Cause::Forbidden, text));
+        }
+        if node.broker_perm() & PERM_WRITE == 0 && !node.config().timers.recall_when_read_only {
+            let text = "recall failed, broker service not available";
+            return Err(Error::new(Cause::ReadOnly, text));
         }
         let RecallMessage { topic, handle } = *request;
         if node.machine.state().topic(topic).is_none() {
