@@ -8,6 +8,7 @@ mod ports;
 mod registration;
 mod repair_at_start;
 mod role;
+mod send_only;
 mod stop;
 mod store;
 mod survivor;

@@ -143,10 +143,10 @@ def run(checks):
 
 
 def send_through_followers(cluster):
-    """Restarts each node with sendThroughFollowers=true, which `raftmq local` cannot set."""
+    """Restarts each node with sendThroughFollowers=true for all topics, which `raftmq local` cannot set."""
     for name, node in cluster.nodes().items():
         with open(pathlib.Path(node["dataDir"]) / "broker.conf", "a", encoding="utf-8") as config:
-            config.write("sendThroughFollowers=true\n")
+            config.write("sendThroughFollowers=true\nsendThroughFollowersTopics=*\n")
         cluster.kill(name)
         cluster.restart(name)
         cluster.await_caught_up(name)

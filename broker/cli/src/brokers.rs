@@ -15,10 +15,6 @@ use crate::completion;
 use crate::context::Context;
 use crate::error::CliError;
 
-/// Suffix of the cluster name under which followers also accept messages, see `sendThroughFollowers`. They have the
-/// same topics and groups as their leader.
-const FOLLOWERS: &str = "@followers";
-
 /// Rows requested at a time. Source: RocketMQ `splitMetadataSize`.
 const PAGE_ROWS: usize = 2000;
 
@@ -63,7 +59,7 @@ pub(crate) fn names_for_producers(info: &ClusterInfo, broker_name: &str) -> Vec<
     let brokers = info.broker_addr_table.iter();
     let of_followers = brokers.filter(|(name, broker)| {
         let rest = name.strip_prefix(broker_name);
-        broker.cluster.ends_with(FOLLOWERS) && rest.is_some_and(|rest| rest.starts_with('@'))
+        broker.is_send_only() && rest.is_some_and(|rest| rest.starts_with('@'))
     });
     let of_followers = of_followers.map(|(name, _)| name.clone());
     std::iter::once(broker_name.to_owned())
@@ -119,13 +115,10 @@ impl Context {
     ) -> Result<Vec<String>, CliError> {
         let info = self.cluster.info().await?;
         let wanted_cluster = wanted.cluster(self.cluster_name.as_ref());
-        let of_cluster = |cluster: &str| match wanted_cluster {
-            Some(only) => only == cluster,
-            None => !cluster.ends_with(FOLLOWERS),
-        };
+        let of_cluster = |cluster: &str| wanted_cluster.is_none_or(|only| only == cluster);
         let brokers = info.broker_addr_table.iter();
         let known: Vec<String> = brokers
-            .filter(|(_, broker)| of_cluster(&broker.cluster))
+            .filter(|(_, broker)| !broker.is_send_only() && of_cluster(&broker.cluster))
             .map(|(name, _)| name.clone())
             .collect();
         if let Some(unknown) = wanted.broker.iter().find(|name| !known.contains(name)) {

@@ -25,6 +25,9 @@ pub struct BrokerConfig {
     /// `sendThroughFollowers` (own key): each follower also registers under a broker name of its own, to which
     /// producers may send, so that their retries need not wait for a new route after a failover.
     pub send_through_followers: bool,
+    /// `sendThroughFollowersTopics` (own key): the topics that need no order, and so may have those names. An entry
+    /// that ends with `*` is a prefix.
+    pub send_through_followers_topics: Vec<String>,
     /// `namesrvAddr`: `host:port` each; empty when the file has none.
     pub namesrv_addrs: Vec<String>,
     /// `storePathRootDir`.
@@ -228,6 +231,7 @@ impl BrokerConfig {
             broker_name: host_info.host_name.clone(),
             addresses: ClientAddresses::on(&host_info.local_ip),
             send_through_followers: false,
+            send_through_followers_topics: Vec::new(),
             namesrv_addrs: Vec::new(),
             store_root: host_info.home.join("store"),
             store_commitlog: PathBuf::new(),

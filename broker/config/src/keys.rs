@@ -181,6 +181,7 @@ pub(super) static BROKER: Table<BrokerConfig> = Table {
         row!("leaderPort", addresses.leader_port.number),
         row!("portKeeper", addresses.leader_port.keeper),
         row!("sendThroughFollowers", send_through_followers),
+        row!("sendThroughFollowersTopics", send_through_followers_topics),
         live!("externalListeners", addresses.external_listeners),
         row!("namesrvAddr", namesrv_addrs),
         row!("storePathRootDir", store_root),

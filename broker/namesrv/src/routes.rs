@@ -213,8 +213,7 @@ fn others(
         };
         let known = others.get_or_insert_with(BTreeMap::new);
         for broker in route.broker_datas {
-            // Followers that accept sends under their own broker names belong to another cluster.
-            if broker.cluster == cluster && broker.broker_name != own {
+            if broker.cluster == cluster && broker.broker_name != own && !broker.is_send_only() {
                 // The leader has the lowest id.
                 let address = broker.broker_addrs.into_values().next();
                 known.insert(broker.broker_name, address.unwrap_or_default());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raftmq_remoting::ResponseCode;
-use raftmq_remoting::body;
+use raftmq_remoting::body::{self, SEND_ONLY_SUFFIX};
 use serde::Serialize;
 
 use super::kv_config::{KvConfig, ORDER_TOPIC_NAMESPACE};
@@ -259,6 +259,8 @@ impl State {
         });
         let broker_addr_table: BTreeMap<_, _> = brokers.collect();
         let clusters = self.table.clusters().into_iter();
+        // Send-only names stay in the table of addresses, where tools look up every broker of a route.
+        let clusters = clusters.filter(|(cluster, _)| !cluster.ends_with(SEND_ONLY_SUFFIX));
         let clusters = clusters.map(|(cluster, names)| {
             let mut names: Vec<String> = names.into_iter().map(str::to_owned).collect();
             names.retain(|name| broker_addr_table.contains_key(name));
@@ -289,8 +291,10 @@ impl State {
         listener: Option<&str>,
     ) -> Option<body::BrokerData> {
         let addresses = self.table.addresses_at(broker, listener);
+        let real_cluster = broker.cluster_name.strip_suffix(SEND_ONLY_SUFFIX);
         (!addresses.is_empty()).then(|| body::BrokerData {
-            cluster: broker.cluster_name.clone(),
+            cluster: real_cluster.unwrap_or(&broker.cluster_name).to_owned(),
+            send_only: real_cluster.is_some(),
             broker_name: broker_name.to_owned(),
             broker_addrs: addresses
                 .into_iter()
@@ -315,7 +319,7 @@ impl State {
         }
         let unit = |flag: i32| flag & TOPIC_UNIT != 0;
         let subscribed = |flag: i32| flag & TOPIC_UNIT_SUBSCRIBED != 0;
-        let topic_list = match request {
+        let mut topic_list = match request {
             TopicListRequest::All => self.table.topics_where(|_| true),
             TopicListRequest::OfCluster(name) => self.table.topics_of_cluster(name),
             TopicListRequest::System => return Ok(self.system_topic_list(listener)),
@@ -325,21 +329,30 @@ impl State {
                 .table
                 .topics_where(|flag| !unit(flag) && subscribed(flag)),
         };
+        topic_list.retain(|topic| !self.is_send_only(topic));
         Ok(Answer::json(&body::TopicList {
             topic_list,
             broker_addr: None,
         }))
     }
 
+    /// Whether this is a send-only broker name or its cluster. Both have a route, but no broker has such a topic.
+    fn is_send_only(&self, name: &str) -> bool {
+        let broker = self.table.brokers().get(name);
+        let cluster = broker.map_or(name, |broker| &broker.cluster_name);
+        cluster.ends_with(SEND_ONLY_SUFFIX)
+    }
+
     /// Returns the topics that brokers create for themselves, and a broker that knows more of them.
     fn system_topic_list(&self, listener: Option<&str>) -> Answer {
         let brokers = self.table.brokers();
         let clusters = self.table.clusters().into_keys().map(str::to_owned);
+        let names = clusters.chain(brokers.keys().cloned());
         let mut addresses = brokers
             .values()
             .flat_map(|broker| self.table.addresses_at(broker, listener).into_values());
         Answer::json(&body::TopicList {
-            topic_list: clusters.chain(brokers.keys().cloned()).collect(),
+            topic_list: names.filter(|name| !self.is_send_only(name)).collect(),
             broker_addr: addresses.next(),
         })
     }

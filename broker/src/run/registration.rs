@@ -1,22 +1,13 @@
 //! Registration with the name servers: as a member of the group and, with `sendThroughFollowers`, also as a
-//! second way for producers to reach the leader.
-//!
-//! A stock producer keeps its route for 30 s, even if the leader in it is dead, but retries on another broker
-//! name. So a follower registers as the master of a broker name of its own, whose topics accept sends and
-//! have no readable queues. It forwards these sends to the leader, or holds them while there is none. Each
-//! topic has the same number of queues under every one of these names. A producer that selects a queue by the
-//! hash of a key, modulo all queues of the route, therefore reaches the same real queue however many names
-//! there are.
+//! second way for producers to reach the leader (see [`super::send_only`]).
 
 use std::sync::Arc;
 
-use raftmq_remoting::{
-    body::{PERM_WRITE, RegisterBrokerBody, TopicConfig, TopicConfigSerializeWrapper},
-    name,
-};
+use raftmq_remoting::body::{RegisterBrokerBody, TopicConfigSerializeWrapper};
 use raftmq_service::settings::BrokerName;
 use tokio::{sync::watch, time::timeout};
 
+use super::send_only;
 use crate::{
     broker::Broker,
     config::BrokerConfig,
@@ -73,7 +64,14 @@ pub(super) async fn register_send_only(
     net: Arc<dyn Net>,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let config = send_only_names(&broker.config());
+    let config = send_only::names(&broker.config());
+    if config.send_through_followers_topics.is_empty() {
+        tracing::warn!(
+            "sendThroughFollowers has no effect: list the topics whose messages need no order in \
+             sendThroughFollowersTopics, or set it to * if none needs one"
+        );
+        return;
+    }
     // No request waits for a topic to be known under this name.
     let told = Arc::new(Told::default());
     let (input, mut deletions) = input(&broker, Appearance::SendOnly, Arc::clone(&told));
@@ -108,16 +106,6 @@ pub(super) async fn register_send_only(
     }
 }
 
-/// Returns the configuration with names that no other broker has. The cluster name differs too: name servers
-/// identify a broker by cluster and address, and tools that list a cluster should find each broker once.
-fn send_only_names(config: &BrokerConfig) -> BrokerConfig {
-    BrokerConfig {
-        cluster_name: format!("{}@followers", config.cluster_name),
-        broker_name: format!("{}@{}", config.broker_name, config.raft.self_name),
-        ..config.clone()
-    }
-}
-
 fn start(
     names: &BrokerConfig,
     broker: &Broker,
@@ -140,7 +128,7 @@ fn start(
 
 /// Returns the data to register, which changes with the role and the topics. A role change is published at
 /// once; topic changes are batched for a moment. The second receiver counts when topics were, or may have
-/// been, deleted.
+/// been, deleted or withdrawn.
 fn input(
     broker: &Arc<Broker>,
     appearance: Appearance,
@@ -163,13 +151,12 @@ fn input(
         let read: ReadTopics = Arc::new(move || appearance.topics(&reader));
         let mut announcements = Announcements::new(read, 0);
         let mut published: Option<(RegisteredRole, u64)> = None;
+        let mut has_lost_topics = false;
         loop {
             metadata.borrow_and_update();
             configuration.borrow_and_update();
             drain.borrow_and_update();
-            if !appearance.note_topics(&broker, &mut announcements) {
-                deletion.send_modify(|count| *count += 1);
-            }
+            has_lost_topics |= !appearance.note_topics(&broker, &mut announcements);
             let current = appearance.role(&broker, &role.borrow_and_update());
             // A node whose role and leader are unknown is not registered.
             if let Some(current) = current {
@@ -185,6 +172,10 @@ fn input(
                         return;
                     }
                     published = now;
+                }
+                // Only after publishing: a new registration with the previous topics would bring them back.
+                if std::mem::take(&mut has_lost_topics) {
+                    deletion.send_modify(|count| *count += 1);
                 }
             }
             let topics_changed = async {
@@ -240,9 +231,7 @@ impl Appearance {
     fn topics(self, broker: &Broker) -> RegisterBrokerBody {
         let mut topics = broker.metadata.registered_topics();
         if self == Self::SendOnly {
-            let table = &mut topics.rows;
-            table.retain(|topic, _| has_producers(topic));
-            table.values_mut().for_each(take_reads_away);
+            send_only::offer_all(&broker.config(), &mut topics.rows);
         }
         RegisterBrokerBody {
             filter_server_list: Vec::new(),
@@ -253,8 +242,8 @@ impl Appearance {
         }
     }
 
-    /// Records the changes since the last call. Returns false if a topic may have been deleted, which such a
-    /// change cannot express.
+    /// Records the changes since the last call. Returns false if a topic may have been deleted or withdrawn,
+    /// which such a change cannot express.
     fn note_topics(self, broker: &Broker, announcements: &mut Announcements) -> bool {
         let before = announcements.version();
         let (newest, names) = broker.machine.topics_changed_after(before);
@@ -262,26 +251,12 @@ impl Appearance {
             return true;
         }
         let mut put = names.and_then(|names| broker.metadata.registered_configs(&names));
-        if let Some(put) = put.as_mut().filter(|_| self == Self::SendOnly) {
-            put.retain(|config| has_producers(&config.topic_name));
-            put.iter_mut().for_each(take_reads_away);
+        if self == Self::SendOnly {
+            put = put.and_then(|put| send_only::offer_changed(&broker.config(), put));
         }
         let is_whole = put.is_some();
         announcements.note(newest, put);
         is_whole
-    }
-}
-
-/// Whether producers look up the topic's route in order to send to it.
-fn has_producers(topic: &str) -> bool {
-    !(name::is_send_forbidden(topic) || name::is_retry_topic(topic) || name::is_dlq_topic(topic))
-}
-
-fn take_reads_away(config: &mut TopicConfig) {
-    config.perm &= PERM_WRITE;
-    // A producer creates a missing topic with as many queues as the template has readable ones.
-    if config.topic_name != name::AUTO_CREATE_TOPIC {
-        config.read_queue_nums = 0;
     }
 }
 
@@ -299,20 +274,5 @@ mod tests {
         assert_eq!(of("bindAddress=10.0.0.7"), "10.0.0.7:9876");
         assert_eq!(of("bindAddress=::"), "[::1]:9876");
         assert_eq!(of("namesrvAddr=a:1;b:2"), "a:1;b:2");
-    }
-
-    #[test]
-    fn a_follower_offers_queues_to_producers_and_none_to_consumers() {
-        let offered = |topic: &str| {
-            let mut config = TopicConfig::new(topic, 8, 7);
-            take_reads_away(&mut config);
-            let queues = (config.write_queue_nums, config.read_queue_nums);
-            has_producers(topic).then_some((config.perm, queues))
-        };
-        assert_eq!(offered("orders"), Some((PERM_WRITE, (8, 0))));
-        assert_eq!(offered("TBW102"), Some((PERM_WRITE, (8, 8))));
-        for internal in ["%RETRY%g", "%DLQ%g", "SCHEDULE_TOPIC_XXXX"] {
-            assert_eq!(offered(internal), None, "{internal}");
-        }
     }
 }

@@ -77,7 +77,8 @@ pub(super) async fn list(args: &ListArgs) -> Result<(), CliError> {
 }
 
 async fn rows(context: &mut Context) -> Result<Vec<BrokerRow>, CliError> {
-    let brokers = context.cluster.info().await?.broker_addr_table.clone();
+    let mut brokers = context.cluster.info().await?.broker_addr_table.clone();
+    brokers.retain(|_, broker| !broker.is_send_only());
     let mut rows = Vec::new();
     for (name, broker) in brokers {
         for (id, address) in broker.broker_addrs {

@@ -103,7 +103,8 @@ async fn look(kind: Kind, names: &mut BTreeSet<String>) -> Result<(), CliError> 
         Kind::Broker => names.extend(context.broker_names(&BrokerArgs::all()).await?),
         Kind::Cluster => {
             let brokers = &context.cluster.info().await?.broker_addr_table;
-            names.extend(brokers.values().map(|broker| broker.cluster.clone()));
+            let brokers = brokers.values().filter(|broker| !broker.is_send_only());
+            names.extend(brokers.map(|broker| broker.cluster.clone()));
         }
     }
     Ok(())

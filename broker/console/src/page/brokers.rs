@@ -13,8 +13,6 @@ use crate::text::Rate;
 
 /// Broker id under which a leader is registered.
 pub(super) const LEADER_BROKER_ID: i64 = 0;
-/// Suffix of the cluster name under which followers accept sends.
-pub(super) const FOLLOWERS: &str = "@followers";
 /// Most broker names queried. A RaftCluster has no more.
 const ASKED_MAX: usize = 32;
 
@@ -43,7 +41,7 @@ pub(super) struct Told {
 pub(super) fn leaders(brokers: impl IntoIterator<Item = BrokerData>) -> Vec<(String, String)> {
     // A follower registered under its own name has the same messages as its leader.
     let names = brokers.into_iter();
-    let names = names.filter(|broker| !broker.cluster.ends_with(FOLLOWERS));
+    let names = names.filter(|broker| !broker.is_send_only());
     let leaders = names.filter_map(|mut broker| {
         let leader = broker.broker_addrs.remove(&LEADER_BROKER_ID)?;
         Some((broker.broker_name, leader))

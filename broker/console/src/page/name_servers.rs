@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::{
     Console, Frame, Problem,
-    brokers::{self, Broker, FOLLOWERS, LEADER_BROKER_ID},
+    brokers::{self, Broker, LEADER_BROKER_ID},
     key_values::{self, KeyRow, ORDERED_TOPICS},
     render,
 };
@@ -130,7 +130,7 @@ fn rows(told: ClusterInfo, (own, expected): (&str, Option<&str>)) -> Vec<BrokerR
                 Some(_) => None,
             },
             leader,
-            is_follower: broker.cluster.ends_with(FOLLOWERS),
+            is_follower: broker.is_send_only(),
             cluster: broker.cluster,
             name: broker.broker_name,
             others: broker.broker_addrs.into_iter().collect(),

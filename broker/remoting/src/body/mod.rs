@@ -27,7 +27,9 @@ pub use pop::{
     BatchAck, BatchAckRequest, MessageQueueAssignment, MessageRequestMode, MessageRequestModes,
     QueryAssignmentRequest, QueryAssignmentResponse,
 };
-pub use route::{BrokerData, ClusterInfo, QueueData, RegisterBrokerBody, TopicRouteData};
+pub use route::{
+    BrokerData, ClusterInfo, QueueData, RegisterBrokerBody, SEND_ONLY_SUFFIX, TopicRouteData,
+};
 pub use topic::{
     ConsumerOffsetSerializeWrapper, CustomizedRetryPolicy, DataVersion, ExponentialRetryPolicy,
     GroupRetryPolicy, PERM_INHERIT, PERM_READ, PERM_WRITE, SubscriptionGroupConfig,

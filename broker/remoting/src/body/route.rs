@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{TopicConfigSerializeWrapper, null_as_default};
 
+/// Suffix of the cluster name under which followers register with `sendThroughFollowers`. They need another cluster,
+/// because name servers identify a broker by cluster and address.
+pub const SEND_ONLY_SUFFIX: &str = "@followers";
+
 /// Queues of a topic on one broker name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -37,6 +41,17 @@ pub struct BrokerData {
     pub enable_acting_master: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone_name: Option<String>,
+    /// RaftMQ's name server sets this in place of [`SEND_ONLY_SUFFIX`]. Read it with [`Self::is_send_only`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub send_only: bool,
+}
+
+impl BrokerData {
+    /// Whether this name is only a follower's way to the queues of another broker name.
+    #[must_use]
+    pub fn is_send_only(&self) -> bool {
+        self.send_only || self.cluster.ends_with(SEND_ONLY_SUFFIX)
+    }
 }
 
 /// Route of a topic: its queues and the brokers that have them.
