@@ -22,6 +22,7 @@ use raftmq_service::access::{Authorizer, OpenAccess};
 use raftmq_store::Disk;
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
+pub(crate) use self::survivor::LocalSurvivors;
 use self::{
     disk_threads::start_disk_threads,
     ports::{ClosedPorts, HttpPort, bind_raft},
@@ -34,13 +35,12 @@ pub use self::{
     error::RunError,
     survivor::{open_other_survivor, open_survivor},
 };
-pub(crate) use self::{ports::HTTP_PORT_DEFAULT, survivor::LocalSurvivors};
 use raftmq_service::{node::Node, storage::disk_space};
 
 use crate::{
     broker::{Broker, BrokerParts},
     clock::Clock,
-    config::{BrokerConfig, NamesrvConfig},
+    config::{BrokerConfig, NamesrvConfig, name_servers},
     console,
     disk_guard::RoomLimits,
     host::{Host, blocking},
@@ -50,7 +50,7 @@ use crate::{
     metrics::Metrics,
     namesrv::{self, Routes},
     net::{Listener, Net, TcpNet},
-    peer::{PeerClient, discovery::name_servers},
+    peer::PeerClient,
     raft::{Consensus, ConsensusParts},
     server::{self, ForwardedRequests, serve_further_ports},
     status::NodeAddresses,

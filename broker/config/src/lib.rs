@@ -29,6 +29,7 @@ mod older_keys;
 mod peers;
 mod ports;
 mod properties;
+mod registration;
 mod source;
 mod waiting;
 
@@ -42,8 +43,11 @@ pub use lenient::is_critical;
 pub use log::{CommitLogConfig, FlushDiskType, RetentionConfig};
 pub use namesrv::NamesrvConfig;
 pub use peers::{GroupFormation, RaftConfig, RaftPeer};
-pub use ports::{ClientAddresses, ClientPort, ExternalListener, LeaderPort};
+pub use ports::{
+    ClientAddresses, ClientPort, ExternalListener, HTTP_PORT_DEFAULT, HTTP_PORT_TRIES, LeaderPort,
+};
 pub use properties::{Entry, Properties};
+pub use registration::name_servers;
 pub use source::Source;
 pub use waiting::{ConsumeMode, PopConfig, TimerConfig, TransactionConfig};
 

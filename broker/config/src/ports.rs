@@ -10,6 +10,11 @@ use raftmq_host::limits::NAMESRV_EXTERNAL_ADDRESSES_MAX;
 use super::peers::{is_host, is_host_port};
 use super::{BrokerConfig, RaftPeer, Report};
 
+/// Default of `httpPort`.
+pub const HTTP_PORT_DEFAULT: u16 = 5557;
+/// Number of ports tried, from the default one on.
+pub const HTTP_PORT_TRIES: u16 = 16;
+
 /// The key of [`ExternalListener`].
 pub(super) const KEY: &str = "externalListeners";
 

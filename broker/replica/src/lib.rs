@@ -6,6 +6,7 @@ pub mod disk_guard;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod lag;
+pub mod layout;
 pub mod long_poll;
 pub mod machine;
 pub mod proposer;

@@ -25,6 +25,7 @@ use raftmq_store::{
 
 use crate::{
     checkpoint::{Checkpoints, Restored},
+    layout::checkpoint_folder,
     raft::{SavedVote, group_of, recovered_formation, vote_for_itself, voters_of},
     status::Member,
 };
@@ -101,7 +102,7 @@ impl Survivor {
         }
         let lock = lock_folder(&*disk, &place.log.dir)?;
         let identity = Identity::read(&*disk, &place.root)?.ok_or_else(no_log)?;
-        let checkpoints = Checkpoints::open(Arc::clone(&disk), &place.root.join("checkpoint"))?;
+        let checkpoints = Checkpoints::open(Arc::clone(&disk), &checkpoint_folder(&place.root))?;
         let restored = checkpoints.newest()?;
         let position = (restored.as_ref()).and_then(|found| checkpoints.verified_position(found));
         let (config, from) = (place.log.clone(), position.as_ref());

@@ -7,8 +7,7 @@ use raftmq_tools::{ConfigArgs, print, shutdown_signal};
 
 use crate::{
     RunError,
-    config::{self, BrokerConfig, ConfigError},
-    run::HTTP_PORT_DEFAULT,
+    config::{self, BrokerConfig, ConfigError, HTTP_PORT_DEFAULT},
 };
 
 /// Environment variable for the name servers, the same as for RocketMQ's brokers.

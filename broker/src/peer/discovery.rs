@@ -4,13 +4,13 @@
 use std::{
     collections::BTreeSet,
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
 
 use futures::future::{BoxFuture, join_all};
-use raftmq_config::{BrokerConfig, Properties};
+use raftmq_config::{BrokerConfig, Properties, name_servers};
 use raftmq_host::net::{Net, resolve};
 use raftmq_namesrv::{LEADER_BROKER_ID, Routes};
 use raftmq_remoting::{
@@ -91,23 +91,6 @@ pub(crate) async fn look_at(
         node_id: config.raft.self_id,
     };
     see(net, visitor, address).await
-}
-
-/// Returns the name servers to register with: the configured ones, or else the embedded one.
-pub(crate) fn name_servers(config: &BrokerConfig) -> Vec<String> {
-    let mut addresses = config.namesrv_addrs.clone();
-    if let Some(port) = config.namesrv_port
-        && addresses.is_empty()
-    {
-        let host = match config.addresses.bind_address {
-            IpAddr::V4(any) if any.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(any) if any.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-            // It listens at this address only.
-            only => only,
-        };
-        addresses.push(SocketAddr::new(host, port).to_string());
-    }
-    addresses
 }
 
 fn servers(config: &BrokerConfig, net: &Arc<dyn Net>) -> Routes {

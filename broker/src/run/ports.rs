@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::RunError;
 use crate::{
-    config::{BrokerConfig, RaftPeer},
+    config::{BrokerConfig, HTTP_PORT_DEFAULT, HTTP_PORT_TRIES, RaftPeer},
     http::StartupServer,
     metrics::Metrics,
     net::{Accepted, Listener, Net},
@@ -17,11 +17,6 @@ use crate::{
 /// Retries for a port that is taken, and the pause before each: five seconds in all.
 const BIND_RETRIES: u32 = 50;
 const BIND_PAUSE: Duration = Duration::from_millis(100);
-
-/// Default of `httpPort`.
-pub(crate) const HTTP_PORT_DEFAULT: u16 = 5557;
-/// Number of ports tried, from the default one on.
-pub(crate) const HTTP_PORT_TRIES: u16 = 16;
 
 /// Binds a port. RocketMQ's usual Raft ports are in the ephemeral range, where an outgoing connection of any
 /// process may briefly occupy one. So a port that is taken is retried for a while.

@@ -10,14 +10,13 @@ use tokio::{sync::watch, time::timeout};
 use super::send_only;
 use crate::{
     broker::Broker,
-    config::BrokerConfig,
+    config::{BrokerConfig, name_servers},
     limits::NAMESRV_TOPICS_PAUSE,
     namesrv::{
         Announcements, LEADER_BROKER_ID, ReadTopics, RegisteredRole, Registrar, RegistrarInput,
         Told,
     },
     net::Net,
-    peer::discovery::name_servers,
     raft::Role,
 };
 
@@ -257,22 +256,5 @@ impl Appearance {
         let is_whole = put.is_some();
         announcements.note(newest, put);
         is_whole
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_name_server_inside_is_asked_where_it_listens() {
-        let of = |text: &str| {
-            let text = format!("embeddedNamesrvPort=9876\n{text}");
-            name_servers(&BrokerConfig::parse(&text, "f").unwrap().0).join(";")
-        };
-        assert_eq!(of(""), "127.0.0.1:9876");
-        assert_eq!(of("bindAddress=10.0.0.7"), "10.0.0.7:9876");
-        assert_eq!(of("bindAddress=::"), "[::1]:9876");
-        assert_eq!(of("namesrvAddr=a:1;b:2"), "a:1;b:2");
     }
 }

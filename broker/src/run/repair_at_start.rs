@@ -4,6 +4,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use raftmq_replica::layout::index_folder;
 use raftmq_store::{
     Damage, Disk, Found, LogPosition, Mender, RangeSource, StoreError, Survey,
     checkpoint::Checkpoint, index::QueueIndex,
@@ -12,7 +13,7 @@ use tokio::{sync::watch, time::sleep};
 
 use super::{
     RunError,
-    store::{Folder, Opened, index_folder, open_store, read_folder},
+    store::{Folder, Opened, open_store, read_folder},
 };
 use crate::{
     checkpoint::Restored,

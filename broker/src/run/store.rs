@@ -1,12 +1,8 @@
 //! Opens the data folder.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
+use raftmq_replica::layout::{checkpoint_folder, index_folder};
 use raftmq_state::State;
 use raftmq_store::{
     CommitLog, Disk, FORMAT_VERSION, FlushPolicy, Flusher, Identity, LogConfig, LogId, LogPosition,
@@ -238,16 +234,6 @@ fn verify_replayed(
         next = last.id.index + 1;
     }
     Ok(())
-}
-
-/// Returns the folder of the checkpoints.
-pub(crate) fn checkpoint_folder(root: &Path) -> PathBuf {
-    root.join("checkpoint")
-}
-
-/// Returns the folder of the consume queue.
-pub(crate) fn index_folder(root: &Path) -> PathBuf {
-    root.join("consumequeue")
 }
 
 /// Opens the consume queue that belongs to the restored checkpoint. If it is damaged, or there is no such

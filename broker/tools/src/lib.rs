@@ -12,7 +12,6 @@ mod admin;
 mod admin_client;
 mod config;
 mod config_args;
-mod defaults;
 mod doctor;
 mod end_guard;
 mod form;

@@ -5,7 +5,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use raftmq_api::admin::NodeStatus;
 use raftmq_client::{Answered, ClientError, Connection};
-use raftmq_config::{BrokerConfig, Difference, GroupFormation, Properties, differences};
+use raftmq_config::{
+    BrokerConfig, Difference, GroupFormation, HTTP_PORT_DEFAULT, HTTP_PORT_TRIES, Properties,
+    differences, name_servers,
+};
 use raftmq_host::{
     clock::{Clock, SystemClock},
     net::{Net, TcpNet, resolve},
@@ -18,7 +21,6 @@ use raftmq_remoting::{
 use super::{DoctorArgs, DoctorError, finding::Finding};
 use crate::{
     admin_client::{self, ADDRESS_DEFAULT, leads},
-    defaults::{HTTP_PORT_DEFAULT, HTTP_PORT_TRIES, name_servers},
     status,
 };
 

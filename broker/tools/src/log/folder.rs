@@ -5,7 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use raftmq_replica::checkpoint::{Restored, restore};
+use raftmq_replica::{
+    checkpoint::{Restored, restore},
+    layout::{checkpoint_folder, index_folder},
+};
 use raftmq_store::{
     Identity, LogPosition, OfflineLog, ReadOnlyDisk, StoreError,
     checkpoint::CheckpointDir,
@@ -14,7 +17,6 @@ use raftmq_store::{
 };
 
 use super::LogError;
-use crate::defaults::{checkpoint_folder, index_folder};
 
 /// The folders of a broker.
 #[derive(Debug)]

@@ -4,7 +4,10 @@ use std::{ops::ControlFlow, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use raftmq_remoting::body::TopicConfig;
-use raftmq_replica::checkpoint::{MembershipRecord, checkpoint_at};
+use raftmq_replica::{
+    checkpoint::{MembershipRecord, checkpoint_at},
+    layout::checkpoint_folder,
+};
 use raftmq_state::{Command, EntryPosition, Output, PayloadBuilder, State};
 use raftmq_store::{
     CommitLog, Disk, EntryKind, HEADER_BYTES, LogConfig, LogId, NewEntry, ReadOn, RealDisk,
@@ -12,7 +15,6 @@ use raftmq_store::{
 };
 
 use super::{LogError, dump::tests::payload_of, folder::DataFolder, replay::Replay, verify};
-use crate::defaults::checkpoint_folder;
 
 fn open(root: &Path) -> Arc<CommitLog> {
     let config = LogConfig {
