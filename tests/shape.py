@@ -5,7 +5,7 @@ Prints the crates with their sizes and their dependencies on each other, import 
 files and types. Test code counts only in the sizes of crates. `--at` examines an earlier commit, `--most` sets how many
 files and types are listed (5).
 
-A cycle is listed if its files belong to different parts, which are the top-level modules of the process (`broker/src`),
+A cycle is listed if its files belong to different parts, which are the top-level modules of the crates in `PROCESS`,
 where everything meets. Any other crate is a single part, because only cargo enforces its boundaries. The exit code is 1
 if a cycle is listed.
 """
@@ -21,7 +21,7 @@ import tempfile
 import tomllib
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[1]
-PROCESS = "broker"
+PROCESS = ("broker", "broker/frontend", "broker/service")
 USE = re.compile(r"^\s*(?:pub(?:\([^)]*\))?\s+)?use\s+([^;]+);", re.MULTILINE)
 INLINE_PATH = re.compile(r"\b((?:crate|super|self)(?:::\w+)+)")
 IMPL = re.compile(r"impl(?:<.*?>)? (?:.* for )?&?(?:\w+::)*([A-Z]\w*)")
@@ -183,8 +183,8 @@ def print_shape(root, most):
         lines = counted.get(folder, 0)
         print(f"{lines:8} {lines / total:4.0%} {name}" + (f" uses {', '.join(used)}" if used else ""))
     print("\ncircles of imports between parts of the process:")
-    modules = Modules(root / PROCESS)
-    circles = [circle for circle in modules.circles() if len({module[:1] for module in circle}) > 1]
+    circles = [circle for crate in PROCESS for circle in Modules(root / crate).circles()]
+    circles = [circle for circle in circles if len({module[:1] for module in circle}) > 1]
     for circle in circles:
         parts = sorted({module[0] if module else "lib" for module in circle})
         print(f"{len(circle):8} files of {len(parts)} parts: {', '.join(parts)}")

@@ -2,29 +2,21 @@
 //!
 //! `broker/README.md` gives an overview of the architecture; `broker/docs/internals` has the details.
 
-mod broker;
 pub mod cli;
-mod console;
-mod forwarding;
 #[doc(hidden)]
 pub mod fuzzing;
-mod handler;
 pub mod host;
-pub mod http;
-mod peer;
-mod port_keeper;
-mod refusal;
-mod relay;
 mod run;
-mod server;
+#[cfg(test)]
+mod tests;
 
 pub use raftmq_config as config;
-pub(crate) use raftmq_host::{budget, framing};
+pub use raftmq_frontend::http;
 pub use raftmq_host::{clock, limits, net};
 pub use raftmq_namesrv as namesrv;
 pub(crate) use raftmq_replica::raft::RAFT_LOG_FILTER;
 pub use raftmq_replica::survivor;
-pub(crate) use raftmq_replica::{checkpoint, disk_guard, long_poll, machine, proposer, raft};
+pub(crate) use raftmq_replica::{checkpoint, disk_guard, long_poll, machine, raft};
 pub use raftmq_telemetry::{metrics, status};
 pub use run::{
     RunError, open_other_survivor, open_survivor, run_broker, run_broker_on, run_namesrv,

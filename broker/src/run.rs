@@ -12,7 +12,6 @@ mod send_only;
 mod stop;
 mod store;
 mod survivor;
-mod tasks;
 mod waiting;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
@@ -28,20 +27,23 @@ use self::{
     ports::{ClosedPorts, HttpPort, bind_raft},
     registration::{register, register_send_only},
     stop::StopClock,
-    tasks::background_tasks,
     waiting::{Waiting, own_namesrv},
 };
 pub use self::{
     error::RunError,
     survivor::{open_other_survivor, open_survivor},
 };
+use raftmq_frontend::{
+    broker::{Broker, BrokerParts},
+    console,
+    peer::PeerClient,
+    server::{self, ForwardedRequests, serve_further_ports},
+};
 use raftmq_service::{node::Node, storage::disk_space};
 
 use crate::{
-    broker::{Broker, BrokerParts},
     clock::Clock,
     config::{BrokerConfig, NamesrvConfig, name_servers},
-    console,
     disk_guard::RoomLimits,
     host::{Host, blocking},
     http::{self, AdminOps, StartupServer},
@@ -50,9 +52,7 @@ use crate::{
     metrics::Metrics,
     namesrv::{self, Routes},
     net::{Listener, Net, TcpNet},
-    peer::PeerClient,
     raft::{Consensus, ConsensusParts},
-    server::{self, ForwardedRequests, serve_further_ports},
     status::NodeAddresses,
 };
 
@@ -137,7 +137,7 @@ pub(crate) async fn run_authorized(
         Arc::clone(&long_poll),
         opened.last_store_timestamp_ms,
     ));
-    let forwards = Arc::new(ForwardedRequests::new());
+    let forwards = Arc::new(ForwardedRequests::on_this_runtime());
     let consensus = Consensus::start(ConsensusParts {
         cluster: config.cluster_name.clone(),
         raft: config.raft.clone(),
@@ -209,7 +209,7 @@ async fn serve_until(
 ) -> Result<(), RunError> {
     // A snapshot is enough: no key that is used below can change.
     let config = Arc::clone(&broker.config());
-    broker.offsets.restore_held(&disk).await;
+    broker.services.offsets.restore_held(&disk).await;
     let client_listener = client_ports.open(&config, &net).await?;
     // Ports close only after the leadership has moved and the name servers have been told.
     let (close_ports, ports_closing) = watch::channel(false);
@@ -222,7 +222,7 @@ async fn serve_until(
         let (net, closing) = (Arc::clone(&net), ports_closing.clone());
         servers.spawn(async move { namesrv.serve(net, closing).await.map_err(RunError::from) });
     }
-    role::keep(&mut servers, &broker.membership);
+    role::keep(&mut servers, &broker.services.membership);
     let (unregister, unregistering) = watch::channel(false);
     let registrar = tokio::spawn(register(
         Arc::clone(&broker),
@@ -236,7 +236,7 @@ async fn serve_until(
         let stopping = unregistering.clone();
         tokio::spawn(register_send_only(Arc::clone(&broker), net, stopping))
     });
-    let mut tasks = background_tasks(&broker, &disk);
+    let mut tasks = broker.services.start(&disk);
     let served = Arc::clone(&broker);
     let clients = server::serve(served, client_listener, None, clients_leaving);
     let mut clients = tokio::spawn(clients);
@@ -300,13 +300,13 @@ async fn serve_http(
 /// leader commits them, so this node must stay until it has heard the result.
 async fn hand_over(broker: &Broker, clock: &StopClock) {
     let consensus = broker.consensus();
-    let commits = broker.offset_commits.flush(&broker.node);
+    let commits = broker.services.flush();
     clock
         .step("commit consumer offsets", COMMITS_TIMEOUT, commits)
         .await;
     let voters = consensus.status().borrow().voters.len();
     if broker.is_serving() && voters > 1 {
-        let transfer = broker.membership.resign();
+        let transfer = broker.services.membership.resign();
         match clock
             .step("transfer the leadership", HAND_OVER_TIMEOUT, transfer)
             .await
@@ -337,7 +337,7 @@ async fn close(
     close_ports: &watch::Sender<bool>,
     clock: &StopClock,
 ) {
-    let saved = broker.offsets.save_held(disk);
+    let saved = broker.services.offsets.save_held(disk);
     clock
         .step("save the held offsets", COMMITS_TIMEOUT, saved)
         .await;
@@ -345,14 +345,14 @@ async fn close(
     broker.proposer().close();
     close_ports.send_replace(true);
     clock.last_step("stop raft", consensus.stop()).await;
-    let log = Arc::clone(broker.machine.log());
+    let log = Arc::clone(broker.node.machine.log());
     let flushed = blocking(move || log.flush_with_hints());
     match clock.last_step("flush the log", flushed).await {
         Some(Ok(Err(error))) => tracing::warn!(%error, "failed to flush the log"),
         Some(Err(error)) => tracing::warn!(%error, "failed to flush the log"),
         Some(Ok(Ok(()))) | None => {}
     }
-    broker.machine.log().close();
+    broker.node.machine.log().close();
 }
 
 /// Returns the addresses at which other nodes reach this one.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::source::SourceFile;
 
 /// Each of our crates, with those of our crates that it may use.
-pub(crate) const CRATES: [(&str, &[&str]); 19] = [
+pub(crate) const CRATES: [(&str, &[&str]); 21] = [
     ("broker/filter", &[]),
     ("broker/remoting", &[]),
     ("broker/state", &["raftmq-remoting"]),
@@ -45,12 +45,41 @@ pub(crate) const CRATES: [(&str, &[&str]); 19] = [
         ],
     ),
     (
+        "broker/service",
+        &[
+            "raftmq-config",
+            "raftmq-filter",
+            "raftmq-host",
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-state",
+            "raftmq-store",
+            "raftmq-telemetry",
+        ],
+    ),
+    (
         "broker/console",
         &[
             "raftmq-host",
             "raftmq-remoting",
             "raftmq-replica",
+            "raftmq-service",
             "raftmq-state",
+            "raftmq-store",
+            "raftmq-telemetry",
+        ],
+    ),
+    (
+        "broker/frontend",
+        &[
+            "raftmq-api",
+            "raftmq-config",
+            "raftmq-console",
+            "raftmq-host",
+            "raftmq-namesrv",
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-service",
             "raftmq-store",
             "raftmq-telemetry",
         ],
@@ -73,17 +102,16 @@ pub(crate) const CRATES: [(&str, &[&str]); 19] = [
     (
         "broker",
         &[
-            "raftmq-api",
             "raftmq-bench",
             "raftmq-cli",
-            "raftmq-client",
             "raftmq-config",
-            "raftmq-console",
             "raftmq-filter",
+            "raftmq-frontend",
             "raftmq-host",
             "raftmq-namesrv",
             "raftmq-remoting",
             "raftmq-replica",
+            "raftmq-service",
             "raftmq-state",
             "raftmq-store",
             "raftmq-telemetry",
@@ -114,7 +142,25 @@ pub(crate) const SYNCHRONOUS: [&str; 4] = [
 ];
 
 /// Words that must not occur in files below these folders, including tests and manifests.
-pub(crate) const BANNED_WORDS: [(&[&str], &[&str], &str); 4] = [
+pub(crate) const BANNED_WORDS: [(&[&str], &[&str], &str); 6] = [
+    (
+        &["broker/service/"],
+        &[
+            "RemotingCommand",
+            "RequestCode",
+            "ResponseCode",
+            "ExtFields",
+            "Connection",
+            "tonic",
+            "axum",
+        ],
+        "services know no frames, response codes or connections",
+    ),
+    (
+        &["broker/frontend/src/handler/"],
+        &["machine", "proposer", "cold_reads", "consensus"],
+        "a handler decodes, calls a service and encodes: data is reached only through an authorized operation",
+    ),
     (
         &SYNCHRONOUS,
         &["tokio", "openraft", "tonic", "kube", "axum"],

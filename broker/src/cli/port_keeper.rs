@@ -8,12 +8,10 @@ use std::{
 };
 
 use clap::Args;
+use raftmq_frontend::port_keeper;
 use raftmq_tools::shutdown_signal;
 
-use crate::{
-    net::{SocketListener, TcpNet},
-    port_keeper,
-};
+use crate::net::{SocketListener, TcpNet};
 
 /// `raftmq port-keeper`.
 #[derive(Debug, Args)]

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
+use raftmq_frontend::broker::Broker;
 use raftmq_remoting::body::{RegisterBrokerBody, TopicConfigSerializeWrapper};
 use raftmq_service::settings::BrokerName;
 use tokio::{sync::watch, time::timeout};
 
 use super::send_only;
 use crate::{
-    broker::Broker,
     config::{BrokerConfig, name_servers},
     limits::NAMESRV_TOPICS_PAUSE,
     namesrv::{
@@ -42,14 +42,14 @@ pub(super) async fn register(
         tokio::select! {
             biased;
             _ = stopping.wait_for(|stop| *stop) => return,
-            () = broker.settings.until_name_is(BrokerName::Shared) => {}
+            () = broker.services.settings.until_name_is(BrokerName::Shared) => {}
         }
         let (withdraw, withdrawing) = watch::channel(false);
         let registrar = start(&config, &broker, &net, &input, &withdrawing, &broker.told);
         tokio::select! {
             biased;
             _ = stopping.wait_for(|stop| *stop) => {}
-            () = broker.settings.until_name_is(BrokerName::Different) => {}
+            () = broker.services.settings.until_name_is(BrokerName::Different) => {}
         }
         withdraw.send_replace(true);
         registrar.stopped().await;
@@ -142,10 +142,10 @@ fn input(
     tokio::spawn(async move {
         let consensus = broker.consensus();
         let mut role = consensus.role();
-        let mut metadata = broker.machine.metadata_changes();
+        let mut metadata = broker.node.machine.metadata_changes();
         // External listeners may change, and a broker may get another role or be closed to some requests.
         let mut configuration = broker.node.live_config.changes();
-        let mut drain = broker.membership.drain_changes();
+        let mut drain = broker.services.membership.drain_changes();
         let reader = Arc::clone(&broker);
         let read: ReadTopics = Arc::new(move || appearance.topics(&reader));
         let mut announcements = Announcements::new(read, 0);
@@ -213,7 +213,7 @@ impl Appearance {
             broker_id: if is_leader || self == Self::SendOnly {
                 LEADER_BROKER_ID
             } else {
-                broker.membership.follower_id(&config, leader)
+                broker.services.membership.follower_id(&config, leader)
             },
             ha_address: match config.enable_dledger_commit_log {
                 true => broker_address.clone(),
@@ -223,12 +223,12 @@ impl Appearance {
             broker_address,
             address_is_shared: is_leader && config.addresses.leader_service_address.is_some(),
             role_epoch: role.term,
-            allowed_perm: broker.metadata.registered_perm(),
+            allowed_perm: broker.services.metadata.registered_perm(),
         })
     }
 
     fn topics(self, broker: &Broker) -> RegisterBrokerBody {
-        let mut topics = broker.metadata.registered_topics();
+        let mut topics = broker.services.metadata.registered_topics();
         if self == Self::SendOnly {
             send_only::offer_all(&broker.config(), &mut topics.rows);
         }
@@ -245,11 +245,11 @@ impl Appearance {
     /// which such a change cannot express.
     fn note_topics(self, broker: &Broker, announcements: &mut Announcements) -> bool {
         let before = announcements.version();
-        let (newest, names) = broker.machine.topics_changed_after(before);
+        let (newest, names) = broker.node.machine.topics_changed_after(before);
         if newest == before {
             return true;
         }
-        let mut put = names.and_then(|names| broker.metadata.registered_configs(&names));
+        let mut put = names.and_then(|names| broker.services.metadata.registered_configs(&names));
         if self == Self::SendOnly {
             put = put.and_then(|put| send_only::offer_changed(&broker.config(), put));
         }

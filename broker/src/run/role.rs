@@ -43,6 +43,8 @@ use tokio::{
 };
 
 pub(super) use self::rivals::begin;
+use raftmq_frontend::peer::discovery::NetDiscovery;
+
 use self::votes::{check_port, check_vote};
 use super::{
     RunError, open_survivor,
@@ -54,7 +56,6 @@ use crate::{
     config::{BrokerConfig, BrokerRole, GroupFormation, slave_node_id, slave_of_node},
     host::{blocking, random_number},
     net::Net,
-    peer::discovery::NetDiscovery,
     raft::{Consensus, Location},
 };
 

@@ -4,6 +4,7 @@
 use std::{io, path::Path, sync::Arc};
 
 use futures::future::join_all;
+use raftmq_frontend::peer::discovery::look_at;
 use raftmq_replica::survivor::{Place, SurvivingLog, Survivor};
 use raftmq_service::membership::ha::{Relation, relation};
 use raftmq_store::{Disk, FORMAT_VERSION, Identity, LogConfig, Recovery, StoreError};
@@ -17,7 +18,6 @@ use crate::{
     config::BrokerConfig,
     host::{self, Host, random_id},
     net::Net,
-    peer::discovery::look_at,
 };
 
 /// Opens the data folder of the broker with this configuration. `config` takes the node id of the folder, as

@@ -3,11 +3,11 @@
 
 use std::{future::pending, sync::Arc, time::Duration};
 
+use raftmq_host::budget;
 use tokio::{sync::watch, time::sleep};
 
 use super::RunError;
 use crate::{
-    budget,
     config::{BrokerConfig, HostInfo, NamesrvConfig},
     namesrv::{self, NameServer},
     net::Net,

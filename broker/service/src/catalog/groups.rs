@@ -16,7 +16,7 @@ use crate::{
 
 /// Returns a group's configuration, creating the group if it is missing and auto-creation is
 /// allowed. System groups need no configuration.
-pub async fn find_or_create_group(
+pub(crate) async fn find_or_create_group(
     node: &Node,
     group: &str,
 ) -> Result<Arc<SubscriptionGroupConfig>, Error> {
@@ -54,7 +54,7 @@ pub async fn find_or_create_group(
 }
 
 /// Creates a group and its retry topic, by whose route tools find the brokers of the group.
-pub async fn create_group(node: &Node, group: &str, unit_mode: bool) -> Result<(), Error> {
+pub(crate) async fn create_group(node: &Node, group: &str, unit_mode: bool) -> Result<(), Error> {
     let config = find_or_create_group(node, group).await?;
     let topic = name::retry_topic(group);
     let is_missing = node.machine.state().topic(&topic).is_none();

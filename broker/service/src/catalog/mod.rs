@@ -4,11 +4,11 @@ mod groups;
 mod registry;
 mod topics;
 
-pub use self::{
+pub(crate) use self::{
     groups::{create_group, find_or_create_group},
+    topics::{ensure_topic, ensure_topic_for_send},
+};
+pub use self::{
     registry::Registry,
-    topics::{
-        MESSAGE_TYPE, PERM_READ_WRITE, PRIORITY, ensure_topic, ensure_topic_for_send,
-        has_priorities, unit_flag,
-    },
+    topics::{MESSAGE_TYPE, PERM_READ_WRITE, PRIORITY, has_priorities, unit_flag},
 };

@@ -21,7 +21,7 @@ pub const PRIORITY: &str = "PRIORITY";
 
 /// Creates `topic` for a send if it is missing and auto-creation is allowed. It gets the settings
 /// of `default_topic` and up to the given number of queues.
-pub async fn ensure_topic_for_send(
+pub(crate) async fn ensure_topic_for_send(
     node: &Node,
     topic: &str,
     (default_topic, default_queue_nums): (&str, i32),
@@ -64,7 +64,7 @@ pub fn unit_flag(topic: &str, unit_mode: bool) -> i32 {
 }
 
 /// Creates a topic unless it exists.
-pub async fn ensure_topic(node: &Node, config: TopicConfig) -> Result<(), Error> {
+pub(crate) async fn ensure_topic(node: &Node, config: TopicConfig) -> Result<(), Error> {
     if node.machine.state().topic(&config.topic_name).is_some() {
         return Ok(());
     }

@@ -35,7 +35,7 @@ pub struct ClientService {
 }
 
 impl ClientService {
-    pub fn new(
+    pub(crate) fn new(
         node: Arc<Node>,
         sessions: Arc<Sessions>,
         filters: Arc<FilterParser>,
@@ -52,7 +52,7 @@ impl ClientService {
     }
 
     /// Drops silent clients for as long as the process runs.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         loop {
             sleep(SESSION_SCAN_INTERVAL).await;
             self.notify_changed(self.sessions.expire(Instant::now()));

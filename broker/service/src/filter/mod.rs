@@ -64,7 +64,7 @@ pub struct FilterParser {
 }
 
 impl FilterParser {
-    pub fn new(node: Arc<Node>) -> Self {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
         let selectors = Selectors::default();
         Self { node, selectors }
     }

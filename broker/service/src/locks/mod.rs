@@ -64,7 +64,7 @@ pub struct LockService {
 }
 
 impl LockService {
-    pub fn new(node: Arc<Node>) -> Self {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
         let clock = LockClock::default();
         Self { node, clock }
     }

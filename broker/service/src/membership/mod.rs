@@ -4,7 +4,7 @@ mod changes;
 mod drain;
 mod formation;
 pub mod ha;
-pub mod levels;
+pub(crate) mod levels;
 mod peers;
 mod relocation;
 mod status;
@@ -43,7 +43,7 @@ pub struct MembershipService {
 }
 
 impl MembershipService {
-    pub fn new(
+    pub(crate) fn new(
         node: Arc<Node>,
         peers: Arc<dyn MemberPeers>,
         part: RoleKeeper,

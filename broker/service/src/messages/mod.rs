@@ -14,8 +14,9 @@ use self::keys::Keys;
 pub use self::{
     consume_queue::{ConsumeQueuePart, ReadConsumeQueue},
     query::{KeyKind, QueryMessages, QueryOutcome},
-    view::{ViewMessage, real_topic},
+    view::ViewMessage,
 };
+pub use crate::lookup::real_topic;
 use crate::{
     clients::session::Sessions,
     filter::FilterParser,
@@ -41,7 +42,11 @@ pub struct MessageService {
 }
 
 impl MessageService {
-    pub fn new(node: Arc<Node>, sessions: Arc<Sessions>, filters: Arc<FilterParser>) -> Self {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        sessions: Arc<Sessions>,
+        filters: Arc<FilterParser>,
+    ) -> Self {
         Self {
             node,
             sessions,
@@ -52,7 +57,7 @@ impl MessageService {
     }
 
     /// Maintains the key index for as long as the process runs.
-    pub async fn run(self: Arc<Self>, disk: Arc<dyn Disk>) {
+    pub(crate) async fn run(self: Arc<Self>, disk: Arc<dyn Disk>) {
         let (node, config) = (Arc::clone(&self.node), Arc::clone(&self.node.config()));
         Arc::clone(&self.keys).run(node, config, disk).await;
     }

@@ -2,10 +2,7 @@
 
 use bytes::Bytes;
 use raftmq_remoting::{
-    limits::PROPERTIES_BYTES_MAX,
-    message::MessageView,
-    name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC},
-    properties::PROPERTY_REAL_TOPIC,
+    limits::PROPERTIES_BYTES_MAX, message::MessageView, properties::PROPERTY_REAL_TOPIC,
 };
 
 use super::MessageService;
@@ -14,6 +11,7 @@ use crate::{
     context::Context,
     error::{Cause, Error},
     lookup,
+    lookup::real_topic,
 };
 
 /// Reads a message. The permission on its topic is checked once that is known.
@@ -54,19 +52,10 @@ pub(super) fn check_readable(caller: &Caller, record: &[u8]) -> Result<(), Error
     caller.require(Permission::topic(Action::Get, topic))
 }
 
-/// Returns the topic whose readers may see a message. Its property `REAL_TOPIC` counts only while it waits in a topic
-/// of the broker: elsewhere a producer may have set it.
-pub fn real_topic<'a>(stored_in: &'a str, property: Option<&'a str>) -> &'a str {
-    match stored_in {
-        SCHEDULE_TOPIC | TIMER_TOPIC | TRANSACTION_HALF_TOPIC | TRANSACTION_CHECK_MAX_TOPIC => {
-            property.unwrap_or(stored_in)
-        }
-        _ => stored_in,
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use raftmq_remoting::name::TIMER_TOPIC;
+
     use super::*;
 
     #[test]

@@ -31,7 +31,11 @@ pub struct MetadataService {
 }
 
 impl MetadataService {
-    pub fn new(node: Arc<Node>, commits: Arc<OffsetCommits>, registry: Arc<dyn Registry>) -> Self {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        commits: Arc<OffsetCommits>,
+        registry: Arc<dyn Registry>,
+    ) -> Self {
         Self {
             node,
             commits,

@@ -64,7 +64,7 @@ pub struct MonitoringService {
 }
 
 impl MonitoringService {
-    pub fn new(
+    pub(crate) fn new(
         node: Arc<Node>,
         sessions: Arc<Sessions>,
         stats: Arc<Stats>,
@@ -82,7 +82,7 @@ impl MonitoringService {
     }
 
     /// Samples the counters for as long as the process runs.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let (node, stats) = (&self.node, &self.stats);
         tokio::join!(sample_stats(node, stats), self.history.run(node, stats));
     }

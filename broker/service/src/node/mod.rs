@@ -144,7 +144,7 @@ impl Node {
     }
 
     /// Proposes a `command` other than a message and waits until it is applied. A rejection becomes an error.
-    pub async fn propose(&self, command: Command) -> Result<Reply, Error> {
+    pub(crate) async fn propose(&self, command: Command) -> Result<Reply, Error> {
         if !self.accepts_metadata() {
             return Err(Error::disk_full());
         }

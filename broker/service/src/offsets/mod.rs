@@ -1,6 +1,6 @@
 //! Offsets of queues and of consumer groups.
 
-pub mod commits;
+pub(crate) mod commits;
 mod epochs;
 mod groups;
 mod hand_over;
@@ -8,7 +8,7 @@ mod held;
 mod held_file;
 mod queues;
 mod reset;
-pub mod resets;
+pub(crate) mod resets;
 mod table;
 
 use std::{fmt::Debug, sync::Arc};
@@ -64,7 +64,7 @@ pub struct OffsetService {
 }
 
 impl OffsetService {
-    pub fn new(
+    pub(crate) fn new(
         node: Arc<Node>,
         commits: Arc<OffsetCommits>,
         clients: Arc<ClientService>,
@@ -84,7 +84,7 @@ impl OffsetService {
     }
 
     /// Writes gathered commits for as long as the process runs.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         Arc::clone(&self.commits).run(Arc::clone(&self.node)).await;
     }
 

@@ -65,7 +65,7 @@ pub struct PopService {
 }
 
 impl PopService {
-    pub fn new(parts: PopParts) -> Self {
+    pub(crate) fn new(parts: PopParts) -> Self {
         Self {
             parts,
             waits: PopWaits::default(),
@@ -74,7 +74,7 @@ impl PopService {
     }
 
     /// Redelivers the messages that were not acknowledged in time.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         redelivery::run(&self.parts.node, &self.waits).await;
     }
 

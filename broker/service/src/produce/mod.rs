@@ -41,7 +41,7 @@ pub struct ProduceService {
 }
 
 impl ProduceService {
-    pub fn new(
+    pub(crate) fn new(
         node: Arc<Node>,
         stats: Arc<Stats>,
         in_sync: Arc<InSync>,

@@ -7,7 +7,7 @@
 //! cannot know (a new topic, an offset beyond its end) to the leader; it never resets a consumer's offset itself.
 
 mod place;
-pub mod read;
+pub(crate) mod read;
 mod request;
 mod target;
 mod units;
@@ -83,7 +83,7 @@ pub struct PullService {
 }
 
 impl PullService {
-    pub fn new(parts: PullParts) -> Self {
+    pub(crate) fn new(parts: PullParts) -> Self {
         let memory_bytes = memory_bytes();
         Self {
             parts,

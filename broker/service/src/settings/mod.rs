@@ -77,7 +77,11 @@ pub struct SettingsService {
 }
 
 impl SettingsService {
-    pub fn new(node: Arc<Node>, peers: Arc<dyn SettingsPeers>, clean_asked: Arc<Notify>) -> Self {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        peers: Arc<dyn SettingsPeers>,
+        clean_asked: Arc<Notify>,
+    ) -> Self {
         Self {
             node,
             peers,
@@ -87,7 +91,7 @@ impl SettingsService {
     }
 
     /// Follows the files and compares keys with each new leader, for as long as the process runs.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         futures::future::join(
             reload::run(Arc::clone(&self.node)),
             self.compare_with_leaders(),

@@ -23,7 +23,7 @@ pub struct StorageService {
 }
 
 impl StorageService {
-    pub fn new(
+    pub(crate) fn new(
         node: Arc<Node>,
         membership: Arc<MembershipService>,
         timers: Arc<Upcoming>,

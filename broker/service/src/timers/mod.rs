@@ -6,7 +6,7 @@ pub(crate) mod delay;
 mod delivery;
 pub(crate) mod recall;
 mod rounds;
-pub mod schedule;
+pub(crate) mod schedule;
 mod upcoming;
 
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct TimerService {
 }
 
 impl TimerService {
-    pub fn new(node: Arc<Node>) -> Self {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
         let upcoming = Arc::default();
         Self { node, upcoming }
     }
@@ -37,12 +37,12 @@ impl TimerService {
     }
 
     /// Delivers timer messages for as long as the process runs, with their index on `disk`.
-    pub async fn run(self: Arc<Self>, disk: Arc<dyn Disk>) {
+    pub(crate) async fn run(self: Arc<Self>, disk: Arc<dyn Disk>) {
         delivery::run(Arc::clone(&self.node), &self.upcoming, disk).await;
     }
 
     /// Delivers the messages of delay levels for as long as the process runs.
-    pub async fn run_schedule(self: Arc<Self>) {
+    pub(crate) async fn run_schedule(self: Arc<Self>) {
         schedule::run(Arc::clone(&self.node)).await;
     }
 }

@@ -27,7 +27,7 @@ pub struct TransactionService {
 }
 
 impl TransactionService {
-    pub fn new(
+    pub(crate) fn new(
         node: Arc<Node>,
         stats: Arc<Stats>,
         in_sync: Arc<InSync>,

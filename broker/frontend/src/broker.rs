@@ -1,0 +1,154 @@
+//! What the front ends of one broker share.
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
+    },
+};
+
+use arc_swap::Guard;
+use raftmq_config::BrokerConfig;
+use raftmq_host::budget::{self, Account, Budget};
+use raftmq_namesrv::{NameServer, Routes, Told};
+use raftmq_replica::{long_poll::LongPoll, proposer::Proposer, raft::Consensus};
+use raftmq_service::{
+    ServiceParts, Services,
+    access::{Authorizer, Caller, Identity, Listener},
+    membership::ha::RoleKeeper,
+    node::Node,
+    produce::ProduceService,
+};
+use raftmq_telemetry::metrics::Metrics;
+
+use crate::peer::{PeerClient, registry::NameServers};
+
+/// The services, and what it takes to bring requests to them.
+#[derive(Debug)]
+pub struct Broker {
+    pub services: Services,
+    /// This node of the Raft group. Front ends ask it who leads.
+    pub node: Arc<Node>,
+    pub metrics: Arc<Metrics>,
+    /// Topic changes that the name servers have confirmed.
+    pub told: Arc<Told>,
+    /// The embedded name server, if there is one. Clients of external listeners reach it through the broker.
+    pub namesrv: Option<NameServer>,
+    /// Routes of topics across all brokers of the cluster.
+    pub(crate) routes: Arc<Routes>,
+    /// Limits the memory held on behalf of clients.
+    pub(crate) budget: Arc<Budget>,
+    /// Memory account of the requests that other replicas forward.
+    pub(crate) forwarded: Arc<Account>,
+    /// Bytes of requests waiting for a leader; bounded in `server/dispatch.rs`.
+    pub(crate) held_bytes: AtomicUsize,
+    authorizer: Arc<dyn Authorizer>,
+    /// Id of the next connection.
+    next_connection: AtomicU64,
+}
+
+/// The components a broker is built from.
+#[derive(Debug)]
+pub struct BrokerParts {
+    pub node: Arc<Node>,
+    pub authorizer: Arc<dyn Authorizer>,
+    pub long_poll: Arc<LongPoll>,
+    pub routes: Routes,
+    pub namesrv: Option<NameServer>,
+    pub part: RoleKeeper,
+}
+
+/// For [`ProduceService::submit`].
+impl AsRef<ProduceService> for Broker {
+    fn as_ref(&self) -> &ProduceService {
+        &self.services.produce
+    }
+}
+
+impl Broker {
+    /// Creates a broker whose Raft has started and whose ports are not open yet.
+    pub fn new(parts: BrokerParts) -> Arc<Self> {
+        let bytes = budget::bytes_of(parts.node.config().memory_budget_bytes);
+        let metrics = Arc::clone(&parts.node.metrics);
+        let memory = &metrics.memory;
+        let budget = Budget::new(bytes, &memory.budget_bytes, &memory.held_bytes);
+        let BrokerParts {
+            node,
+            authorizer,
+            long_poll,
+            routes,
+            namesrv,
+            part,
+        } = parts;
+        let peers = Arc::new(PeerClient::new(
+            Arc::clone(&node.consensus),
+            node.store_host,
+        ));
+        let (routes, told) = (Arc::new(routes), Arc::<Told>::default());
+        let registry = Arc::new(NameServers {
+            node: Arc::clone(&node),
+            routes: Arc::clone(&routes),
+            told: Arc::clone(&told),
+        });
+        let services = Services::new(ServiceParts {
+            node: Arc::clone(&node),
+            budget: Arc::clone(&budget),
+            long_poll,
+            peers,
+            registry,
+            role: part,
+        });
+        Arc::new(Self {
+            services,
+            node,
+            metrics,
+            told,
+            namesrv,
+            routes,
+            forwarded: budget.account(),
+            budget,
+            held_bytes: AtomicUsize::new(0),
+            authorizer,
+            next_connection: AtomicU64::new(1),
+        })
+    }
+
+    /// Returns the current configuration.
+    #[must_use]
+    pub fn config(&self) -> Guard<Arc<BrokerConfig>> {
+        self.node.config()
+    }
+
+    /// Returns a caller that is subject to this broker's access rules.
+    pub(crate) fn caller(
+        &self,
+        identity: Identity,
+        address: SocketAddr,
+        listener: Listener,
+    ) -> Caller {
+        Caller::new(Arc::clone(&self.authorizer), identity, address, listener)
+    }
+
+    /// Returns a connection id that is unique within this process.
+    pub(crate) fn connection_id(&self) -> u64 {
+        self.next_connection.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Raft.
+    #[must_use]
+    pub fn consensus(&self) -> &Arc<Consensus> {
+        &self.node.consensus
+    }
+
+    #[must_use]
+    pub fn proposer(&self) -> &Arc<Proposer> {
+        &self.node.proposer
+    }
+
+    /// Whether this node leads and has applied everything that was acknowledged before.
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        self.node.is_serving()
+    }
+}

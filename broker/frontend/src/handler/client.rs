@@ -1,0 +1,178 @@
+//! Clients and groups: 34 HEART_BEAT, 35 UNREGISTER_CLIENT, 38 GET_CONSUMER_LIST_BY_GROUP, 46 CHECK_CLIENT_CONFIG,
+//! 203, 204 and 328 (connections), 307 and 309 (relayed to a client), 223 (asked of all clients of a group).
+
+use futures::FutureExt as _;
+use raftmq_remoting::{
+    LanguageCode, ResponseCode,
+    body::{
+        self, CheckClientConfig, ConnectionInfo, ConsumerConnection, ConsumerListByGroup,
+        ConsumerStatusBody, ProducerConnection, ProducerInfo, ProducerTableInfo,
+    },
+    message_id,
+};
+use raftmq_service::clients::{
+    CheckSubscription, ConsumeDirectly, DescribeConsumers, DescribeProducers, GetPositions,
+    GetRunningInfo, Heartbeat, ListConsumers, ListProducers, UnregisterClient, session::Client,
+};
+
+use super::{Handled, Refusal, Request, success};
+use crate::{broker::Broker, forwarding, relay};
+
+pub(super) async fn heartbeat(broker: &Broker, request: &Request) -> Handled {
+    let command = &request.command;
+    let data = request.body()?;
+    let heartbeat = request.authorize(Heartbeat {
+        data: &data,
+        encoded_bytes: command.body.len(),
+        language: command.language.0,
+        version: command.version,
+    })?;
+    let forward = |deadline| {
+        let answer = forwarding::to_leader(&broker.node, &request.caller, command, deadline);
+        answer.map(|answer| answer.is_ok()).boxed()
+    };
+    broker
+        .services
+        .clients
+        .heartbeat(heartbeat, &request.context, forward)
+        .await?;
+    // Without V2, clients send their subscriptions in every heartbeat.
+    Ok(success(request)
+        .with_ext("IS_SUPPORT_HEART_BEAT_V2", false)
+        .with_ext("IS_SUB_CHANGE", true))
+}
+
+pub(super) fn unregister(broker: &Broker, request: &Request) -> Handled {
+    let fields = &request.command.ext_fields;
+    let asked = request.authorize(UnregisterClient {
+        client_id: fields.text("clientID"),
+        producer_group: fields.get("producerGroup"),
+        consumer_group: fields.get("consumerGroup"),
+    })?;
+    broker.services.clients.unregister(asked, &request.context);
+    Ok(success(request))
+}
+
+pub(super) async fn consumer_list(broker: &Broker, request: &Request) -> Handled {
+    let group = request.command.ext_fields.required_str("consumerGroup")?;
+    let asked = request.authorize(ListConsumers { group })?;
+    let consumer_id_list = broker.services.clients.list_consumers(asked).await;
+    if consumer_id_list.is_empty() {
+        let remark = format!("no consumer for this group, {group}");
+        return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
+    }
+    Ok(success(request).with_body(body::encode(&ConsumerListByGroup { consumer_id_list })))
+}
+
+pub(super) fn check_config(broker: &Broker, request: &Request) -> Handled {
+    let has_body = !request.command.body.is_empty();
+    let config: Option<CheckClientConfig> = has_body.then(|| request.body()).transpose()?;
+    let subscription = config.as_ref().map(|config| &config.subscription_data);
+    let asked = request.authorize(CheckSubscription { subscription })?;
+    broker.services.clients.check_subscription(asked)?;
+    Ok(success(request))
+}
+
+/// Returns the members of a consumer group.
+pub(super) fn consumer_connections(broker: &Broker, request: &Request) -> Handled {
+    let name = request.command.ext_fields.required_str("consumerGroup")?;
+    let asked = request.authorize(DescribeConsumers { group: name })?;
+    let Some(group) = broker.services.clients.describe_consumers(asked) else {
+        let remark = format!("the consumer group[{name}] not online");
+        return Err(Refusal::new(ResponseCode::CONSUMER_NOT_ONLINE, remark));
+    };
+    let answer = ConsumerConnection {
+        connection_set: group.clients.values().map(connection_info).collect(),
+        consume_from_where: group.consume_from_where,
+        consume_type: group.consume_type,
+        message_model: group.message_model,
+        subscription_table: group.subscriptions,
+    };
+    Ok(success(request).with_body(body::encode(&answer)))
+}
+
+/// Returns the members of a producer group.
+pub(super) fn producer_connections(broker: &Broker, request: &Request) -> Handled {
+    let name = request.command.ext_fields.required_str("producerGroup")?;
+    let asked = request.authorize(DescribeProducers { group: name })?;
+    let clients = broker.services.clients.describe_producers(asked);
+    if clients.is_empty() {
+        let remark = format!("the producer group[{name}] not exist");
+        return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));
+    }
+    let connection_set = clients.iter().map(connection_info).collect();
+    Ok(success(request).with_body(body::encode(&ProducerConnection { connection_set })))
+}
+
+/// Returns the members of all producer groups.
+pub(super) fn all_producers(broker: &Broker, request: &Request) -> Handled {
+    let info = |client: Client| ProducerInfo {
+        language: language(&client).to_owned(),
+        last_update_timestamp: client.last_update_ms,
+        // Java's format for an address without a host name.
+        remote_ip: format!("/{}", client.connection.address()),
+        version: client.version,
+        client_id: client.client_id,
+    };
+    let asked = request.authorize(ListProducers)?;
+    let groups = broker.services.clients.list_producers(asked).into_iter();
+    let data = groups
+        .map(|(group, clients)| (group, clients.into_iter().map(info).collect()))
+        .collect();
+    Ok(success(request).with_body(body::encode(&ProducerTableInfo { data })))
+}
+
+fn connection_info(client: &Client) -> ConnectionInfo {
+    ConnectionInfo {
+        client_addr: client.connection.address().to_string(),
+        client_id: client.client_id.clone(),
+        language: language(client).to_owned(),
+        version: client.version,
+    }
+}
+
+fn language(client: &Client) -> &'static str {
+    LanguageCode(client.language).name()
+}
+
+pub(super) async fn running_info(broker: &Broker, request: &Request) -> Handled {
+    let fields = &request.command.ext_fields;
+    let asked = request.authorize(GetRunningInfo {
+        group: fields.required_str("consumerGroup")?,
+        client_id: fields.text("clientId"),
+        attributes: relay::attributes(fields),
+        body: request.command.body.clone(),
+    })?;
+    let report = broker.services.clients.running_info(asked).await?;
+    Ok(relay::encode_report(&request.command, report))
+}
+
+pub(super) async fn consumer_status(broker: &Broker, request: &Request) -> Handled {
+    let fields = &request.command.ext_fields;
+    let asked = request.authorize(GetPositions {
+        group: fields.required_str("group")?,
+        topic: fields.required_str("topic")?,
+        // Contains a client id, despite its name.
+        client_id: Some(fields.text("clientAddr").trim()).filter(|id| !id.is_empty()),
+    })?;
+    let answer = ConsumerStatusBody {
+        consumer_table: broker.services.clients.positions(asked).await?,
+        ..ConsumerStatusBody::default()
+    };
+    Ok(success(request).with_body(answer.encode()))
+}
+
+pub(super) async fn consume_directly(broker: &Broker, request: &Request) -> Handled {
+    let fields = &request.command.ext_fields;
+    let id = fields.required_str("msgId")?;
+    let (_, physical_offset) = message_id::decode(id)
+        .map_err(|error| Refusal::new(ResponseCode::SYSTEM_ERROR, format!("{id}: {error}")))?;
+    let asked = request.authorize(ConsumeDirectly {
+        group: fields.required_str("consumerGroup")?,
+        client_id: fields.text("clientId"),
+        physical_offset,
+        attributes: relay::attributes(fields),
+    })?;
+    let report = broker.services.clients.consume_directly(asked).await?;
+    Ok(relay::encode_report(&request.command, report))
+}

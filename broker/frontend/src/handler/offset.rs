@@ -1,0 +1,164 @@
+//! Offsets: 14 QUERY_CONSUMER_OFFSET, 15 UPDATE_CONSUMER_OFFSET, 29 SEARCH_OFFSET_BY_TIMESTAMP,
+//! 30 GET_MAX_OFFSET, 31 GET_MIN_OFFSET, 32 GET_EARLIEST_MSG_STORETIME, 43 GET_ALL_CONSUMER_OFFSET,
+//! 314 CLONE_GROUP_OFFSET.
+
+use bytes::Bytes;
+use raftmq_host::process::blocking;
+use raftmq_remoting::{
+    ExtFields, HeaderError, RemotingCommand, ResponseCode,
+    body::{self, ConsumerOffsetSerializeWrapper, DataVersion},
+};
+use raftmq_service::{
+    access::Caller,
+    offsets::{
+        Boundary, CloneOffsets, CommitOffset, Committed, GetEarliestTime, GetMaxOffset,
+        GetMinOffset, ListOffsets, OffsetTable, QueryOffset, SearchOffset,
+    },
+};
+
+use super::{Handled, Refusal, Request, success};
+use crate::broker::Broker;
+
+/// Returns the topic and the queue id that a request names.
+fn queue_of(fields: &ExtFields) -> Result<(&str, i32), HeaderError> {
+    Ok((
+        fields.required_str("topic")?,
+        fields.required_i32("queueId")?,
+    ))
+}
+
+/// The dispatcher has already settled earlier commits.
+pub(super) async fn query(broker: &Broker, request: &Request) -> Handled {
+    let fields = &request.command.ext_fields;
+    let (topic, queue_id) = queue_of(fields)?;
+    // A malformed value matters only if the group has no offset.
+    let set_zero = fields.optional_bool("setZeroIfNotFound");
+    let asked = request.authorize(QueryOffset {
+        group: fields.text("consumerGroup"),
+        topic,
+        queue_id,
+        zero_if_young: matches!(set_zero, Ok(None | Some(true))),
+    })?;
+    if let Some(offset) = broker.services.offsets.query(asked).await? {
+        return Ok(success(request).with_ext("offset", offset));
+    }
+    let remark = match set_zero? {
+        Some(false) => "Not found, do not set to zero, maybe this group boot first",
+        _ => "Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first",
+    };
+    Err(Refusal::new(ResponseCode::QUERY_NOT_FOUND, remark))
+}
+
+pub(super) async fn update(broker: &Broker, request: &Request) -> Handled {
+    if request.command.is_oneway() {
+        return update_one_way(broker, &request.caller, &request.command);
+    }
+    let commit = request.authorize(commit_of(&request.command.ext_fields)?)?;
+    let response = success(request);
+    Ok(match broker.services.offsets.commit(commit).await? {
+        Committed::Applied => response,
+        Committed::Held => response.with_remark("held by this slave until it has a master"),
+        Committed::Superseded => response.with_remark("Offset has been previously reset"),
+    })
+}
+
+/// Like [`update`] for a one-way request, without needing a task.
+pub(crate) fn update_one_way(
+    broker: &Broker,
+    caller: &Caller,
+    command: &RemotingCommand,
+) -> Handled {
+    let commit = caller.authorize(commit_of(&command.ext_fields)?)?;
+    broker.services.offsets.commit_later(commit)?;
+    Ok(RemotingCommand::response_to(command, ResponseCode::SUCCESS))
+}
+
+fn commit_of(fields: &ExtFields) -> Result<CommitOffset<'_>, Refusal> {
+    let invalid =
+        |error: HeaderError| Refusal::new(ResponseCode::INVALID_PARAMETER, error.to_string());
+    let (topic, queue_id) = queue_of(fields).map_err(invalid)?;
+    Ok(CommitOffset {
+        group: fields.text("consumerGroup"),
+        topic,
+        queue_id,
+        offset: fields.required_i64("commitOffset").map_err(invalid)?,
+    })
+}
+
+pub(super) async fn clone(broker: &Broker, request: &Request) -> Handled {
+    let fields = &request.command.ext_fields;
+    let asked = request.authorize(CloneOffsets {
+        from: fields.text("srcGroup"),
+        to: fields.text("destGroup"),
+        topic: fields.get("topic").filter(|topic| !topic.trim().is_empty()),
+    })?;
+    broker.services.offsets.clone_offsets(asked).await?;
+    Ok(success(request))
+}
+
+pub(super) async fn search(broker: &Broker, request: &Request) -> Handled {
+    let fields = &request.command.ext_fields;
+    let timestamp_ms = fields.required_i64("timestamp")?;
+    let boundary = match fields.text("boundaryType").eq_ignore_ascii_case("UPPER") {
+        true => Boundary::Upper,
+        false => Boundary::Lower,
+    };
+    let (topic, queue_id) = queue_of(fields)?;
+    let asked = request.authorize(SearchOffset {
+        topic,
+        queue_id,
+        timestamp_ms,
+        boundary,
+    })?;
+    let offset = broker.services.offsets.search(asked).await?;
+    Ok(success(request).with_ext("offset", offset))
+}
+
+pub(super) async fn max(broker: &Broker, request: &Request) -> Handled {
+    let (topic, queue_id) = queue_of(&request.command.ext_fields)?;
+    let asked = request.authorize(GetMaxOffset { topic, queue_id })?;
+    let offset = broker.services.offsets.max(asked).await?;
+    Ok(success(request).with_ext("offset", offset))
+}
+
+pub(super) async fn min(broker: &Broker, request: &Request) -> Handled {
+    let (topic, queue_id) = queue_of(&request.command.ext_fields)?;
+    let asked = request.authorize(GetMinOffset { topic, queue_id })?;
+    let offset = broker.services.offsets.min(asked).await?;
+    Ok(success(request).with_ext("offset", offset))
+}
+
+pub(super) async fn earliest(broker: &Broker, request: &Request) -> Handled {
+    let (topic, queue_id) = queue_of(&request.command.ext_fields)?;
+    let asked = request.authorize(GetEarliestTime { topic, queue_id })?;
+    let time_ms = broker.services.offsets.earliest_time(asked).await?;
+    let timestamp = time_ms.and_then(|ms| i64::try_from(ms).ok());
+    Ok(success(request).with_ext("timestamp", timestamp.unwrap_or(-1)))
+}
+
+pub(super) async fn all(broker: &Broker, request: &Request) -> Handled {
+    let table = broker
+        .services
+        .offsets
+        .list(request.authorize(ListOffsets)?)
+        .await?;
+    // A million offsets take too long for a worker thread.
+    let body = blocking(move || encode_table(table)).await;
+    let body = body.map_err(|error| Refusal::new(ResponseCode::SYSTEM_ERROR, error.to_string()))?;
+    Ok(success(request).with_body(body))
+}
+
+fn encode_table(table: OffsetTable) -> Bytes {
+    let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+    let rows = table.offsets.into_iter().map(|((topic, group), queues)| {
+        let offsets = queues.into_iter().map(|(id, offset)| (id, signed(offset)));
+        (format!("{topic}@{group}"), offsets.collect())
+    });
+    body::encode(&ConsumerOffsetSerializeWrapper {
+        data_version: DataVersion {
+            counter: signed(table.applied_index),
+            ..DataVersion::default()
+        },
+        offset_table: rows.collect(),
+    })
+}

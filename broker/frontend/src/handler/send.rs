@@ -1,0 +1,114 @@
+//! Sends: 10 SEND_MESSAGE, 310 SEND_MESSAGE_V2, 320 SEND_BATCH_MESSAGE.
+
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, message_id, properties};
+use raftmq_service::{
+    access::Caller,
+    error::{Cause, Error},
+    produce::{Preparation, SendMessage, Sent, Stored},
+};
+
+use super::{Refusal, Request};
+use crate::broker::Broker;
+
+/// Begins a send that has no task of its own.
+pub(crate) fn prepare(
+    broker: &Broker,
+    caller: &Caller,
+    command: &RemotingCommand,
+) -> Result<Preparation, Refusal> {
+    let message = caller.authorize(decode(command)?)?;
+    Ok(broker.services.produce.prepare(message)?)
+}
+
+/// Handles a send, and waits for its outcome in this task. Returns `None` as [`response`] does.
+pub(crate) async fn send_and_wait(broker: &Broker, request: &Request) -> Option<RemotingCommand> {
+    let command = &request.command;
+    match decode(command).and_then(|message| request.authorize(message)) {
+        Ok(message) => response(broker, command, broker.services.produce.send(message).await),
+        Err(refusal) => Some(refusal.response(command)),
+    }
+}
+
+/// Builds the response to a send. Returns `None` if this node no longer leads and has stored nothing: the request
+/// should go to the new leader.
+pub(crate) fn response(
+    broker: &Broker,
+    request: &RemotingCommand,
+    result: Result<Sent, Error>,
+) -> Option<RemotingCommand> {
+    match result {
+        Ok(sent) => Some(encode(broker, request, &sent)),
+        Err(error) if error.cause == Cause::NotLeader => None,
+        Err(error) => Some(Refusal::from(error).response(request)),
+    }
+}
+
+/// Whether a send or a reply has the V1 header. The names in the V2 header have one letter.
+pub(super) fn is_v1(command: &RemotingCommand) -> bool {
+    matches!(
+        RequestCode(command.code),
+        RequestCode::SEND_MESSAGE | RequestCode::SEND_REPLY_MESSAGE
+    )
+}
+
+/// Decodes a send or a reply. As in RocketMQ, the producer group and the default topic may be missing: clients in
+/// other languages leave them out.
+pub(super) fn decode(command: &RemotingCommand) -> Result<SendMessage<'_>, Refusal> {
+    let (fields, v1) = (&command.ext_fields, is_v1(command));
+    let key = |long: &'static str, short: &'static str| if v1 { long } else { short };
+    Ok(SendMessage {
+        topic: fields.required_str(key("topic", "b"))?,
+        default_topic: fields.text(key("defaultTopic", "c")),
+        default_topic_queue_nums: fields
+            .lenient_i32(key("defaultTopicQueueNums", "d"))
+            .unwrap_or(0),
+        queue_id: u32::try_from(fields.required_i32(key("queueId", "e"))?).ok(),
+        sys_flag: fields.required_i32(key("sysFlag", "f"))?,
+        born_timestamp_ms: fields.required_i64(key("bornTimestamp", "g"))?,
+        flag: fields.required_i32(key("flag", "h"))?,
+        properties: fields.text(key("properties", "i")),
+        reconsume_times: fields.lenient_i32(key("reconsumeTimes", "j")).unwrap_or(0),
+        max_reconsume_times: fields.lenient_i32(key("maxReconsumeTimes", "l")),
+        unit_mode: fields.optional_bool(key("unitMode", "k"))?.unwrap_or(false),
+        is_batch: RequestCode(command.code) == RequestCode::SEND_BATCH_MESSAGE
+            || fields.optional_bool(key("batch", "m"))?.unwrap_or(false),
+        body: &command.body,
+    })
+}
+
+pub(super) fn encode(broker: &Broker, request: &RemotingCommand, sent: &Sent) -> RemotingCommand {
+    let id = |physical_offset| message_id::encode(broker.node.store_host, physical_offset);
+    let (queue_offset, message_id) = match &sent.stored {
+        Stored::Message {
+            queue_offset,
+            physical_offset,
+        } => (*queue_offset, id(*physical_offset)),
+        Stored::Batch {
+            first_queue_offset,
+            physical_offsets,
+        } => {
+            let ids: Vec<String> = physical_offsets.iter().copied().map(id).collect();
+            (*first_queue_offset, ids.join(","))
+        }
+        // Clients expect an offset and an id all the same.
+        Stored::Nothing => (0, id(0)),
+    };
+    let config = broker.config();
+    let mut response = RemotingCommand::response_to(request, ResponseCode::SUCCESS)
+        .with_ext("msgId", message_id)
+        .with_ext("queueId", sent.queue_id)
+        .with_ext("queueOffset", queue_offset)
+        .with_ext(properties::PROPERTY_MSG_REGION, config.region_id.as_str())
+        .with_ext(properties::PROPERTY_TRACE_SWITCH, config.trace_on);
+    if let Some(key) = &sent.unique_key {
+        response = response.with_ext("transactionId", key.as_str());
+    }
+    if let Some(handle) = &sent.recall_handle {
+        response = response.with_ext("recallHandle", handle.as_str());
+    }
+    if sent.slaves_timed_out {
+        response.code = ResponseCode::FLUSH_SLAVE_TIMEOUT.0;
+        response = response.with_remark("stored, but not enough slaves confirmed it in time");
+    }
+    response
+}

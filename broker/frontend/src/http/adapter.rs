@@ -1,0 +1,419 @@
+//! Connects the broker to the admin service and the probes of the HTTP port.
+
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use raftmq_config::Followed;
+use raftmq_remoting::{
+    RemotingCommand, ResponseCode,
+    body::{SubscriptionGroupConfig, TopicConfig},
+};
+use raftmq_replica::raft::{ChangeError, Consensus};
+use raftmq_service::{
+    access::{Authorized, Caller, Identity, Listener, Operation},
+    error::{Cause, Error},
+    membership::{
+        AddLearner, ChangeVoters, FormGroup, GetDrain, GetPromotion, Promote, RemoveLearner,
+        SetDrain, TransferLeader,
+    },
+    metadata::{ForgetRoute, GetGroup, GetTopic},
+    monitoring::ViewCluster,
+};
+use raftmq_telemetry::{
+    metrics::{LogReading, NameReading},
+    status::{Member, RaftStatus},
+};
+use tokio::sync::watch;
+
+use crate::{
+    broker::Broker,
+    http::{AdminError, AdminOps, DrainStatus, LogEnd, MetadataChange, Promotion},
+    refusal::Refusal,
+    server,
+};
+
+/// Time without progress after which the liveness probe fails. Far longer than a busy disk or a large
+/// snapshot takes, and than the half second after which a leader hands over by itself.
+const STUCK_AFTER: Duration = Duration::from_secs(30);
+
+/// Implements the admin service of a broker for one caller.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    broker: Arc<Broker>,
+    caller: Caller,
+}
+
+impl Admin {
+    pub fn new(broker: Arc<Broker>, caller: Caller) -> Self {
+        Self { broker, caller }
+    }
+
+    /// For calls from within this process. Those of clients go through [`AdminOps::for_peer`].
+    pub fn local(broker: &Arc<Broker>) -> Self {
+        let caller = broker.caller(Identity::Anonymous, broker.node.store_host, Listener::Admin);
+        Self::new(Arc::clone(broker), caller)
+    }
+
+    /// Passes the authorization point.
+    fn authorize<O: Operation>(&self, operation: O) -> Result<Authorized<'_, O>, AdminError> {
+        let authorized = self.caller.authorize(operation);
+        authorized.map_err(|error| AdminError::permission_denied(error.text))
+    }
+
+    fn consensus(&self) -> &Consensus {
+        self.broker.consensus()
+    }
+
+    /// Translates the failure of a change of the group.
+    fn change_error(&self, Error { cause, text }: Error) -> AdminError {
+        match cause {
+            Cause::NotLeader => AdminError::NotLeader {
+                leader: self.status().borrow().leader_id,
+            },
+            Cause::InvalidArgument => AdminError::Invalid(text),
+            Cause::Conflict => AdminError::Precondition(text),
+            Cause::ChangeInProgress => AdminError::Busy(text),
+            Cause::OutcomeUnknown => AdminError::Unknown(text),
+            Cause::Internal => AdminError::Fatal(text),
+            _ => AdminError::Unavailable(text),
+        }
+    }
+
+    /// Fails unless a quorum confirms that this node leads. Its applied state then includes everything that
+    /// any client was told.
+    async fn check_leads(&self) -> Result<(), AdminError> {
+        if self.broker.node.is_confirmed_leader().await {
+            return Ok(());
+        }
+        if self.broker.is_serving() {
+            let reason = "no quorum confirms that this node leads";
+            return Err(AdminError::Unavailable(reason.to_owned()));
+        }
+        Err(self.change_error(ChangeError::NotLeader.into()))
+    }
+
+    /// Has the leader, whichever node that is, execute a request of RocketMQ's tools.
+    async fn dispatch(&self, request: RemotingCommand) -> Result<(), AdminError> {
+        let answer = server::call(&self.broker, self.caller.clone(), request).await;
+        judge_answer(answer.ok_or_else(unanswered)?)
+    }
+
+    /// Carries out a change here, or passes it on if another node has taken over.
+    async fn apply(self, change: MetadataChange) -> Result<(), AdminError> {
+        let applied = change
+            .clone()
+            .apply(&self.broker.services.metadata, &self.caller);
+        let Err(error) = applied.await else {
+            return Ok(());
+        };
+        match error.cause {
+            Cause::NotLeader | Cause::ShuttingDown | Cause::DiskFull
+                if !self.broker.is_serving() =>
+            {
+                self.dispatch(change.into_request()).await
+            }
+            _ => Err(judge_refusal(error.into())),
+        }
+    }
+}
+
+impl AdminOps for Admin {
+    fn for_peer(&self, address: SocketAddr) -> Option<Arc<dyn AdminOps>> {
+        let broker = Arc::clone(&self.broker);
+        let caller = broker.caller(Identity::Anonymous, address, Listener::Admin);
+        Some(Arc::new(Self::new(broker, caller)))
+    }
+
+    fn authorize_status(&self) -> Result<(), AdminError> {
+        self.authorize(ViewCluster).map(|_| ())
+    }
+
+    fn status(&self) -> watch::Receiver<Arc<RaftStatus>> {
+        self.consensus().status()
+    }
+
+    fn log(&self) -> LogReading {
+        let asked = self.authorize(ViewCluster);
+        let reading = asked.map(|asked| self.broker.services.monitoring.log(asked));
+        reading.unwrap_or_default()
+    }
+
+    fn log_end(&self) -> LogEnd {
+        let machine = &self.broker.node.machine;
+        let log = machine.log();
+        LogEnd {
+            term: log.last_id().map_or(0, |last| last.term),
+            physical: log.max_physical(),
+            newest_message_ms: machine.last_store_timestamp_ms(),
+        }
+    }
+
+    fn names(&self) -> BoxFuture<'_, NameReading> {
+        Box::pin(async move {
+            match self.authorize(ViewCluster) {
+                Ok(asked) => self.broker.services.monitoring.names(asked).await,
+                Err(_) => NameReading::default(),
+            }
+        })
+    }
+
+    fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(TransferLeader { to })?;
+            let done = self.broker.services.membership.transfer_leader(asked).await;
+            done.map(drop).map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn add_learner(
+        &self,
+        id: u64,
+        address: String,
+        incarnation: String,
+    ) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(AddLearner {
+                id,
+                address,
+                incarnation,
+            })?;
+            let done = self.broker.services.membership.add_learner(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn form_group(
+        &self,
+        incarnation: String,
+        members: Vec<Member>,
+    ) -> BoxFuture<'_, Result<bool, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(FormGroup {
+                incarnation: &incarnation,
+                members: &members,
+            })?;
+            let done = self.broker.services.membership.form_group(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn change_membership(
+        &self,
+        voters: BTreeSet<u64>,
+        expected: Option<BTreeSet<u64>>,
+        force: bool,
+    ) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(ChangeVoters {
+                voters,
+                expected,
+                force,
+            })?;
+            let done = self.broker.services.membership.change_voters(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn remove_learner(&self, id: u64) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(RemoveLearner { id })?;
+            let done = self.broker.services.membership.remove_learner(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn promotion(&self) -> BoxFuture<'_, Result<Promotion, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(GetPromotion)?;
+            let done = self.broker.services.membership.promotion(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn promote(&self, without_master: bool) -> BoxFuture<'_, Result<bool, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(Promote { without_master })?;
+            let done = self.broker.services.membership.promote(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn topic(&self, topic: String) -> BoxFuture<'_, Result<Option<TopicConfig>, AdminError>> {
+        Box::pin(async move {
+            let get = self.authorize(GetTopic { topic: &topic })?;
+            self.check_leads().await?;
+            Ok(self.broker.services.metadata.get_topic(get))
+        })
+    }
+
+    fn subscription_group(
+        &self,
+        group: String,
+    ) -> BoxFuture<'_, Result<Option<SubscriptionGroupConfig>, AdminError>> {
+        Box::pin(async move {
+            let get = self.authorize(GetGroup {
+                group: &group,
+                or_default: false,
+            })?;
+            self.check_leads().await?;
+            let config = self.broker.services.metadata.get_group(get);
+            Ok(config.map(Arc::unwrap_or_clone))
+        })
+    }
+
+    fn carry_out(&self, request: RemotingCommand) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            self.check_leads().await?;
+            self.dispatch(request).await
+        })
+    }
+
+    fn change_metadata(&self, change: MetadataChange) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            self.check_leads().await?;
+            // A deletion takes several log entries. In its own task it is completed even if the call is dropped.
+            let applied = tokio::spawn(self.clone().apply(change));
+            applied.await.map_err(|_| unanswered())?
+        })
+    }
+
+    fn forget_route<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            // A caller that is denied here could not delete the topic either.
+            let Ok(forget) = self.authorize(ForgetRoute { topic }) else {
+                return;
+            };
+            if self.broker.services.metadata.forget_route(forget).await != Some(true) {
+                tracing::info!(
+                    topic,
+                    "the route of the topic stays: other broker names have the topic, or may have it"
+                );
+            }
+        })
+    }
+
+    fn drain(&self) -> Option<DrainStatus> {
+        self.broker
+            .services
+            .membership
+            .drain(self.authorize(GetDrain).ok()?)
+    }
+
+    fn set_drain(&self, notice: Option<Duration>) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(SetDrain { notice })?;
+            let done = self.broker.services.membership.set_drain(asked).await;
+            done.map_err(|error| match error.cause {
+                Cause::NotLeader => self.change_error(error),
+                // It is safe to repeat, whatever the outcome.
+                _ => AdminError::Unavailable(error.text),
+            })
+        })
+    }
+
+    fn config_hash(&self) -> String {
+        self.broker.config().fingerprint()
+    }
+
+    fn followed(&self) -> Followed {
+        self.broker
+            .config()
+            .source
+            .followed
+            .clone()
+            .unwrap_or_default()
+    }
+
+    fn ready(&self) -> Result<(), String> {
+        let status = self.status();
+        let status = status.borrow();
+        if status.ready {
+            return Ok(());
+        }
+        Err(status
+            .not_ready_reason
+            .clone()
+            .unwrap_or_else(|| "not ready".into()))
+    }
+
+    fn live(&self) -> Result<(), String> {
+        check_liveness(
+            self.consensus().silent_for(),
+            self.broker
+                .node
+                .machine
+                .log()
+                .oldest_unflushed_since()
+                .unwrap_or_default(),
+        )
+    }
+}
+
+/// Translates a response of RocketMQ's protocol, for requests that are safe to retry.
+fn judge_answer(answer: RemotingCommand) -> Result<(), AdminError> {
+    let remark = answer.remark.unwrap_or_default();
+    match ResponseCode(answer.code) {
+        ResponseCode::SUCCESS => Ok(()),
+        code => Err(judge_refusal(Refusal::new(code, remark))),
+    }
+}
+
+/// Gives a refused change the same error whether this node or another one has refused it.
+fn judge_refusal(Refusal { code, remark }: Refusal) -> AdminError {
+    match code {
+        ResponseCode::INVALID_PARAMETER => AdminError::Invalid(remark),
+        ResponseCode::NO_PERMISSION => AdminError::permission_denied(remark),
+        code => AdminError::Unavailable(format!("{remark} ({code})")),
+    }
+}
+
+/// The process is stopping.
+fn unanswered() -> AdminError {
+    AdminError::Unavailable("the request was not answered".to_owned())
+}
+
+/// Returns an error if something has been stuck for so long that only a restart can help. A lost quorum does
+/// not count.
+fn check_liveness(raft_silent: Duration, unflushed: Duration) -> Result<(), String> {
+    for (what, since) in [
+        ("raft has not answered", raft_silent),
+        ("the oldest write has not reached the disk", unflushed),
+    ] {
+        if since > STUCK_AFTER {
+            return Err(format!("{what} for {} s", since.as_secs()));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmq_remoting::RequestCode;
+
+    use super::*;
+
+    #[test]
+    fn a_refused_value_is_not_tried_again_and_everything_else_is() {
+        let answer = |code: ResponseCode| {
+            let request = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST);
+            judge_answer(RemotingCommand::response_to(&request, code).with_remark("why"))
+        };
+        assert_eq!(answer(ResponseCode::SUCCESS), Ok(()));
+        let invalid = AdminError::Invalid("why".to_owned());
+        assert_eq!(answer(ResponseCode::INVALID_PARAMETER), Err(invalid));
+        let denied = answer(ResponseCode::NO_PERMISSION).unwrap_err();
+        assert!(denied.is_permission_denied());
+        let away = AdminError::Unavailable("why (14 SERVICE_NOT_AVAILABLE)".to_owned());
+        assert_eq!(answer(ResponseCode::SERVICE_NOT_AVAILABLE), Err(away));
+    }
+
+    #[test]
+    fn only_a_long_standstill_is_a_reason_to_restart() {
+        let (short, long) = (STUCK_AFTER, STUCK_AFTER + Duration::from_secs(1));
+        assert_eq!(check_liveness(short, short), Ok(()));
+        let raft = check_liveness(long, short).unwrap_err();
+        assert_eq!(raft, "raft has not answered for 31 s");
+        let disk = check_liveness(short, long).unwrap_err();
+        assert_eq!(disk, "the oldest write has not reached the disk for 31 s");
+    }
+}

@@ -1,0 +1,195 @@
+//! The interface of the HTTP port to the broker: status, health, topics and operations on the group.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use raftmq_config::Followed;
+use raftmq_remoting::RemotingCommand;
+use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
+pub use raftmq_service::membership::{DrainStatus, Promotion};
+use raftmq_telemetry::{
+    metrics::{LogReading, NameReading},
+    status::{Member, RaftStatus},
+};
+use thiserror::Error;
+use tokio::sync::watch;
+
+use super::change::MetadataChange;
+
+/// Status, health and operations of this node's Raft group. Implemented by the broker.
+///
+/// Arguments are checked for form before they arrive here; whether they fit the group is for the
+/// implementation to say.
+pub trait AdminOps: Send + Sync {
+    /// Returns the operations as the client at `address` may use them; `None` if all clients are treated alike. The
+    /// HTTP port asks for each request, except for probes.
+    fn for_peer(&self, _address: SocketAddr) -> Option<Arc<dyn AdminOps>> {
+        None
+    }
+
+    /// Fails if the caller may not read the status and the metrics of this node.
+    fn authorize_status(&self) -> Result<(), AdminError> {
+        Ok(())
+    }
+
+    /// The newest status of this node. The sender stays alive as long as the node runs.
+    fn status(&self) -> watch::Receiver<Arc<RaftStatus>>;
+
+    /// Returns the current metrics of the log.
+    fn log(&self) -> LogReading;
+
+    /// Returns the current end of the log. Called for each message of a status stream.
+    fn log_end(&self) -> LogEnd;
+
+    /// Returns the current metrics of topics and groups. May wait for the disk.
+    fn names(&self) -> BoxFuture<'_, NameReading>;
+
+    /// Transfers the leadership to voter `to`, or to the voter with the most complete log. Completes when
+    /// another voter leads.
+    fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), AdminError>>;
+
+    /// Adds node `id`, reached at Raft address `address` (`host:port`), as a learner. Completes when the
+    /// membership entry is committed. The node's data folder must have `incarnation`, unless that is empty.
+    /// Idempotent.
+    fn add_learner(
+        &self,
+        id: u64,
+        address: String,
+        incarnation: String,
+    ) -> BoxFuture<'_, Result<(), AdminError>>;
+
+    /// Forms the group of `members`, if this node belongs to none. Its data folder must have `incarnation`.
+    /// Returns true if it already belonged to the group. Idempotent.
+    fn form_group(
+        &self,
+        incarnation: String,
+        members: Vec<Member>,
+    ) -> BoxFuture<'_, Result<bool, AdminError>>;
+
+    /// Makes exactly `voters` the voters of the group; other voters leave. All must be members already.
+    /// Completes when the final membership entry is committed. Refused if the current voters are not
+    /// `expected`, when given, or if no majority of the new ones responds, unless `force`.
+    fn change_membership(
+        &self,
+        voters: BTreeSet<u64>,
+        expected: Option<BTreeSet<u64>>,
+        force: bool,
+    ) -> BoxFuture<'_, Result<(), AdminError>>;
+
+    /// Removes node `id`, which must not be a voter, from the group. Idempotent.
+    fn remove_learner(&self, id: u64) -> BoxFuture<'_, Result<(), AdminError>>;
+
+    /// Reports what promoting this node to master would involve, in master-slave mode.
+    fn promotion(&self) -> BoxFuture<'_, Result<Promotion, AdminError>>;
+
+    /// Promotes this node to master. `without_master`: also if the old master does not respond. Returns true
+    /// if the node restarts for that, and leads a moment later. Idempotent.
+    fn promote(&self, without_master: bool) -> BoxFuture<'_, Result<bool, AdminError>>;
+
+    /// Returns the configuration of a topic, if it exists. Fails unless a quorum confirms that this node
+    /// leads.
+    fn topic(&self, topic: String) -> BoxFuture<'_, Result<Option<TopicConfig>, AdminError>>;
+
+    /// Returns the configuration of a subscription group, like [`topic`](Self::topic).
+    fn subscription_group(
+        &self,
+        group: String,
+    ) -> BoxFuture<'_, Result<Option<SubscriptionGroupConfig>, AdminError>>;
+
+    /// Executes a request of RocketMQ's tools that changes topics or groups, if this node leads. If another
+    /// node takes over meanwhile, that one executes it.
+    fn carry_out(&self, request: RemotingCommand) -> BoxFuture<'_, Result<(), AdminError>>;
+
+    /// Changes a topic or a group, on the terms of [`carry_out`](Self::carry_out), which it calls by default.
+    fn change_metadata(&self, change: MetadataChange) -> BoxFuture<'_, Result<(), AdminError>> {
+        self.carry_out(change.into_request())
+    }
+
+    /// Asks the name servers to forget a topic's route, unless another broker name has the topic.
+    fn forget_route<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, ()>;
+
+    /// Returns the progress of draining this broker name, or `None` if it is in service.
+    fn drain(&self) -> Option<DrainStatus>;
+
+    /// Takes this broker name out of service or, without a `notice`, back into service. The notice is the
+    /// time for producers to learn of it. Completes when the change is committed. Idempotent.
+    fn set_drain(&self, notice: Option<Duration>) -> BoxFuture<'_, Result<(), AdminError>>;
+
+    /// Returns a hash of the broker's current configuration.
+    fn config_hash(&self) -> String;
+
+    /// Returns what the broker has applied from its configuration files while it runs; empty if it does not
+    /// follow them.
+    fn followed(&self) -> Followed;
+
+    /// Whether clients should be sent here: a leader is known and this node has caught up. Otherwise returns
+    /// what is missing.
+    fn ready(&self) -> Result<(), String>;
+
+    /// Whether the process works at all. Otherwise returns why it should be restarted. A missing quorum or
+    /// leader is no reason, because a restart does not help.
+    fn live(&self) -> Result<(), String>;
+}
+
+/// End of a node's log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LogEnd {
+    /// Term of the newest entry; 0 if there is none.
+    pub term: u64,
+    /// End of that entry. Unit: physical offset.
+    pub physical: u64,
+    /// Store time of the newest applied message. Unit: ms since 1970; 0 if there is none.
+    pub newest_message_ms: u64,
+}
+
+/// Why an operation failed. The variants differ in what the caller should do.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum AdminError {
+    /// Ask the leader instead.
+    #[error("this node is not the leader")]
+    NotLeader {
+        /// Node id of the leader; `None` while unknown.
+        leader: Option<u64>,
+    },
+    /// Do not retry: the current state of the group does not allow it.
+    #[error("{0}")]
+    Invalid(String),
+    /// Check the status first: this is not the intended node or group.
+    #[error("{0}")]
+    Precondition(String),
+    /// Retry later: another change of the group is in progress.
+    #[error("{0}")]
+    Busy(String),
+    /// Retry later: nothing was done.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Check the status first: the operation may have succeeded.
+    #[error("outcome unknown: {0}")]
+    Unknown(String),
+    /// This node is broken and about to exit.
+    #[error("{0}")]
+    Fatal(String),
+}
+
+impl AdminError {
+    /// Begins the text of a denial. A variant for it would break programs that match on all variants.
+    const DENIED: &str = "access denied";
+
+    /// The caller may not do this. It is a kind of [`Self::Precondition`].
+    #[must_use]
+    pub fn permission_denied(reason: String) -> Self {
+        if reason.starts_with(Self::DENIED) {
+            return Self::Precondition(reason);
+        }
+        Self::Precondition(format!("{}: {reason}", Self::DENIED))
+    }
+
+    /// Whether this is an error of [`Self::permission_denied`].
+    #[must_use]
+    pub fn is_permission_denied(&self) -> bool {
+        matches!(self, Self::Precondition(reason) if reason.starts_with(Self::DENIED))
+    }
+}

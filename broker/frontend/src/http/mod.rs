@@ -1,0 +1,261 @@
+//! The HTTP port of the process (`httpPort`, 5557): `/metrics`, `/livez`, `/readyz`, `/status`, the
+//! console and the admin gRPC service, over HTTP/1.1 and HTTP/2 with prior knowledge on one listener.
+//!
+//! This module only reads and translates. Data and operations come from [`AdminOps`].
+
+mod adapter;
+mod admin;
+mod browsers;
+mod change;
+mod drain;
+mod listener;
+mod promotion;
+mod service;
+mod startup;
+#[cfg(test)]
+mod tests;
+mod topics;
+
+use std::future::pending;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, FromRequestParts, State};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::middleware::from_fn;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post_service};
+use axum::serve::ListenerExt as _;
+use prometheus::TEXT_FORMAT;
+use raftmq_api::admin::admin_server::{AdminServer, SERVICE_NAME};
+use raftmq_host::{process::blocking, usage};
+use serde::Serialize;
+use tokio::sync::{oneshot, watch};
+
+pub use self::adapter::Admin;
+pub use self::admin::{AdminError, AdminOps, DrainStatus, LogEnd, Promotion};
+pub use self::change::MetadataChange;
+pub use self::startup::StartupServer;
+
+use raftmq_host::net::{Listener, Net};
+use raftmq_telemetry::{
+    metrics::{Metrics, ProcessReading},
+    status::RaftStatus,
+};
+
+use self::{listener::HttpListener, service::AdminService};
+
+/// How long open requests may take once the process stops. A scrape or probe takes milliseconds, and status
+/// streams end by themselves; anything else is cut off.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Largest gRPC request. Unit: bytes; the largest real one, a voter list, is below 1 KiB.
+const GRPC_REQUEST_BYTES_MAX: usize = 64 * 1024;
+
+/// Serves the HTTP port of a broker on `addr` until `shutdown` turns true or its sender is dropped. Fails if
+/// the port cannot be bound or its listener breaks.
+pub async fn serve(
+    addr: SocketAddr,
+    net: Arc<dyn Net>,
+    admin: Arc<dyn AdminOps>,
+    metrics: Arc<Metrics>,
+    shutdown: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let listener = net.bind(addr).await?;
+    serve_on(listener, Some(admin), Router::new(), metrics, shutdown).await
+}
+
+/// Serves the HTTP port on a bound listener. Without `admin`, in a process without Raft such as a standalone
+/// name server, `/status` and the admin service are missing, and the probes succeed as long as the process
+/// responds. `pages` are served in addition.
+pub async fn serve_on(
+    listener: Box<dyn Listener>,
+    admin: Option<Arc<dyn AdminOps>>,
+    pages: Router,
+    metrics: Arc<Metrics>,
+    shutdown: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let (listener, broken) = HttpListener::new(listener, Arc::clone(&metrics));
+    let router = router(admin, metrics, &shutdown).merge(pages);
+    let mut stopping = shutdown.clone();
+    // Every request gets a `ConnectInfo<SocketAddr>`. For a listener of our own, axum offers that only after `tap_io`.
+    let service = router.into_make_service_with_connect_info::<SocketAddr>();
+    let server = axum::serve(listener.tap_io(|_| ()), service)
+        .with_graceful_shutdown(async move { stopped(&mut stopping).await });
+    tokio::select! {
+        biased;
+        result = server.into_future() => result,
+        error = broken_listener(broken) => Err(error),
+        () = drained(shutdown) => Ok(()),
+    }
+}
+
+/// State shared by the handlers.
+#[derive(Clone)]
+struct Shared {
+    admin: Option<Arc<dyn AdminOps>>,
+    metrics: Arc<Metrics>,
+}
+
+/// [`Shared`] for a client that may read the status and the metrics. Other clients get 403.
+struct StatusReader(Shared);
+
+impl FromRequestParts<Shared> for StatusReader {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, shared: &Shared) -> Result<Self, Response> {
+        let peer = ConnectInfo::<SocketAddr>::from_request_parts(parts, shared).await;
+        let ConnectInfo(peer) = peer.map_err(IntoResponse::into_response)?;
+        let admin = shared.admin.as_ref().map(|admin| for_peer(admin, peer));
+        if let Some(Err(error)) = admin.as_ref().map(|admin| admin.authorize_status()) {
+            return Err((StatusCode::FORBIDDEN, format!("{error}\n")).into_response());
+        }
+        let metrics = Arc::clone(&shared.metrics);
+        Ok(Self(Shared { admin, metrics }))
+    }
+}
+
+/// Returns the operations as the client at `peer` may use them.
+fn for_peer(ops: &Arc<dyn AdminOps>, peer: SocketAddr) -> Arc<dyn AdminOps> {
+    ops.for_peer(peer).unwrap_or_else(|| Arc::clone(ops))
+}
+
+fn router(
+    admin: Option<Arc<dyn AdminOps>>,
+    metrics: Arc<Metrics>,
+    shutdown: &watch::Receiver<bool>,
+) -> Router {
+    let mut router = Router::new()
+        .route("/metrics", get(show_metrics))
+        .route("/livez", get(probe_live))
+        .route("/readyz", get(probe_ready));
+    if let Some(ops) = &admin {
+        let service = AdminService::new(Arc::clone(ops), shutdown.clone());
+        let service = AdminServer::new(service).max_decoding_message_size(GRPC_REQUEST_BYTES_MAX);
+        router = router.route("/status", get(show_status)).route(
+            &format!("/{SERVICE_NAME}/{{method}}"),
+            post_service(service).layer(from_fn(browsers::refuse)),
+        );
+    }
+    router.with_state(Shared { admin, metrics })
+}
+
+async fn show_metrics(StatusReader(shared): StatusReader) -> Response {
+    let names = match &shared.admin {
+        Some(admin) => Some(admin.names().await),
+        None => None,
+    };
+    let metrics = Arc::clone(&shared.metrics);
+    // Writing thousands of names or open files takes milliseconds, which would delay clients on this thread.
+    let written = blocking(move || {
+        let names = names.map(|names| metrics.names.text(&names));
+        names.unwrap_or_default() + &process_text()
+    });
+    let written = written.await.unwrap_or_else(|error| {
+        tracing::error!(%error, "failed to write the metrics of topics, groups and the process");
+        String::new()
+    });
+    let node = shared
+        .admin
+        .as_ref()
+        .map(|admin| (Arc::clone(&admin.status().borrow()), admin.log()));
+    let node = node.as_ref().map(|(status, log)| (&**status, *log));
+    match shared.metrics.scrape(node) {
+        Ok(text) => ([(header::CONTENT_TYPE, TEXT_FORMAT)], text + &written).into_response(),
+        Err(error) => {
+            tracing::error!(%error, "failed to encode metrics");
+            (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response()
+        }
+    }
+}
+
+/// Returns the resource usage of the process, or an empty text where the kernel does not report it.
+fn process_text() -> String {
+    let text = usage::of_this_process().map(|usage| {
+        let reading = ProcessReading {
+            cpu_seconds: usage.cpu_seconds,
+            resident_bytes: usage.resident_bytes,
+            start_time_seconds: usage.start_time_seconds,
+            open_fds: usage.open_fds,
+            max_fds: usage.max_fds,
+        };
+        reading.text()
+    });
+    text.unwrap_or_default()
+}
+
+async fn probe_live(State(shared): State<Shared>) -> Response {
+    probe(shared.admin.map_or(Ok(()), |admin| admin.live()))
+}
+
+async fn probe_ready(State(shared): State<Shared>) -> Response {
+    probe(shared.admin.map_or(Ok(()), |admin| admin.ready()))
+}
+
+/// Responds with 200, or with 503 and the reason, which `kubectl describe` then shows.
+fn probe(result: Result<(), String>) -> Response {
+    match result {
+        Ok(()) => (StatusCode::OK, "ok\n".to_owned()).into_response(),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
+    }
+}
+
+/// The response of `/status`: this node's view of its group, and what an administrator asks next. `kubectl
+/// raft status` reads it too.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct StatusAnswer<'a> {
+    #[serde(flatten)]
+    status: &'a RaftStatus,
+    /// Release of this process.
+    version: &'static str,
+    /// Usage of the broker's fullest file system. Unit: percent.
+    disk_used_percent: u8,
+    /// Whether messages are refused because the disk is full.
+    disk_full: bool,
+}
+
+async fn show_status(StatusReader(shared): StatusReader) -> Response {
+    let Some(admin) = shared.admin else {
+        return StatusCode::NOT_FOUND.into_response();
+    };
+    let status = Arc::clone(&admin.status().borrow());
+    let log = admin.log();
+    let answer = StatusAnswer {
+        status: &status,
+        version: env!("CARGO_PKG_VERSION"),
+        disk_used_percent: log.disk_used_percent,
+        disk_full: log.disk_full,
+    };
+    match serde_json::to_vec(&answer) {
+        Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
+        Err(error) => {
+            tracing::error!(%error, "failed to encode status");
+            (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response()
+        }
+    }
+}
+
+/// Returns once `stopping` is true or its sender is dropped.
+async fn stopped(stopping: &mut watch::Receiver<bool>) {
+    // An error means that the sender was dropped, which also ends the process.
+    let _ = stopping.wait_for(|stop| *stop).await;
+}
+
+/// Returns when the time for open requests is over after a stop.
+async fn drained(mut shutdown: watch::Receiver<bool>) {
+    stopped(&mut shutdown).await;
+    tokio::time::sleep(DRAIN_TIMEOUT).await;
+}
+
+/// Returns the error that broke the listener, or never if the listener was dropped without one.
+async fn broken_listener(broken: oneshot::Receiver<io::Error>) -> io::Error {
+    match broken.await {
+        Ok(error) => error,
+        Err(_) => pending().await,
+    }
+}

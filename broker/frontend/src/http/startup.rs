@@ -1,0 +1,90 @@
+//! Answers at the HTTP port while the broker starts, so that no probe kills a long recovery: `/livez` succeeds, and
+//! every other path answers 503 with the step that is under way.
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use axum::{Router, http::header, routing::get};
+use futures::future::BoxFuture;
+use raftmq_host::net::{Accepted, Listener};
+use raftmq_telemetry::metrics::Metrics;
+use tokio::{
+    sync::{Mutex, watch},
+    time::{Instant, timeout},
+};
+
+use super::{listener::HttpListener, probe};
+
+/// Most starts are over within this time, and their first requests get full answers. Probes wait for a second.
+const QUIET: Duration = Duration::from_millis(500);
+
+/// The HTTP port of a broker that starts. It stops answering when this is dropped.
+pub struct StartupServer {
+    listener: SharedListener,
+    step: watch::Sender<&'static str>,
+}
+
+impl std::fmt::Debug for StartupServer {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter
+            .debug_struct("StartupServer")
+            .finish_non_exhaustive()
+    }
+}
+
+impl StartupServer {
+    /// Starts answering on `listener`, which is bound to `address`.
+    pub fn start(listener: Box<dyn Listener>, address: SocketAddr, metrics: &Arc<Metrics>) -> Self {
+        let listener = SharedListener(Arc::new(Mutex::new(listener)), address);
+        let (step, steps) = watch::channel("verifying and repairing the log");
+        let (http, _) = HttpListener::new(Box::new(listener.clone()), Arc::clone(metrics));
+        let router = router(steps.clone());
+        tokio::spawn(async move {
+            if timeout(QUIET, ended(steps.clone())).await.is_err() {
+                // A broken listener is reported by the server that takes over.
+                let _ = axum::serve(http, router)
+                    .with_graceful_shutdown(ended(steps))
+                    .await;
+            }
+        });
+        Self { listener, step }
+    }
+
+    /// Reports the next step of the start.
+    pub fn report(&self, step: &'static str) {
+        self.step.send_replace(step);
+    }
+
+    /// Stops answering, and returns the listener.
+    pub fn finish(self) -> Box<dyn Listener> {
+        Box::new(self.listener)
+    }
+}
+
+async fn ended(mut steps: watch::Receiver<&'static str>) {
+    while steps.changed().await.is_ok() {}
+}
+
+fn router(steps: watch::Receiver<&'static str>) -> Router {
+    let began = Instant::now();
+    let progress = move || {
+        let (seconds, step) = (began.elapsed().as_secs(), *steps.borrow());
+        let answer = probe(Err(format!("starting for {seconds} s: {step}")));
+        async { ([(header::RETRY_AFTER, "1")], answer) }
+    };
+    let live = get(|| async { probe(Ok(())) });
+    Router::new().route("/livez", live).fallback(progress)
+}
+
+/// A listener that passes from one server to the next, without a moment in which the port is closed.
+#[derive(Clone)]
+struct SharedListener(Arc<Mutex<Box<dyn Listener>>>, SocketAddr);
+
+impl Listener for SharedListener {
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(self.1)
+    }
+
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Accepted>> {
+        Box::pin(async { self.0.lock().await.accept().await })
+    }
+}

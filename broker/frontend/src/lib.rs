@@ -1,0 +1,17 @@
+//! The protocols by which a broker is reached. They decode a request, name its caller, call a service of
+//! `raftmq_service`, and encode the result.
+//!
+//! - [`server`] and `handler`: RocketMQ's remoting protocol.
+//! - [`http`]: the admin service, probes and metrics. [`console`]: the web pages on the same port.
+//! - [`peer`]: requests between brokers.
+
+pub mod broker;
+pub mod console;
+mod forwarding;
+mod handler;
+pub mod http;
+pub mod peer;
+pub mod port_keeper;
+mod refusal;
+mod relay;
+pub mod server;

@@ -1,0 +1,365 @@
+//! Decides which requests are handled here, which are forwarded to the leader, and which wait for one.
+//!
+//! A replica forwards requests that only the leader can answer. While there is no leader, such requests wait,
+//! so that a failover costs clients a pause instead of an error. Sends on the leader take a fast path without
+//! a task of their own: the task that completes a log entry answers all of its sends.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use raftmq_host::budget::{Holder, Shown};
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
+use raftmq_replica::raft::ForwardError;
+use raftmq_service::{
+    access::Caller,
+    context::Context,
+    produce::{Preparation, ProduceService},
+};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Connection, InFlight};
+use crate::{
+    broker::Broker,
+    forwarding,
+    handler::{self, Request, send},
+    refusal::{after_unknown_outcome, leader_gone, may_follow_a_refusal, no_leader, understood},
+};
+
+/// How long a request may wait for a leader and its response. RocketMQ clients give up a send after 3 s.
+const HOLD_TIMEOUT: Duration = Duration::from_millis(2_800);
+/// The same for a oneway request. Its client repeats an offset commit after 5 s, and an election takes less.
+/// Kept short, so that these requests do not use up the connection's limit of unanswered requests and block
+/// others.
+const ONEWAY_HOLD_TIMEOUT: Duration = Duration::from_secs(1);
+/// Total size of requests that may wait for a leader, over all clients. Unit: bytes.
+const HELD_BYTES_MAX: usize = 64 << 20;
+/// Back-off before a request is retried if the role has not changed: the leader was just stepping down, or
+/// the connection to it broke.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// Returns the dispatcher of one connection.
+pub(super) fn dispatcher(
+    broker: Arc<Broker>,
+) -> impl FnMut(&Arc<Connection>, RemotingCommand, InFlight) {
+    move |connection, command, in_flight| {
+        let code = RequestCode(command.code);
+        let is_commit = code == RequestCode::UPDATE_CONSUMER_OFFSET && command.is_oneway();
+        if code.is_send() && broker.is_serving() {
+            start_send(&broker, connection, command, in_flight);
+        } else if is_commit && (broker.is_serving() || broker.node.has_lost_master()) {
+            let handled = handler::update_one_way(&broker, &connection.caller, &command);
+            let response = handled.unwrap_or_else(|refusal| refusal.response(&command));
+            respond(&broker, connection, &command, &response);
+            drop(in_flight);
+        } else {
+            spawn(&broker, connection, command, in_flight, Instant::now());
+        }
+    }
+}
+
+/// Handles a request that arrived at `since`, in a task of its own.
+fn spawn(
+    broker: &Arc<Broker>,
+    connection: &Arc<Connection>,
+    command: RemotingCommand,
+    in_flight: InFlight,
+    since: Instant,
+) {
+    let (broker, connection) = (Arc::clone(broker), Arc::clone(connection));
+    tokio::spawn(async move {
+        let request = Request {
+            command,
+            caller: connection.caller.clone(),
+            context: Context::of_channel(Arc::clone(&connection) as _),
+        };
+        if let Some(response) = handle(&broker, &request, since).await {
+            respond(&broker, &connection, &request.command, &response);
+        }
+        drop(in_flight);
+    });
+}
+
+pub(super) fn respond(
+    broker: &Broker,
+    connection: &Connection,
+    request: &RemotingCommand,
+    response: &RemotingCommand,
+) {
+    let code = RequestCode(request.code).name().unwrap_or("UNKNOWN");
+    let result = ResponseCode(response.code).name().unwrap_or("UNKNOWN");
+    broker.metrics.request_answered(code, result);
+    if !request.is_oneway()
+        && let Some(response) = understood(request, response)
+    {
+        connection.answer(RequestCode(request.code), &response);
+    }
+}
+
+/// Fast path of a send on the leader: prepared here, and answered when its log entry is applied.
+fn start_send(
+    broker: &Arc<Broker>,
+    connection: &Arc<Connection>,
+    command: RemotingCommand,
+    mut in_flight: InFlight,
+) {
+    let started = Instant::now();
+    let prepared = match send::prepare(broker, &connection.caller, &command) {
+        Ok(Preparation::Ready(prepared)) => prepared,
+        // Its topic has to be created first, which needs a task.
+        Ok(Preparation::MissingTopic(_)) => {
+            spawn(broker, connection, command, in_flight, started);
+            return;
+        }
+        Err(refusal) => {
+            respond(broker, connection, &command, &refusal.response(&command));
+            return;
+        }
+    };
+    let connection = Arc::clone(connection);
+    in_flight.becomes(Holder::Proposer);
+    ProduceService::submit(broker, prepared, started, move |broker, result| {
+        let Some(response) = send::response(broker, &command, result) else {
+            // An outcome that took too long is reported on a Raft thread, outside this runtime.
+            let _guard = broker.proposer().answering().enter();
+            in_flight.becomes(Holder::Received);
+            return spawn(broker, &connection, command, in_flight, started);
+        };
+        respond(broker, &connection, &command, &response);
+        drop(in_flight);
+    });
+}
+
+/// Handles a request that arrived at `since`, on whichever node has to. Returns `None` if no response is
+/// wanted.
+async fn handle(
+    broker: &Arc<Broker>,
+    request: &Request,
+    since: Instant,
+) -> Option<RemotingCommand> {
+    let code = RequestCode(request.command.code);
+    if !code.needs_leader() {
+        return Some(handler::handle(broker, request).await);
+    }
+    let limit = if request.command.is_oneway() {
+        ONEWAY_HOLD_TIMEOUT
+    } else {
+        HOLD_TIMEOUT
+    };
+    let deadline = since + limit;
+    if Instant::now() >= deadline {
+        // A send that waited for a quorum in vain. Its client gives up now, and may send the message again.
+        return Some(no_leader(&broker.node, &request.command));
+    }
+    let mut is_known = true;
+    let response = attempt_until(broker, request, deadline, &mut is_known).await?;
+    Some(match is_known {
+        true => response,
+        false => after_unknown_outcome(response),
+    })
+}
+
+/// Has the leader handle a request, and repeats it while there is none. Clears `is_known` when an attempt may have
+/// been carried out without an answer.
+async fn attempt_until(
+    broker: &Arc<Broker>,
+    request: &Request,
+    deadline: Instant,
+    is_known: &mut bool,
+) -> Option<RemotingCommand> {
+    let code = RequestCode(request.command.code);
+    let is_about_offsets =
+        code.needs_confirmed_leader() || code == RequestCode::UPDATE_CONSUMER_OFFSET;
+    let mut held = None;
+    loop {
+        if is_about_offsets && broker.node.has_lost_master() {
+            // The slave's data is the best available until its master is back, and it holds commits until then.
+            return Some(handler::handle(broker, request).await);
+        }
+        if broker.is_serving() {
+            if let Some(response) = serve(broker, request).await {
+                return Some(response);
+            }
+        } else {
+            match forward(broker, request, deadline).await {
+                Forwarded::Answered(response) => return response,
+                Forwarded::Unknown if !code.may_be_repeated() => {
+                    return Some(leader_gone(&request.command));
+                }
+                Forwarded::Unknown => *is_known = false,
+                Forwarded::NoLeader => {}
+            }
+        }
+        if held.is_none() && !may_follow_a_refusal(&request.command) {
+            held = Hold::begin(broker, &request.command);
+        }
+        let Some(hold) = &mut held else {
+            return Some(no_leader(&broker.node, &request.command));
+        };
+        if !wait_for_leader(broker, deadline).await {
+            hold.result = "expired";
+            return Some(no_leader(&broker.node, &request.command));
+        }
+    }
+}
+
+/// Handles a request of this process as if a client had sent it. The request is completed even if the caller
+/// is cancelled, for example because a browser disconnects.
+pub(crate) async fn call(
+    broker: &Arc<Broker>,
+    caller: Caller,
+    command: RemotingCommand,
+) -> Option<RemotingCommand> {
+    let broker = Arc::clone(broker);
+    let handled = tokio::spawn(async move {
+        let request = own_request(&broker, caller, command);
+        handle(&broker, &request, Instant::now()).await
+    });
+    // Without an answer, the process is stopping.
+    handled.await.ok().flatten()
+}
+
+/// Like [`call`], but always answered by the leader, even if any replica could. Returns `None` without a
+/// leader.
+pub(crate) async fn call_leader(
+    broker: &Arc<Broker>,
+    caller: Caller,
+    command: RemotingCommand,
+    deadline: Instant,
+) -> Option<RemotingCommand> {
+    let request = own_request(broker, caller, command);
+    if broker.is_serving() {
+        return Some(handler::handle(broker, &request).await);
+    }
+    match forward(broker, &request, deadline).await {
+        Forwarded::Answered(response) => response,
+        Forwarded::NoLeader | Forwarded::Unknown => None,
+    }
+}
+
+fn own_request(broker: &Broker, caller: Caller, command: RemotingCommand) -> Request {
+    Request {
+        command,
+        caller,
+        // An account of its own, so that a search of the console does not hold up forwarded requests.
+        context: Context::detached(broker.budget.account(), None),
+    }
+}
+
+/// Handles a request on the serving leader. Returns `None` if it stopped serving before anything was done.
+pub(super) async fn serve(broker: &Arc<Broker>, request: &Request) -> Option<RemotingCommand> {
+    let code = RequestCode(request.command.code);
+    if code == RequestCode::QUERY_CONSUMER_OFFSET {
+        // This comes before the leadership check, because another node may take over meanwhile. Without a
+        // quorum it takes longer than clients wait for a response.
+        let settled = broker.services.offsets.settle();
+        timeout_at(Instant::now() + HOLD_TIMEOUT, settled)
+            .await
+            .ok()?;
+    }
+    if code.needs_confirmed_leader() && !broker.node.is_confirmed_leader().await {
+        return None;
+    }
+    let response = if code.is_send() {
+        send::send_and_wait(broker, request).await?
+    } else {
+        handler::handle(broker, request).await
+    };
+    // Handlers answer 14 if their proposal was refused, so nothing was done.
+    (response.code != ResponseCode::SERVICE_NOT_AVAILABLE.0 || broker.is_serving())
+        .then_some(response)
+}
+
+enum Forwarded {
+    Answered(Option<RemotingCommand>),
+    /// Nothing was done.
+    NoLeader,
+    /// It may have been carried out.
+    Unknown,
+}
+
+async fn forward(broker: &Broker, request: &Request, deadline: Instant) -> Forwarded {
+    let (caller, command) = (&request.caller, &request.command);
+    let result = forwarding::to_leader(&broker.node, caller, command, deadline).await;
+    let forwards = &broker.metrics.requests.forwards_total;
+    match result {
+        Ok(response) => {
+            forwards.with_label_values(&["answered"]).inc();
+            // The leader answered in the encoding of the request, and with its opaque.
+            Forwarded::Answered(response)
+        }
+        Err(error) => {
+            forwards.with_label_values(&["failed"]).inc();
+            match error {
+                ForwardError::NotLeader | ForwardError::Unreachable(_) | ForwardError::Late => {
+                    Forwarded::NoLeader
+                }
+                ForwardError::Unknown => Forwarded::Unknown,
+            }
+        }
+    }
+}
+
+/// Waits until a retry is worthwhile. Returns false after the deadline.
+async fn wait_for_leader(broker: &Broker, deadline: Instant) -> bool {
+    let consensus = broker.consensus();
+    let mut role = consensus.role();
+    let known = role.borrow_and_update().clone();
+    // False means that Raft has stopped, so the process is stopping and no leader will be known here.
+    let pause = async {
+        if known.serving || known.leader.is_some() {
+            // There is a leader, but it did not accept the request. Retry shortly, or when the role changes.
+            tokio::select! {
+                biased;
+                () = sleep(RETRY_PAUSE) => true,
+                changed = role.changed() => changed.is_ok(),
+            }
+        } else {
+            role.wait_for(|role| role.serving || role.leader.is_some())
+                .await
+                .is_ok()
+        }
+    };
+    timeout_at(deadline, pause).await == Ok(true) && Instant::now() < deadline
+}
+
+/// Accounts for a request that waits for a leader.
+struct Hold<'a> {
+    broker: &'a Broker,
+    bytes: usize,
+    _shown: Shown,
+    /// How the wait ended, as a label of `holds_total`.
+    result: &'static str,
+}
+
+impl<'a> Hold<'a> {
+    /// Returns `None` if too many bytes are waiting already.
+    fn begin(broker: &'a Broker, command: &RemotingCommand) -> Option<Self> {
+        let bytes = command.body.len() + 512;
+        if broker.held_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > HELD_BYTES_MAX {
+            broker.held_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            broker.metrics.limit_reached("held_bytes_max");
+            broker.metrics.requests.hold_ended("refused");
+            return None;
+        }
+        broker.metrics.requests.held(bytes);
+        Some(Self {
+            broker,
+            bytes,
+            _shown: broker.budget.show(Holder::Held, bytes),
+            result: "served",
+        })
+    }
+}
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        self.broker
+            .held_bytes
+            .fetch_sub(self.bytes, Ordering::Relaxed);
+        let requests = &self.broker.metrics.requests;
+        requests.released(self.bytes);
+        requests.hold_ended(self.result);
+    }
+}

@@ -1,0 +1,88 @@
+//! External listeners: ports for clients in another network, which reach the broker through a load balancer
+//! or another kind of address translation. They offer the same service as the broker's own port, but
+//! responses contain addresses that these clients can reach. The embedded name server, if there is one, also
+//! answers there, so such clients need no other port.
+
+use std::{sync::Arc, time::Duration};
+
+use raftmq_host::{
+    budget::{Holder, NoRoom},
+    net::resolve,
+};
+use raftmq_namesrv::NameServer;
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
+use tokio::time::timeout;
+
+use super::{Connection, InFlight, dispatch, origin::Origin};
+use crate::{
+    broker::Broker,
+    port_keeper::{LEADS, RELAY},
+    refusal::Refusal,
+};
+
+/// How long a new connection waits for the leader's host name to resolve.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Origin {
+    /// Returns the listener with this name, as currently configured.
+    pub(super) async fn of(broker: &Broker, name: Arc<str>) -> Self {
+        let leader = {
+            let config = broker.config();
+            let mut listeners = config.addresses.external_listeners.iter();
+            let listener = listeners.find(|listener| *listener.name == *name);
+            listener.and_then(|listener| listener.leader().map(str::to_owned))
+        };
+        let message_host = match leader {
+            Some(address) => timeout(RESOLVE_TIMEOUT, resolve(&address)).await,
+            None => return Self::new(name, None),
+        };
+        Self::new(name, message_host.ok().and_then(Result::ok))
+    }
+}
+
+/// Returns the dispatcher of a connection, on any listener.
+pub(super) fn dispatcher(
+    broker: Arc<Broker>,
+) -> impl FnMut(&Arc<Connection>, RemotingCommand, InFlight) {
+    let mut dispatch = dispatch::dispatcher(Arc::clone(&broker));
+    move |connection, command, in_flight| {
+        let namesrv = connection.origin.as_ref().and(broker.namesrv.as_ref());
+        let code = RequestCode(command.code);
+        if code == RELAY {
+            connection.farewell.note_relay();
+            let response = RemotingCommand::response_to(&command, ResponseCode::SUCCESS);
+            connection.send(&response.with_ext(LEADS, broker.is_serving()));
+            return;
+        }
+        match namesrv.filter(|_| NameServer::is_asked(code)) {
+            Some(namesrv) => ask(&broker, namesrv, connection, command, in_flight),
+            None => dispatch(connection, command, in_flight),
+        }
+    }
+}
+
+/// Forwards a request to the embedded name server, which answers with the addresses of the listener.
+fn ask(
+    broker: &Arc<Broker>,
+    namesrv: &NameServer,
+    connection: &Arc<Connection>,
+    command: RemotingCommand,
+    in_flight: InFlight,
+) {
+    let (broker, namesrv) = (Arc::clone(broker), namesrv.clone());
+    let connection = Arc::clone(connection);
+    tokio::spawn(async move {
+        let listener = connection.origin.as_ref().map(|origin| &*origin.name);
+        let mut response = namesrv.answer(&command, listener).await;
+        // Key-values can make it as large as a frame. Every request to a name server can be repeated.
+        let memory = connection
+            .account
+            .try_take(Holder::Answers, response.body.len());
+        if memory.is_none() {
+            broker.metrics.limit_reached("memory_budget");
+            response = Refusal::from(NoRoom::Busy).response(&command);
+        }
+        dispatch::respond(&broker, &connection, &command, &response);
+        drop(in_flight);
+    });
+}

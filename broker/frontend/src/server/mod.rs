@@ -1,0 +1,18 @@
+//! The broker's remoting port: accepts connections, dispatches requests to handlers and writes responses.
+
+mod channel;
+mod connection;
+mod dispatch;
+mod external;
+mod farewell;
+mod forwarded;
+mod misplaced;
+mod origin;
+mod ports;
+mod remoting;
+
+pub use connection::{Connection, InFlight};
+pub(crate) use dispatch::{call, call_leader};
+pub use forwarded::ForwardedRequests;
+pub use ports::serve as serve_further_ports;
+pub use remoting::serve;

@@ -1,0 +1,114 @@
+//! Accepts client connections.
+
+use std::{io, sync::Arc, time::Duration};
+
+use raftmq_host::{
+    framing::frame_io,
+    limits::CONNECTIONS_MAX,
+    net::{Accepted, Listener},
+};
+use raftmq_service::access::{self, Identity};
+use tokio::{sync::watch, time::sleep};
+
+use super::{
+    Connection, connection, external, farewell,
+    misplaced::{self, Elsewhere},
+    origin::Origin,
+};
+use crate::broker::Broker;
+
+/// Timeout for connections to answer the requests they have read. Longer than a request can wait for a
+/// leader.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Name of the listener in metrics.
+const LISTENER: &str = "remoting";
+
+/// Properties of a client port other than `listenPort`.
+#[derive(Clone, Debug)]
+pub struct Entrance {
+    /// The external listener, if it is one.
+    pub(super) listener: Option<Arc<str>>,
+    /// Set on ports for clients that look for the leader: reports since when another node leads.
+    pub(super) elsewhere: Option<watch::Receiver<Elsewhere>>,
+}
+
+/// Serves clients until `shutdown` turns true or the listener breaks. On shutdown, every request that was
+/// read is answered and no further one is read, so clients can safely repeat those elsewhere. `entrance` is
+/// `None` for `listenPort`.
+pub async fn serve(
+    broker: Arc<Broker>,
+    listener: Box<dyn Listener>,
+    entrance: Option<Entrance>,
+    shutdown: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let serve_one = |accepted: Accepted| {
+        let id = broker.connection_id();
+        let open = broker.metrics.connections.accepted(LISTENER);
+        let (broker, stopping) = (Arc::clone(&broker), shutdown.clone());
+        let entrance = entrance.clone();
+        async move {
+            let Accepted { stream, peer } = accepted;
+            let (name, elsewhere) = match entrance {
+                Some(entrance) => (entrance.listener, entrance.elsewhere),
+                None => (None, None),
+            };
+            let entered = name
+                .clone()
+                .map_or(access::Listener::Remoting, access::Listener::External);
+            let dispatch = external::dispatcher(Arc::clone(&broker));
+            let accepted = connection::Accepted {
+                id,
+                caller: broker.caller(Identity::Anonymous, peer, entered),
+                stream,
+                account: broker.budget.account(),
+                origin: match name {
+                    Some(name) => Some(Origin::of(&broker, name).await),
+                    None => None,
+                },
+            };
+            let refused = || broker.metrics.limit_reached("memory_budget");
+            let served = Arc::clone(&broker);
+            let parting = |connection: Arc<Connection>| async move {
+                misplaced::until_misplaced(&served, &connection, elsewhere).await;
+                farewell::quiet_moment(&connection).await;
+            };
+            if connection::serve(accepted, stopping, dispatch, refused, parting).await {
+                tracing::debug!(%peer, "the client reconnects to the leader");
+                misplaced::forget_later(&broker, id);
+            } else {
+                broker.services.clients.channel_closed(id);
+            }
+            drop(open);
+        }
+    };
+    let refused = || {
+        broker.metrics.limit_reached("connections_max");
+        broker.metrics.connections.refused(LISTENER);
+    };
+    let stop = async {
+        stopped(shutdown.clone()).await;
+        // Other ports may close long before the broker stops.
+        if entrance.is_none() {
+            broker.services.pull.close();
+        }
+    };
+    let drained_too_slowly = async {
+        stopped(shutdown.clone()).await;
+        sleep(DRAIN_TIMEOUT).await;
+    };
+    // Returning drops the remaining connections.
+    tokio::select! {
+        biased;
+        served = frame_io::accept_loop(listener, CONNECTIONS_MAX, stop, serve_one, refused) => served,
+        () = drained_too_slowly => {
+            tracing::warn!("closing connections with unanswered requests");
+            Ok(())
+        }
+    }
+}
+
+/// Waits until the process should stop, or the sender is dropped.
+async fn stopped(mut shutdown: watch::Receiver<bool>) {
+    let _ = shutdown.wait_for(|stop| *stop).await;
+}

@@ -1,0 +1,6 @@
+//! Tests of a whole broker with a single node.
+
+mod access;
+mod cancellation;
+mod console;
+mod delivery;
