@@ -74,7 +74,7 @@ def test_every_kind_of_commit_is_answered_and_reaches_the_master(brokers):
     brokers.lose_master()
     brokers.commit(SLAVE, 4)
     assert brokers.offset(SLAVE) == 4
-    with contextlib.closing(remoting.connect(brokers.at(SLAVE), 5)) as connection:
+    with contextlib.closing(remoting.connect(remoting.split(brokers.at(SLAVE)), 5)) as connection:
         fields = {**QUEUE, "commitOffset": 6}
         connection.sendall(remoting.encode(remoting.UPDATE_CONSUMER_OFFSET, fields, flag=ONE_WAY))
         brokers.await_offset(SLAVE, 6)
@@ -170,7 +170,7 @@ def test_a_master_with_other_messages_at_those_offsets_does_not_skip_them(broker
     brokers.lose_master()
     brokers.commit(SLAVE, 15)
     brokers.halt(SLAVE)
-    brokers.edits[OTHER] = {"brokerRole": "ASYNC_MASTER", "brokerId": 0}
+    brokers.edits[OTHER] = {"brokerRole": "ASYNC_MASTER", "brokerId": 0, "namesrvAddr": ""}
     brokers.restart(OTHER)
     brokers.await_offset(OTHER, 2)
     for _ in range(5):

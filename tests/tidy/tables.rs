@@ -104,6 +104,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 21] = [
         &[
             "raftmq-bench",
             "raftmq-cli",
+            "raftmq-client",
             "raftmq-config",
             "raftmq-filter",
             "raftmq-frontend",
@@ -261,6 +262,7 @@ pub(crate) const SEAMS: [Seam; 4] = [
                 "broker/namesrv/src/kv_config.rs",
                 "a small file of the name server, not of the log",
             ),
+            ("broker/src/cli/port_keeper.rs", "removes a stale socket"),
             (
                 "broker/tools/",
                 "writes configuration for child processes, reads /proc",
