@@ -37,10 +37,10 @@ def leader(brokers):
     return name
 
 
-def subscribe(connection, subscription, version=5):
+def subscribe(connection, subscription, version=5, code=0):
     consumer = {"groupName": "g", "subscriptionDataSet": [{"topic": "T", "subVersion": version, **subscription}]}
     beat = json.dumps({"clientID": "c", "consumerDataSet": [consumer]}).encode()
-    assert connection.call(HEARTBEAT, {}, beat)[0]["code"] == 0
+    assert connection.call(HEARTBEAT, {}, beat)[0]["code"] == code
 
 
 def go_fields(**other):
@@ -50,7 +50,8 @@ def go_fields(**other):
 
 
 def pull(connection, **other):
-    header, body = connection.call(PULL, go_fields(**other))
+    connection.socket.sendall(remoting.encode(PULL, go_fields(**other), language="GO"))
+    header, body = next(frame for frame in iter(connection.read, None) if frame[0]["flag"] & 1)
     return header["code"], b"".join(re.findall(rb"<<(.)>>", body))
 
 
@@ -74,6 +75,17 @@ def test_a_follower_passes_on_a_changed_filter(brokers, leader):
     assert pull(connect(brokers, leader)) == (NO_SUBSCRIPTION, b"")
 
 
+def test_a_consumer_does_not_join_while_its_new_filter_cannot_be_stored(brokers, leader):
+    subscribe(connect(brokers, leader), FILTERS["selector"])
+    brokers.await_all_equal()
+    survivor, other = (name for name in brokers.all_nodes if name != leader)
+    brokers.kill(leader, other)
+    consumer = connect(brokers, survivor)
+    subscribe(consumer, FILTERS["tag"], version=6, code=NOT_LATEST)
+    subscribe(consumer, FILTERS["selector"], version=6)
+    assert pull(consumer) == (0, b"AA")
+
+
 def test_nothing_is_served_on_trust(brokers, leader):
     address, consumer = brokers.all_nodes[leader]["address"], connect(brokers, leader)
     remoting.create_group(address, "g")
@@ -82,6 +94,7 @@ def test_nothing_is_served_on_trust(brokers, leader):
     subscribe(consumer, FILTERS["selector"])
     assert pull(consumer, subVersion=6) == (NOT_LATEST, b"")
     assert pull(consumer, sysFlag=WITH_EXPRESSION, subscription="region = 'A'") == (0, b"AA")
+    assert pull(consumer, sysFlag=WITH_EXPRESSION, subscription="region = 'B'") == (NO_SUBSCRIPTION, b"")
     many = "||".join(["A", *(f"t{number}" for number in range(600))])
     assert pull(consumer, sysFlag=WITH_EXPRESSION, subscription=many) == (0, b"AA")
 

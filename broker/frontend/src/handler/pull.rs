@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftmq_remoting::{
-    RemotingCommand, RequestCode, ResponseCode,
+    LanguageCode, RemotingCommand, RequestCode, ResponseCode,
     sys_flag::{self, PULL_COMMIT_OFFSET, PULL_SUBSCRIPTION, PULL_SUSPEND},
 };
 use raftmq_service::pull::{
@@ -44,6 +44,7 @@ fn decode(command: &RemotingCommand) -> Result<Pull<'_>, Refusal> {
     let suspend = Duration::from_millis(u64::try_from(suspend_ms).unwrap_or(0));
     let commit = u64::try_from(fields.optional_i64("commitOffset")?.unwrap_or(0)).ok();
     let version = fields.optional_i64("subVersion")?.unwrap_or(0);
+    let (kind, text) = (fields.get("expressionType"), fields.text("subscription"));
     Ok(Pull {
         group: fields.required_str("consumerGroup")?,
         topic: fields.required_str("topic")?,
@@ -52,10 +53,11 @@ fn decode(command: &RemotingCommand) -> Result<Pull<'_>, Refusal> {
         messages_max: usize::try_from(messages_max).unwrap_or(0),
         bytes_max: usize::try_from(bytes_max).unwrap_or(0),
         filter: match has(PULL_SUBSCRIPTION) {
-            true => FilterSource::Expression {
-                kind: fields.get("expressionType"),
-                text: fields.text("subscription"),
-            },
+            // Go clients up to 2.1.2 call every expression a list of tags.
+            true if command.language == LanguageCode::GO && kind == Some("TAG") => {
+                FilterSource::Untyped { text }
+            }
+            true => FilterSource::Expression { kind, text },
             false => FilterSource::Subscription { version },
         },
         wait: has(PULL_SUSPEND).then_some(suspend),

@@ -5,11 +5,12 @@ use std::{iter::once, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use raftmq_host::budget::{Holder, NoRoom};
 use raftmq_remoting::{
+    LanguageCode,
     body::{ConsumerData, HeartbeatData, SubscriptionData},
     name,
 };
 use raftmq_state::Command;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     ClientService,
@@ -27,6 +28,9 @@ use crate::{
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a heartbeat waits for its subscriptions to be stored. Its client has other brokers to tell.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same if they replace other filters, which outlasts an election, and the pause between attempts.
+const REPLACE_TIMEOUT: Duration = Duration::from_secs(2);
+const REPLACE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Registers a client and its groups.
 #[derive(Debug)]
@@ -85,7 +89,7 @@ impl ClientService {
         &self,
         request: Authorized<'_, Heartbeat<'_>>,
         context: &Context,
-        forward: impl Fn(Instant) -> BoxFuture<'f, bool>,
+        forward: impl Fn(Instant) -> BoxFuture<'f, bool> + Sync,
     ) -> Result<(), Error> {
         let data = request.data;
         session::check_names(data).map_err(|text| Error::new(Cause::InvalidArgument, text))?;
@@ -110,6 +114,9 @@ impl ClientService {
             let peer = request.caller().address;
             tracing::debug!(%peer, "no leader to create groups; the next heartbeat tries again");
         }
+        if request.language != LanguageCode::JAVA.0 {
+            self.replace_filters(data, &forward).await?;
+        }
         let client = Client {
             client_id: data.client_id.clone(),
             connection: Arc::clone(channel),
@@ -130,6 +137,31 @@ impl ClientService {
         } else if missing.is_empty() && !changes.is_empty() && !self.node.has_lost_master() {
             // If this fails, the next heartbeat tries again.
             forward(Instant::now() + STORE_TIMEOUT).await;
+        }
+        Ok(())
+    }
+
+    /// Returns once this node's state has no other filters than those of the heartbeat.
+    async fn replace_filters<'f>(
+        &self,
+        data: &HeartbeatData,
+        forward: &(impl Fn(Instant) -> BoxFuture<'f, bool> + Sync),
+    ) -> Result<(), Error> {
+        let (node, sessions) = (&self.node, &self.sessions);
+        let deadline = Instant::now() + REPLACE_TIMEOUT;
+        while subscriptions::contradicts(node, sessions, data) {
+            if Instant::now() >= deadline {
+                let text =
+                    "the group's filter has changed, and no leader has stored the new one yet";
+                return Err(Error::new(Cause::SubscriptionOutdated, text));
+            }
+            if node.is_serving() {
+                self.store(subscriptions::changes(node, sessions, data))
+                    .await;
+            } else {
+                forward(deadline).await;
+            }
+            sleep(REPLACE_PAUSE).await;
         }
         Ok(())
     }

@@ -1,8 +1,9 @@
 //! Keeps the filter of each consumer group in the log. A new leader or a restarted broker then filters at once,
 //! although the next heartbeat may be 30 s away.
 //!
-//! A heartbeat that changes a subscription is answered after the change is applied. One that cannot be stored is
-//! removed, because an outdated filter would skip messages; its pulls then wait for a heartbeat.
+//! An outdated filter would skip messages. A Java consumer names its version in each pull, and is refused until that is
+//! known. Others may not, so they join their group only once the log has no other filter for them. A subscription that
+//! is too long to store is removed; its pulls then wait for a heartbeat.
 
 use futures::future::join_all;
 use raftmq_remoting::{
@@ -88,6 +89,20 @@ pub(super) fn changes(node: &Node, sessions: &Sessions, data: &HeartbeatData) ->
         }
     }
     commands
+}
+
+/// Whether the log has another filter than one that a heartbeat brings.
+pub(super) fn contradicts(node: &Node, sessions: &Sessions, data: &HeartbeatData) -> bool {
+    let changes = changes(node, sessions, data);
+    let state = node.machine.state();
+    let filter = |value| parse(value).map(|(_, kind, text)| (kind, text));
+    changes.iter().any(|change| match change {
+        Command::PutKv { key, value, .. } => {
+            let known = state.key_values.get(NAMESPACE, key);
+            known.is_some_and(|known| filter(known) != filter(value))
+        }
+        _ => true,
+    })
 }
 
 /// Another filter replaces the stored one whatever its version: clients count versions by different clocks.

@@ -100,7 +100,11 @@ impl MetadataService {
 
     async fn delete_group(&self, group: &str, clean_offset: bool) -> Result<(), Error> {
         let node = &self.node;
-        self.commits.epochs.advance(node, group).await?;
+        match self.commits.epochs.advance(node, group).await {
+            // Deleting groups is the way to make room in a full table, so that must stay possible.
+            Err(error) if error.cause == Cause::LimitReached => {}
+            advanced => advanced?,
+        }
         // Otherwise pending commits would apply to the next group of this name.
         self.commits.flush(node).await;
         if clean_offset {

@@ -8,10 +8,7 @@ use raftmq_remoting::tags::tags_code;
 use raftmq_state::{Command, State};
 use tokio::sync::{RwLock, RwLockWriteGuard};
 
-use crate::{
-    error::{Cause, Error},
-    node::Node,
-};
+use crate::{error::Error, node::Node};
 
 /// The feature level from which leaders keep epochs, and adopt held offsets.
 pub(super) const LEVEL: u8 = 4;
@@ -25,16 +22,12 @@ pub(crate) struct Epochs(RwLock<()>);
 impl Epochs {
     /// Makes void what slaves hold for a group. Call it before the offsets are changed.
     pub(crate) async fn advance(&self, node: &Node, group: &str) -> Result<(), Error> {
-        if node.machine.level() < LEVEL {
+        if node.machine.level() < LEVEL || node.config().enable_dledger_commit_log {
             return Ok(());
         }
         let _changing = self.0.read().await;
         let epoch = node.machine.state().applied_index();
-        match node.propose(put(group, epoch)).await {
-            // Deleting groups is the way to make room in a full table, so that must stay possible.
-            Err(error) if error.cause == Cause::LimitReached => Ok(()),
-            outcome => outcome.map(drop),
-        }
+        node.propose(put(group, epoch)).await.map(drop)
     }
 
     /// Keeps all epochs as they are until the guard is dropped.

@@ -362,7 +362,7 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             return None;
         }
         let subscription = match self.pull.filter {
-            FilterSource::Expression { .. } => None,
+            FilterSource::Expression { .. } | FilterSource::Untyped { .. } => None,
             FilterSource::Subscription { version } => {
                 let known = sessions.subscription(self.pull.group, self.pull.topic);
                 known.filter(|known| known.sub_version >= version)

@@ -42,6 +42,8 @@ pub enum FilterSource<'a> {
         kind: Option<&'a str>,
         text: &'a str,
     },
+    /// Tags or a selector, from a client that does not say which.
+    Untyped { text: &'a str },
     /// The group's subscription, in this version or a later one.
     Subscription { version: i64 },
 }

@@ -105,7 +105,10 @@ impl Target {
             return Err(Error::new(Cause::InvalidArgument, text));
         };
         let filter = match pull.filter {
-            FilterSource::Expression { kind, text } => of_expression(parts, pull, kind, text)?,
+            FilterSource::Expression { kind, text } => {
+                parts.filters.of_expression(pull.topic, kind, text)?
+            }
+            FilterSource::Untyped { text } => of_untyped(parts, pull, text)?,
             FilterSource::Subscription { version } => {
                 let filter = of_subscription(parts, pull, version).await?;
                 if !group.consume_broadcast_enable && parts.sessions.is_broadcasting(pull.group) {
@@ -142,22 +145,19 @@ fn subscription(parts: &PullParts, pull: &Pull<'_>, version: i64) -> Option<Subs
     })
 }
 
-fn of_expression(
-    parts: &PullParts,
-    pull: &Pull<'_>,
-    kind: Option<&str>,
-    text: &str,
-) -> Result<Filter, Error> {
-    // Go clients up to 2.1.2 call every expression a list of tags. Read as one, a selector would skip all messages.
-    if kind == Some("TAG")
-        && text.contains([' ', '=', '<', '>'])
-        && let Some(known) = subscription(parts, pull, i64::MIN)
-        && known.expression_type == "SQL92"
-        && known.sub_string == text
-    {
-        return parts.filters.of_subscription(&known);
+/// Read as a list of tags, a selector would skip all messages. So the subscription decides what could be both.
+fn of_untyped(parts: &PullParts, pull: &Pull<'_>, text: &str) -> Result<Filter, Error> {
+    let parse = |kind| parts.filters.of_expression(pull.topic, Some(kind), text);
+    if !text.contains([' ', '=', '<', '>']) || parse("SQL92").is_err() {
+        return parse("TAG");
     }
-    parts.filters.of_expression(pull.topic, kind, text)
+    match subscription(parts, pull, i64::MIN) {
+        Some(known) if known.sub_string == text => parts.filters.of_subscription(&known),
+        _ => Err(Error::new(
+            Cause::SubscriptionNotFound,
+            "the consumer's subscription not exist",
+        )),
+    }
 }
 
 /// Never guesses: some clients hand over whatever they get, and a wrong filter skips messages.
