@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use crate::source::SourceFile;
 
 /// Each of our crates, with those of our crates that it may use.
-pub(crate) const CRATES: [(&str, &[&str]); 25] = [
+pub(crate) const CRATES: [(&str, &[&str]); 26] = [
+    ("broker/no-histogram", &[]),
     ("broker/filter", &[]),
     ("broker/remoting", &[]),
     ("broker/auth", &["raftmq-remoting"]),
