@@ -15,7 +15,7 @@ FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
 # Keep the symbol names for backtraces.
-RUN cargo build --release --locked -p raftmq && strip --strip-debug -o /raftmq target/release/raftmq
+RUN cargo build --profile release-lto --locked -p raftmq && strip --strip-debug -o /raftmq target/release-lto/raftmq
 
 FROM scratch AS prebuilt
 COPY raftmq /raftmq
