@@ -1,4 +1,4 @@
-//! Keeps this node's key index up to date from the log. Applied entries are indexed within a tenth of a
+//! Keeps this node's key index up to date from the log. Applied entries are indexed within half a
 //! second, or at once when a search asks for them. A data folder whose index is missing or incomplete gets it
 //! the same way, using at most a quarter of one core and its disk. Until then, searches read the messages
 //! that are not indexed yet.
@@ -30,11 +30,9 @@ use crate::node::Node;
 
 /// Folder of the index below the store's.
 const FOLDER: &str = "keys";
-/// Interval between checks for new entries. They are still in memory then, and many are indexed in one step.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Checks without new entries after which a step runs anyway, to handle purged and damaged entries. A step
-/// needs a blocking thread, and one at every check would be a good part of the cost of an idle broker.
-const LOOKS_MAX: u32 = 10;
+/// Pauses between checks for new entries, which are still in memory then, and indexed together. They grow while there
+/// are none. After the last one a step runs anyway, to handle purged and damaged entries. Unit: ms.
+const CHECK_PAUSES: [u64; 3] = [100, 400, 500];
 /// Interval between checks for runs to merge.
 const MERGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Back-off after a disk error.
@@ -164,9 +162,9 @@ impl Keys {
 
     /// Waits until there are new entries or a search asks for them, but not for long.
     async fn wait(&self, node: &Node) {
-        for _ in 0..LOOKS_MAX {
+        for pause in CHECK_PAUSES.map(Duration::from_millis) {
             // An error is the end of the interval.
-            let is_asked = timeout(CHECK_INTERVAL, self.asked.notified()).await.is_ok();
+            let is_asked = timeout(pause, self.asked.notified()).await.is_ok();
             let applied = node.machine.state().applied_index();
             if is_asked || applied > *self.next.borrow() {
                 return;

@@ -99,13 +99,10 @@ impl Inner {
     }
 
     pub(crate) fn append(&mut self, queue: QueueNo, queue_offset: u64, unit: IndexUnit) {
-        if !self.queues.contains_key(&queue) {
+        let Some(entry) = self.queues.get_mut(&queue) else {
             self.begin_queue(queue, 0);
-        }
-        let entry = self
-            .queues
-            .get_mut(&queue)
-            .expect("the queue was just made sure of");
+            return self.append(queue, queue_offset, unit);
+        };
         assert!(
             queue_offset == entry.next,
             "X1: queue offsets are dense: queue {queue} is at {}, not at {queue_offset}",
