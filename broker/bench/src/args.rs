@@ -8,6 +8,7 @@ use http::uri::Authority;
 use raftmq_cli::{CliError, SecurityArgs, name_servers_of};
 use raftmq_client::{Connector, NameServers, Target, address_list};
 use raftmq_remoting::SerializeType;
+use raftmq_remoting::limits::BATCH_MESSAGES_MAX;
 
 use super::window::SLOTS_MAX;
 
@@ -147,6 +148,14 @@ pub struct ProduceArgs {
     /// Size of a message body. Unit: bytes.
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=SIZE_MAX))]
     pub size: u32,
+    /// Messages per request; more than one are sent as a batch. --in-flight and failures then count batches, and
+    /// --messages is rounded up to whole ones.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=BATCH_MESSAGES_MAX as i64))]
+    #[arg(conflicts_with_all = ["transactions", "grpc"])]
+    pub batch: u32,
+    /// Begin each body with the time at which it was due, from which `consume` measures latency to the microsecond.
+    #[arg(long, conflicts_with = "grpc")]
+    pub stamp: bool,
     /// Keys of each message besides its unique key, separated by spaces; brokers index them.
     #[arg(long, default_value = "")]
     pub keys: String,

@@ -15,9 +15,9 @@ use super::args::StartFrom;
 use super::message_log::MessageLog;
 use super::run::{Run, TICK};
 use super::schedule::nanos;
+use super::stamp;
 use super::stats::{Failure, Tally};
 use super::window::{Waiting, Window};
-use raftmq_host::clock::Clock;
 
 /// Timeout of a pull. Source: the stock push consumer, 30 s.
 const PULL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -264,7 +264,7 @@ impl Consumer {
         answer: &RemotingCommand,
     ) -> Result<(), ClientError> {
         let now_ns = self.run.now_ns();
-        let now_ms = self.run.clock.now_ms();
+        let now_us = self.run.clock.now_us();
         let measured = now_ns >= self.run.measured_from_ns;
         let mut count = 0;
         let mut tally = self.tally.borrow_mut();
@@ -288,8 +288,12 @@ impl Consumer {
             if measured {
                 tally.messages += 1;
                 tally.bytes += message.body().len() as u64;
-                let age_ms = now_ms.saturating_sub(message.born_timestamp_ms().unsigned_abs());
-                tally.record_latency(nanos(Duration::from_millis(age_ms)));
+                let born_ms = message.born_timestamp_ms().unsigned_abs();
+                let age = match stamp::read(message.body()) {
+                    Some(due_us) => Duration::from_micros(now_us.saturating_sub(due_us)),
+                    None => Duration::from_millis((now_us / 1000).saturating_sub(born_ms)),
+                };
+                tally.record_latency(nanos(age));
             }
         }
         queue.at_end = false;

@@ -24,6 +24,8 @@ mod report;
 mod run;
 mod schedule;
 mod signer;
+mod skim;
+mod stamp;
 mod stats;
 mod template;
 mod transaction;
@@ -70,6 +72,12 @@ pub(crate) enum BenchError {
     },
     #[error("{}: {source}", path.display())]
     Log { path: PathBuf, source: io::Error },
+    #[error(
+        "a batch holds at most 4 MiB, and 32 KiB of properties per message; lower --batch or --size"
+    )]
+    BatchTooLarge,
+    #[error("--stamp needs a --size of at least {}", stamp::BYTES)]
+    NoRoomForStamp,
     #[error("start a thread: {0}")]
     Thread(io::Error),
     #[error("a generator thread ended early")]
@@ -121,25 +129,28 @@ async fn run_command(command: &BenchCommand) -> Result<(), BenchError> {
 
 async fn produce(args: &ProduceArgs) -> Result<Report, BenchError> {
     let common = &args.common;
-    let (_, router, connector) = prepare(common, Access::Write).await?;
     let connections = common.connections;
     let load = Load {
         topic: common.topic.clone(),
         serialize: common.serialize(),
         body: body(args.size),
+        batch: args.batch,
+        stamp: args.stamp,
         keys: args.keys.clone(),
         properties: properties(args).as_str().to_owned(),
         transactions: args.transactions,
         in_flight: args.in_flight(),
         timeout: args.timeout(),
         schedule: args.rate.map(|rate| Schedule {
-            rate,
+            rate: rate / f64::from(args.batch),
             connections: u64::from(connections),
         }),
         messages: common.messages,
         connections,
         key_prefix: SystemClock.now_ms() << 16,
     };
+    load.check()?;
+    let (_, router, connector) = prepare(common, Access::Write).await?;
     let ack_log = MessageLog::open(args.ack_log.as_deref())?;
     let wakers: Vec<Arc<Notify>> = (0..connections).map(|_| Arc::default()).collect();
     let run = Arc::new(Run::start(connector, common));
@@ -173,6 +184,7 @@ async fn produce(args: &ProduceArgs) -> Result<Report, BenchError> {
     let mut report = report("produce", common, &run, measured);
     report.size_bytes = args.size.into();
     report.in_flight = args.in_flight();
+    report.batch = (args.batch > 1).then_some(args.batch);
     report.rate = args.rate;
     Ok(report)
 }
@@ -326,6 +338,7 @@ fn report(command: &'static str, common: &CommonArgs, run: &Run, measured: Measu
         connections: common.connections,
         in_flight: 0,
         size_bytes: tally.bytes.checked_div(tally.messages).unwrap_or(0),
+        batch: None,
         rate: None,
         threads: common.threads,
         seconds,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftmq_client::{ClientError, Connection, Place, Router, is_stored};
+use raftmq_remoting::limits::BODY_BYTES_MAX;
 use raftmq_remoting::sys_flag::TRANSACTION_PREPARED;
 use raftmq_remoting::{RemotingCommand, ResponseCode, SerializeType};
 use tokio::sync::Notify;
@@ -16,10 +17,10 @@ use super::message_log::MessageLog;
 use super::run::{Run, TICK};
 use super::schedule::{Schedule, nanos};
 use super::stats::{Failure, Tally};
-use super::template::{SendFields, SendTemplate};
+use super::template::{Payload, SendFields, SendTemplate, Varying};
 use super::transaction::{self, COMMIT};
 use super::window::{Waiting, Window};
-use raftmq_host::clock::Clock;
+use super::{BenchError, skim, stamp};
 
 /// Unwritten bytes at which encoding pauses. High enough that the next burst is encoded while the
 /// kernel sends this one.
@@ -34,6 +35,10 @@ pub(crate) struct Load {
     pub topic: String,
     pub serialize: SerializeType,
     pub body: Bytes,
+    /// Messages of a request; more than one are sent as a batch.
+    pub batch: u32,
+    /// Whether bodies begin with the time at which they were due.
+    pub stamp: bool,
     pub keys: String,
     /// Additional properties of each message, encoded.
     pub properties: String,
@@ -41,7 +46,7 @@ pub(crate) struct Load {
     pub transactions: bool,
     pub in_flight: u32,
     pub timeout: Duration,
-    /// Open loop: when each message is due.
+    /// Open loop: when each request is due.
     pub schedule: Option<Schedule>,
     /// Messages of the whole run; each connection sends its share.
     pub messages: Option<u64>,
@@ -52,14 +57,45 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Returns the number of messages that `connection` sends; the first connections send the
+    /// Fails if the messages cannot be encoded.
+    pub(crate) fn check(&self) -> Result<(), BenchError> {
+        if self.stamp && self.body.len() < stamp::BYTES {
+            return Err(BenchError::NoRoomForStamp);
+        }
+        match Payload::new(&self.fields(), self.body.clone(), self.batch) {
+            Some(payload) if payload.bytes() <= BODY_BYTES_MAX => Ok(()),
+            _ => Err(BenchError::BatchTooLarge),
+        }
+    }
+
+    /// Returns the fields of a request, without what depends on its connection.
+    fn fields(&self) -> SendFields<'_> {
+        SendFields {
+            topic: &self.topic,
+            producer_group: PRODUCER_GROUP,
+            broker_name: "",
+            key_prefix: self.key_prefix,
+            keys: &self.keys,
+            properties: &self.properties,
+            sys_flag: if self.transactions {
+                TRANSACTION_PREPARED
+            } else {
+                0
+            },
+            serialize: self.serialize,
+            credentials: None,
+        }
+    }
+
+    /// Returns the number of requests that `connection` sends; the first connections send the
     /// remainder.
     fn share(&self, connection: usize) -> u64 {
         let Some(messages) = self.messages else {
             return u64::MAX;
         };
+        let requests = messages.div_ceil(self.batch.into());
         let connections = u64::from(self.connections);
-        messages / connections + u64::from((connection as u64) < messages % connections)
+        requests / connections + u64::from((connection as u64) < requests % connections)
     }
 }
 
@@ -80,7 +116,7 @@ struct Sending {
     window: Window,
     /// One template for each queue of the broker.
     templates: Vec<SendTemplate>,
-    /// Messages encoded so far.
+    /// Requests encoded so far.
     sent: u64,
     /// No message is encoded before this moment.
     paused_until: Option<Instant>,
@@ -99,7 +135,7 @@ impl Producer {
             misplaced: false,
         };
         let mut attempt = 0;
-        while !self.is_done(&sending) {
+        while !self.is_done(&sending, self.run.now_ns()) {
             let place = (self.index, attempt);
             attempt += 1;
             let reached = self.run.reach(&self.router, place, &self.tally).await;
@@ -119,7 +155,8 @@ impl Producer {
         if let Some(schedule) = self.load.schedule {
             let due = self.run.due_share(schedule, self.index);
             let due = due.min(self.load.share(self.index));
-            self.tally.borrow_mut().unsent += due.saturating_sub(sending.sent);
+            self.tally.borrow_mut().unsent +=
+                due.saturating_sub(sending.sent) * u64::from(self.load.batch);
         }
     }
 
@@ -134,13 +171,13 @@ impl Producer {
         sending.misplaced = false;
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !self.is_done(sending) {
-            self.fill(sending, connection);
+        // The clock is read once for a burst of answers and the requests that replace them.
+        let mut now_ns = self.run.now_ns();
+        while !self.is_done(sending, now_ns) {
+            self.fill(sending, connection, now_ns);
             self.wait(sending, connection, &mut tick).await?;
-            while let Some(answer) = connection.next_answer()? {
-                self.run.note_answer(&answer);
-                self.take_answer(sending, &answer, connection)?;
-            }
+            now_ns = self.run.now_ns();
+            self.take_answers(sending, connection, now_ns)?;
             // Requests in flight may still be answered here; reconnect when none is left.
             if sending.misplaced && sending.window.is_empty() {
                 let now = self.router.place(self.index, next_attempt).await;
@@ -148,6 +185,7 @@ impl Producer {
                     return Ok(());
                 }
                 sending.misplaced = false;
+                now_ns = self.run.now_ns();
             }
         }
         Ok(())
@@ -160,19 +198,24 @@ impl Producer {
         connection: &mut Connection,
         tick: &mut Interval,
     ) -> Result<(), ClientError> {
-        let paused = sending.paused_until.is_some();
-        let resume = sending.paused_until.unwrap_or_else(Instant::now);
+        let paused_until = sending.paused_until;
+        let resumed = async move {
+            match paused_until {
+                Some(until) => tokio::time::sleep_until(until).await,
+                None => std::future::pending().await,
+            }
+        };
         tokio::select! { biased;
             turn = connection.turn() => turn?,
             () = self.due.notified(), if self.load.schedule.is_some() => {}
-            () = tokio::time::sleep_until(resume), if paused => {}
+            () = resumed => {}
             _ = tick.tick() => self.give_up_old(sending),
         }
         Ok(())
     }
 
     /// Encodes every message that may be sent now.
-    fn fill(&self, sending: &mut Sending, connection: &mut Connection) {
+    fn fill(&self, sending: &mut Sending, connection: &mut Connection, sent_ns: u64) {
         let paused = sending
             .paused_until
             .is_some_and(|until| until > Instant::now());
@@ -180,8 +223,7 @@ impl Producer {
             return;
         }
         sending.paused_until = None;
-        let sent_ns = self.run.now_ns();
-        let born_ms = self.run.clock.now_ms();
+        let born_ms = self.run.wall_us(sent_ns) / 1000;
         let share = self.load.share(self.index);
         while sending.sent < share
             && connection.output.len() < OUTPUT_BYTES_MAX
@@ -205,7 +247,35 @@ impl Producer {
             };
             sending.sent += 1;
             let queue = (tag as usize).wrapping_add(self.index) % sending.templates.len();
-            sending.templates[queue].write(opaque, born_ms, tag, &mut connection.output);
+            let varying = Varying {
+                opaque,
+                born_ms,
+                sequence: tag * u64::from(self.load.batch),
+                due_us: self.load.stamp.then(|| self.run.wall_us(started_ns)),
+            };
+            sending.templates[queue].write(varying, &mut connection.output);
+        }
+    }
+
+    /// Counts the answers that have arrived.
+    fn take_answers(
+        &self,
+        sending: &mut Sending,
+        connection: &mut Connection,
+        now_ns: u64,
+    ) -> Result<(), ClientError> {
+        let needs_fields = self.load.transactions || self.ack_log.is_some();
+        loop {
+            if !needs_fields && let Some(opaque) = skim::next_success(connection) {
+                if let Some(waiting) = sending.window.finish(opaque) {
+                    self.succeed(&waiting, ResponseCode::SUCCESS.0, now_ns);
+                }
+            } else if let Some(answer) = connection.next_answer()? {
+                self.run.note_answer(&answer);
+                self.take_answer(sending, &answer, connection, now_ns)?;
+            } else {
+                return Ok(());
+            }
         }
     }
 
@@ -214,6 +284,7 @@ impl Producer {
         sending: &mut Sending,
         answer: &RemotingCommand,
         connection: &mut Connection,
+        now_ns: u64,
     ) -> Result<(), ClientError> {
         let Some(waiting) = sending.window.finish(answer.opaque) else {
             return Ok(());
@@ -225,7 +296,8 @@ impl Producer {
         } else if self.load.transactions && waiting.tag & COMMIT == 0 {
             self.commit(sending, &waiting, answer, connection)?;
         } else {
-            self.succeed(&waiting, answer);
+            self.log(&waiting, answer);
+            self.succeed(&waiting, answer.code, now_ns);
         }
         Ok(())
     }
@@ -254,28 +326,34 @@ impl Producer {
         Ok(())
     }
 
-    fn succeed(&self, waiting: &Waiting, answer: &RemotingCommand) {
-        let now_ns = self.run.now_ns();
-        self.run.live.succeed(1, now_ns);
-        if let Some(log) = &self.ack_log {
-            let field = |name| answer.ext_fields.get(name).unwrap_or("-");
-            log.line(
-                &self.key(waiting.tag),
-                field("queueId"),
-                field("queueOffset"),
-            );
+    /// Writes the messages of an acknowledged request to the log, if there is one.
+    fn log(&self, waiting: &Waiting, answer: &RemotingCommand) {
+        let Some(log) = &self.ack_log else { return };
+        let queue_id = answer.ext_fields.get("queueId").unwrap_or("-");
+        let first = answer.ext_fields.lenient_i64("queueOffset");
+        for place in 0..self.load.batch {
+            let key = self.key(waiting.tag * u64::from(self.load.batch) + u64::from(place));
+            match first {
+                Some(first) => log.line(&key, queue_id, first.saturating_add(place.into())),
+                None => log.line(&key, queue_id, "-"),
+            }
         }
+    }
+
+    fn succeed(&self, waiting: &Waiting, code: i32, now_ns: u64) {
+        let messages = u64::from(self.load.batch);
+        self.run.live.succeed(messages, now_ns);
         if waiting.started_ns < self.run.measured_from_ns {
             return;
         }
         let mut tally = self.tally.borrow_mut();
         tally.succeeded += 1;
-        tally.messages += 1;
-        tally.bytes += self.load.body.len() as u64;
+        tally.messages += messages;
+        tally.bytes += messages * self.load.body.len() as u64;
         tally.record_latency(now_ns.saturating_sub(waiting.started_ns));
         tally.last_success_ns = now_ns;
-        if answer.code != ResponseCode::SUCCESS.0 {
-            *tally.weak.entry(answer.code).or_insert(0) += 1;
+        if code != ResponseCode::SUCCESS.0 {
+            *tally.weak.entry(code).or_insert(0) += 1;
         }
     }
 
@@ -296,30 +374,23 @@ impl Producer {
         self.tally.borrow_mut().fail(failure);
     }
 
-    fn is_done(&self, sending: &Sending) -> bool {
+    fn is_done(&self, sending: &Sending, now_ns: u64) -> bool {
         let sent_all = sending.sent >= self.load.share(self.index);
-        sending.window.is_empty() && (sent_all || self.run.is_over(self.run.now_ns()))
+        sending.window.is_empty() && (sent_all || self.run.is_over(now_ns))
     }
 
     fn templates(&self, place: &Place) -> Vec<SendTemplate> {
         let fields = SendFields {
-            topic: &self.load.topic,
-            producer_group: PRODUCER_GROUP,
             broker_name: &place.broker_name,
             key_prefix: self.key_prefix(),
-            keys: &self.load.keys,
-            properties: &self.load.properties,
-            sys_flag: if self.load.transactions {
-                TRANSACTION_PREPARED
-            } else {
-                0
-            },
-            serialize: self.load.serialize,
             credentials: self.run.connector.credentials(),
+            ..self.load.fields()
         };
+        let payload = Payload::new(&fields, self.load.body.clone(), self.load.batch);
+        let payload = payload.expect("the load was checked");
         let queues = 0..place.queues.max(1);
         queues
-            .map(|queue_id| SendTemplate::new(&fields, queue_id, self.load.body.clone()))
+            .map(|queue_id| SendTemplate::new(&fields, queue_id, payload.clone()))
             .collect()
     }
 

@@ -26,6 +26,9 @@ pub(crate) struct Report {
     pub in_flight: u32,
     /// Size of one body; the mean size when receiving. Unit: bytes.
     pub size_bytes: u64,
+    /// Messages per request, if they are sent in batches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch: Option<u32>,
     /// Open loop: the requested messages per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<f64>,
@@ -37,7 +40,7 @@ pub(crate) struct Report {
     /// Unit: 1e6 bytes of message bodies per second.
     pub megabytes_per_second: f64,
     /// Produce: from the intended start of a send to its answer. Consume: from a message's born
-    /// timestamp to its arrival, in whole milliseconds. Pop: from the arrival of a message to the
+    /// timestamp to its arrival, in whole milliseconds, or from its stamp. Pop: from the arrival of a message to the
     /// answer to its acknowledgement.
     pub latency_ms: Percentiles,
     /// Longest time in which no request of any connection succeeded. Unit: ms.
@@ -189,6 +192,9 @@ impl Display for Report {
         write!(out, "{} {}: ", self.command, self.topic)?;
         write!(out, "{} connections", self.connections)?;
         write!(out, " x {} in flight, {size} B", self.in_flight)?;
+        if let Some(batch) = self.batch {
+            write!(out, " in batches of {batch}")?;
+        }
         match (self.rate, &self.consumed) {
             (Some(rate), _) => writeln!(out, ", open loop at {rate}/s")?,
             (None, None) => writeln!(out, ", closed loop")?,
@@ -328,6 +334,7 @@ mod tests {
             connections: 2,
             in_flight: 1,
             size_bytes: 128,
+            batch: None,
             rate: None,
             threads: 1,
             seconds: 2.0,

@@ -51,6 +51,8 @@ pub(crate) struct Run {
     /// Why the brokers did not let the run begin.
     denial: OnceLock<String>,
     started: Instant,
+    /// The same moment. Unit: µs since 1970.
+    started_us: u64,
     /// End of the run by time. Unit: ns since the start.
     end_ns: u64,
     stop: Arc<AtomicBool>,
@@ -66,6 +68,7 @@ impl Run {
             measured_from_ns: nanos(common.warmup()),
             retry_pause: RETRY_PAUSE_MIN.max(RETRY_PAUSE_STEP * common.connections),
             started: Instant::now(),
+            started_us: SystemClock.now_us(),
             end_ns: common.duration().map_or(u64::MAX, nanos),
             stop: Arc::new(AtomicBool::new(false)),
         }
@@ -74,6 +77,11 @@ impl Run {
     /// Returns the time since the start. Unit: ns.
     pub(crate) fn now_ns(&self) -> u64 {
         nanos(self.started.elapsed())
+    }
+
+    /// Converts a time since the start to µs since 1970.
+    pub(crate) fn wall_us(&self, since_start_ns: u64) -> u64 {
+        self.started_us + since_start_ns / 1000
     }
 
     /// Whether new requests may no longer be started.

@@ -5,10 +5,12 @@
 use bytes::{Bytes, BytesMut};
 use raftmq_auth::Credentials;
 use raftmq_client::SendHeader;
+use raftmq_remoting::batch::{BatchItem, encode_item};
 use raftmq_remoting::frame;
-use raftmq_remoting::{RemotingCommand, SerializeType};
+use raftmq_remoting::{LanguageCode, RemotingCommand, RequestCode, SerializeType};
 
 use super::signer::Signer;
+use super::stamp;
 
 /// Placeholder for the opaque while the template is built; ten digits, like every opaque of a
 /// window.
@@ -23,6 +25,9 @@ const KEY_MARK: &str = "FEDCBA9876543210";
 /// Position of the opaque in a binary header: after two lengths (8 bytes), the code (2), the
 /// language (1) and the version (2). Source: RocketMQ's binary header layout.
 const OPAQUE_AT_BINARY: usize = 13;
+
+/// Position of the body in a message of a batch. Source: `raftmq_remoting::batch`.
+const BODY_AT_IN_ITEM: usize = 20;
 
 /// The fields that all messages of a connection share.
 #[derive(Debug, Clone)]
@@ -41,14 +46,110 @@ pub(crate) struct SendFields<'a> {
     pub credentials: Option<&'a Credentials>,
 }
 
-/// A send request (code 310) to one queue, complete except for the three fields.
+impl SendFields<'_> {
+    /// Returns the properties that a stock producer sets. Brokers index the unique key, so a message without one
+    /// would be cheaper than a real one.
+    fn stock_properties(&self) -> String {
+        format!(
+            "UNIQ_KEY\u{1}{:016X}{KEY_MARK}\u{2}WAIT\u{1}true\u{2}",
+            self.key_prefix
+        )
+    }
+
+    fn all_properties(&self) -> String {
+        let mut properties = self.stock_properties() + self.properties;
+        if !self.keys.is_empty() {
+            properties.push_str(&format!("KEYS\u{1}{}\u{2}", self.keys));
+        }
+        properties
+    }
+}
+
+/// The body of a send request.
+#[derive(Debug, Clone)]
+pub(crate) enum Payload {
+    Single(Bytes),
+    /// `count` times one encoded message, each with its own key.
+    Batch {
+        item: Bytes,
+        key_at: usize,
+        count: u32,
+    },
+}
+
+impl Payload {
+    /// Returns `None` if the properties are too long for a batch.
+    pub(crate) fn new(fields: &SendFields<'_>, body: Bytes, count: u32) -> Option<Self> {
+        if count == 1 {
+            return Some(Self::Single(body));
+        }
+        let message = BatchItem {
+            flag: 0,
+            body,
+            properties: fields.all_properties(),
+        };
+        let mut item = BytesMut::new();
+        encode_item(&message, &mut item).ok()?;
+        let key_at = position(&item, KEY_MARK.as_bytes());
+        Some(Self::Batch {
+            item: item.freeze(),
+            key_at,
+            count,
+        })
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Single(body) => body.len(),
+            Self::Batch { item, count, .. } => item.len() * *count as usize,
+        }
+    }
+
+    fn write(&self, varying: Varying, out: &mut BytesMut) {
+        let mut append = |bytes: &[u8], body_at: usize, key: Option<(usize, u64)>| {
+            let start = out.len();
+            out.extend_from_slice(bytes);
+            if let Some(due_us) = varying.due_us {
+                stamp::write(&mut out[start + body_at..], due_us);
+            }
+            if let Some((key_at, sequence)) = key {
+                write_hex(&mut out[start + key_at..][..KEY_MARK.len()], sequence);
+            }
+        };
+        match self {
+            Self::Single(body) => append(body, 0, None),
+            Self::Batch {
+                item,
+                key_at,
+                count,
+            } => {
+                for sequence in (varying.sequence..).take(*count as usize) {
+                    append(item, BODY_AT_IN_ITEM, Some((*key_at, sequence)));
+                }
+            }
+        }
+    }
+}
+
+/// What differs between the requests of a template.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Varying {
+    pub opaque: i32,
+    pub born_ms: u64,
+    /// Makes the key unique; the messages of a batch count up from it.
+    pub sequence: u64,
+    /// The stamp for the bodies, if they get one.
+    pub due_us: Option<u64>,
+}
+
+/// A send request to one queue as the Java client writes it, complete except for what is [`Varying`].
 #[derive(Debug)]
 pub(crate) struct SendTemplate {
     head: Vec<u8>,
     opaque: OpaqueField,
     born_at: usize,
     key_at: usize,
-    body: Bytes,
+    payload: Payload,
     signing: Option<Signing>,
 }
 
@@ -94,16 +195,13 @@ enum OpaqueField {
 }
 
 impl SendTemplate {
-    pub(crate) fn new(fields: &SendFields<'_>, queue_id: u32, body: Bytes) -> Self {
-        // The properties that a stock producer sets. Brokers index the unique key, so a message
-        // without one would be cheaper than a real one.
-        let mut properties = format!(
-            "UNIQ_KEY\u{1}{:016X}{KEY_MARK}\u{2}WAIT\u{1}true\u{2}{}",
-            fields.key_prefix, fields.properties
-        );
-        if !fields.keys.is_empty() {
-            properties.push_str(&format!("KEYS\u{1}{}\u{2}", fields.keys));
-        }
+    pub(crate) fn new(fields: &SendFields<'_>, queue_id: u32, payload: Payload) -> Self {
+        let is_batch = matches!(payload, Payload::Batch { .. });
+        let properties = if is_batch {
+            fields.stock_properties()
+        } else {
+            fields.all_properties()
+        };
         let header = SendHeader {
             producer_group: fields.producer_group,
             topic: fields.topic,
@@ -113,13 +211,18 @@ impl SendTemplate {
             properties: &properties,
         };
         let mut command = header.request(BORN_MARK);
+        if is_batch {
+            command.code = RequestCode::SEND_BATCH_MESSAGE.0;
+            command.ext_fields.insert("m", true);
+        }
+        command.language = LanguageCode::JAVA;
         command.serialize = fields.serialize;
         command.opaque = OPAQUE_MARK;
         if let Some(credentials) = fields.credentials {
             credentials.sign(&mut command);
         }
         let mut head = BytesMut::new();
-        frame::encode_head(&command, body.len(), &mut head);
+        frame::encode_head(&command, payload.bytes(), &mut head);
         let opaque = match fields.serialize {
             SerializeType::Json => {
                 OpaqueField::Decimal(position(&head, OPAQUE_MARK.to_string().as_bytes()))
@@ -131,31 +234,38 @@ impl SendTemplate {
             born_at: position(&head, BORN_MARK.as_bytes()),
             key_at: position(&head, KEY_MARK.as_bytes()),
             head: head.to_vec(),
-            body,
+            payload,
             signing: fields
                 .credentials
                 .map(|credentials| Signing::new(credentials, &command, &head)),
         }
     }
 
-    /// Appends the frame of one message to `out`. `sequence` makes the key unique.
-    pub(crate) fn write(&mut self, opaque: i32, born_ms: u64, sequence: u64, out: &mut BytesMut) {
+    /// Appends the frame of one request to `out`.
+    pub(crate) fn write(&mut self, varying: Varying, out: &mut BytesMut) {
+        let Varying {
+            opaque, born_ms, ..
+        } = varying;
+        let start = out.len();
+        out.extend_from_slice(&self.head);
+        self.payload.write(varying, out);
+        let (head, body) = out[start..].split_at_mut(self.head.len());
         match self.opaque {
             OpaqueField::Decimal(at) => {
-                write_decimal(&mut self.head[at..at + 10], opaque.unsigned_abs().into());
+                write_decimal(&mut head[at..at + 10], opaque.unsigned_abs().into())
             }
-            OpaqueField::Binary(at) => {
-                self.head[at..at + 4].copy_from_slice(&opaque.to_be_bytes());
-            }
+            OpaqueField::Binary(at) => head[at..at + 4].copy_from_slice(&opaque.to_be_bytes()),
         }
-        let (born_at, key_at) = (self.born_at, self.key_at);
-        write_decimal(&mut self.head[born_at..born_at + BORN_MARK.len()], born_ms);
-        write_hex(&mut self.head[key_at..key_at + KEY_MARK.len()], sequence);
+        let sequence = match self.payload {
+            Payload::Single(_) => varying.sequence,
+            // A batch has a key that none of its messages has.
+            Payload::Batch { .. } => !varying.sequence,
+        };
+        write_decimal(&mut head[self.born_at..][..BORN_MARK.len()], born_ms);
+        write_hex(&mut head[self.key_at..][..KEY_MARK.len()], sequence);
         if let Some(signing) = &mut self.signing {
-            signing.write(born_ms, sequence, &self.body, &mut self.head);
+            signing.write(born_ms, sequence, body, head);
         }
-        out.extend_from_slice(&self.head);
-        out.extend_from_slice(&self.body);
     }
 }
 
@@ -166,7 +276,7 @@ fn position(head: &[u8], mark: &[u8]) -> usize {
 }
 
 /// Fills `digits` with the last digits of `value`.
-fn write_decimal(digits: &mut [u8], mut value: u64) {
+pub(crate) fn write_decimal(digits: &mut [u8], mut value: u64) {
     for digit in digits.iter_mut().rev() {
         *digit = b'0' + (value % 10) as u8;
         value /= 10;
@@ -187,7 +297,14 @@ mod tests {
 
     use super::*;
 
-    fn sent(serialize: SerializeType, credentials: Option<&Credentials>) -> Vec<RemotingCommand> {
+    const BODY: &[u8] = b"long enough for a stamp";
+
+    /// Returns two requests, of which the second is stamped.
+    fn sent(
+        serialize: SerializeType,
+        credentials: Option<&Credentials>,
+        batch: u32,
+    ) -> Vec<RemotingCommand> {
         let fields = SendFields {
             topic: "T",
             producer_group: "g",
@@ -199,16 +316,53 @@ mod tests {
             serialize,
             credentials,
         };
-        let mut template = SendTemplate::new(&fields, 7, Bytes::from_static(b"hello"));
+        let payload = Payload::new(&fields, Bytes::from_static(BODY), batch).unwrap();
+        let mut template = SendTemplate::new(&fields, 7, payload);
         let mut out = BytesMut::new();
-        template.write(1_000_000_007, 1_700_000_000_123, 255, &mut out);
-        template.write(1_999_999_999, 1_700_000_000_124, 256, &mut out);
+        for (opaque, born_ms, sequence, due_us) in [
+            (1_000_000_007, 1_700_000_000_123, 255, None),
+            (1_999_999_999, 1_700_000_000_124, 512, Some(77)),
+        ] {
+            template.write(
+                Varying {
+                    opaque,
+                    born_ms,
+                    sequence,
+                    due_us,
+                },
+                &mut out,
+            );
+        }
         let mut all = Vec::new();
         while let Some(command) = frame::decode(&mut out).unwrap() {
             all.push(command);
         }
         assert!(out.is_empty());
         all
+    }
+
+    #[test]
+    fn each_message_of_a_batch_has_its_own_key_and_a_stamp() {
+        let command = &sent(SerializeType::Json, None, 3)[1];
+        assert_eq!(
+            (command.code, command.ext_fields.get("m")),
+            (320, Some("true"))
+        );
+        let items: Vec<_> = raftmq_remoting::batch::items(&command.body)
+            .map(Result::unwrap)
+            .collect();
+        assert_eq!(items.len(), 3);
+        for (place, item) in items.iter().enumerate() {
+            let key = format!("00000000000000AB000000000000020{place}");
+            assert_eq!(
+                item.properties,
+                format!("UNIQ_KEY\u{1}{key}\u{2}WAIT\u{1}true\u{2}a\u{1}b\u{2}")
+            );
+            assert_eq!(
+                (item.body.len(), stamp::read(&item.body)),
+                (BODY.len(), Some(77))
+            );
+        }
     }
 
     #[test]
@@ -222,7 +376,7 @@ mod tests {
                 access_key: format!("user{number}"),
                 secret_key: Secret::new("secret"),
             };
-            let commands = sent(*serialize, Some(&user));
+            let commands = sent(*serialize, Some(&user), 1 + number % 3);
             let valid = commands
                 .iter()
                 .filter(|command| signature::verify(command, &user.secret_key));
@@ -233,7 +387,7 @@ mod tests {
     #[test]
     fn overwritten_frames_decode_to_what_was_written() {
         for serialize in [SerializeType::Json, SerializeType::RocketMq] {
-            let commands = sent(serialize, None);
+            let commands = sent(serialize, None, 1);
             assert_eq!(commands.len(), 2);
             let first = &commands[0];
             assert_eq!((first.code, first.opaque), (310, 1_000_000_007));
@@ -246,7 +400,9 @@ mod tests {
                 )
             );
             assert_eq!(first.ext_fields.get("f"), Some("4"));
-            assert_eq!(&first.body[..], b"hello");
+            assert_eq!(&first.body[..], BODY);
+            assert_eq!(stamp::read(&first.body), None);
+            assert_eq!(stamp::read(&commands[1].body), Some(77));
             assert_eq!(commands[1].opaque, 1_999_999_999);
             assert_eq!(commands[1].ext_fields.get("g"), Some("1700000000124"));
         }

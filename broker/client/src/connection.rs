@@ -109,6 +109,14 @@ impl Connection {
         }
     }
 
+    /// Shows `read` what has arrived. If that recognises a whole frame at the start, and returns its length and a
+    /// value, the frame is dropped without being decoded.
+    pub fn take_input<T>(&mut self, read: impl FnOnce(&[u8]) -> Option<(usize, T)>) -> Option<T> {
+        let (length, value) = read(&self.input)?;
+        self.input.advance(length);
+        Some(value)
+    }
+
     /// Sends one request and waits for its response, whatever its code. No other request may be in flight.
     ///
     /// # Errors

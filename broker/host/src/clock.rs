@@ -65,13 +65,21 @@ pub fn parse_utc(text: &str) -> Option<u64> {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;
 
-impl Clock for SystemClock {
-    fn now_ms(&self) -> u64 {
+impl SystemClock {
+    /// Returns the microseconds since 1970-01-01 UTC.
+    #[must_use]
+    pub fn now_us(&self) -> u64 {
         // A clock set to before 1970 reads as 1970.
         let elapsed = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)
+    }
+}
+
+impl Clock for SystemClock {
+    fn now_ms(&self) -> u64 {
+        self.now_us() / 1000
     }
 
     fn local_offset_ms(&self) -> u64 {
