@@ -81,7 +81,8 @@ impl<'a> ReceiptHandle<'a> {
     /// Parses a handle and ignores what follows it. Returns `None` if `text` is not a handle.
     #[must_use]
     pub fn parse(text: &'a str) -> Option<Self> {
-        let mut parts = text.split(' ');
+        // An array is matched character by character, which is faster than a search for such short parts.
+        let mut parts = text.split([' ']);
         Some(Self {
             start_offset: parts.next()?.parse().ok()?,
             pop_time_ms: parts.next()?.parse().ok()?,

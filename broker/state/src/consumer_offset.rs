@@ -27,6 +27,11 @@ impl ConsumerOffsets {
         self.next.get(group, topic, queue_id).copied()
     }
 
+    /// The offsets of a group in a topic, by queue_id.
+    pub fn in_topic(&self, group: &str, topic: &str) -> Option<&BTreeMap<u32, u64>> {
+        self.next.nested().get(group)?.get(topic)
+    }
+
     /// Every (group, topic, queue_id, offset), sorted.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str, u32, u64)> {
         self.next

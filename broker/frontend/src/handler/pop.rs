@@ -8,7 +8,6 @@ pub(super) mod receipt;
 
 use std::{pin::pin, time::Duration};
 
-use bytes::BytesMut;
 use raftmq_auth::Permission;
 use raftmq_remoting::{
     ExtFields, RemotingCommand, ResponseCode,
@@ -121,14 +120,12 @@ fn unsigned(number: i64) -> u64 {
 fn found(request: &Request, popped: &Popped) -> RemotingCommand {
     let mut info = OffsetInfo::default();
     let mut counts = OrderCountInfo::default();
-    let mut body = BytesMut::with_capacity(popped.bytes());
     for queue in &popped.queues {
         info.add(queue.source, queue.queue_id, queue.begin, &queue.offsets);
         if popped.is_ordered {
             let times = queue.earlier_deliveries.iter().copied();
             counts.add(queue.source, queue.queue_id, times);
         }
-        body.extend_from_slice(&queue.records);
     }
     let response = success(request)
         .with_remark("FOUND")
@@ -138,7 +135,7 @@ fn found(request: &Request, popped: &Popped) -> RemotingCommand {
         .with_ext("restNum", popped.rest)
         .with_ext("startOffsetInfo", info.starts)
         .with_ext("msgOffsetInfo", info.messages)
-        .with_body(body.freeze());
+        .with_body(popped.records());
     match popped.is_ordered {
         true => response.with_ext("orderCountInfo", counts.text()),
         false => response,

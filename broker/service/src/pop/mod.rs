@@ -5,6 +5,7 @@
 //! records them as in flight. Only one pop of a group reads a queue at a time. That merely saves work, since a
 //! proposal based on an outdated offset takes nothing.
 
+mod acks;
 mod ahead;
 mod assignment;
 mod checks;
@@ -39,7 +40,7 @@ pub use self::{
         AwaitMessages, CountWaitingPops, Expression, PopMessages, Queues, RollBackPops, Start,
     },
 };
-use self::{leases::Leases, waits::PopWaits};
+use self::{acks::Acks, leases::Leases, waits::PopWaits};
 use crate::{
     access::Authorized, catalog::Registry, clients::ClientService, filter::FilterParser,
     node::Node, offsets::resets::Resets, pull::QueueReader, quotas::QuotaService, stats::Stats,
@@ -63,7 +64,8 @@ pub struct PopParts {
 #[derive(Debug)]
 pub struct PopService {
     parts: PopParts,
-    waits: PopWaits,
+    waits: Arc<PopWaits>,
+    acks: Arc<Acks>,
     activity: lite::Activity,
     leases: Leases,
     /// Uptime until which pops create no retry topics.
@@ -72,9 +74,11 @@ pub struct PopService {
 
 impl PopService {
     pub(crate) fn new(parts: PopParts) -> Self {
+        let waits = Arc::<PopWaits>::default();
         Self {
+            acks: Arc::new(Acks::new(Arc::clone(&parts.node), Arc::clone(&waits))),
             parts,
-            waits: PopWaits::default(),
+            waits,
             activity: lite::Activity::default(),
             leases: Leases::default(),
             creation_paused_until_ms: AtomicU64::new(0),

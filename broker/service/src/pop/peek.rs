@@ -80,7 +80,7 @@ impl PopService {
                 .await?;
             found.read(node).await?;
             leave_unwanted(node, queues.group, &source, &mut found, wanted);
-            if source.topic == queues.topic {
+            if *source.topic == *queues.topic {
                 check_retries(request.caller(), &source.topic, &found.body)?;
             }
             messages += found.messages;

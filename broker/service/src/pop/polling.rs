@@ -174,6 +174,7 @@ impl PopService {
     async fn has_message(&self, pop: &Pop<'_>) -> Result<bool, Error> {
         let node = &self.parts.node;
         for source in pop.sources(node) {
+            if !pop.visits(&self.parts, &source) { continue; }
             let (_, begin) = begin_of(&self.parts, pop, &source).await?;
             if is_held_up(node, pop, &source) {
                 continue;
@@ -231,7 +232,7 @@ fn look_again(node: &Node, pop: &Pop<'_>, looked_ms: u64) -> Duration {
     let sources = pop.sources(node);
     let state = node.machine.state();
     let until = sources.iter().filter_map(|source| {
-        let queue = (pop.queues.group, source.topic.as_str(), source.queue_id);
+        let queue = (pop.queues.group, &*source.topic, source.queue_id);
         state.offsets.ordered.until_ms(queue, attempt_id, now_ms)
     });
     let left = until

@@ -41,6 +41,18 @@ impl Popped {
         self.queues.iter().map(|queue| queue.records.len()).sum()
     }
 
+    /// Returns all records, concatenated. Those of a single queue are not copied.
+    pub fn records(&self) -> Bytes {
+        if let [queue] = self.queues.as_slice() {
+            return queue.records.clone();
+        }
+        let mut records = BytesMut::with_capacity(self.bytes());
+        for queue in &self.queues {
+            records.extend_from_slice(&queue.records);
+        }
+        records.freeze()
+    }
+
     /// Returns the handle with which one of these messages is acknowledged.
     pub fn handle<'a>(
         &self,

@@ -9,6 +9,8 @@ use raftmq_remoting::{
     name,
     pop::{ORDERED_REVIVE_QUEUE_ID, PopSource, ReceiptHandle},
 };
+use raftmq_replica::proposer::SubmitError;
+use tokio::sync::oneshot;
 use raftmq_state::{Command, Places, Pop as PopCommand, PopAck, PopChange, Reject, Reply, lite};
 
 use super::{
@@ -134,20 +136,21 @@ pub struct Renewed {
 
 impl PopService {
     pub async fn ack(&self, request: Authorized<'_, AckMessage<'_>>) -> Result<(), Error> {
-        let node = &self.parts.node;
-        let receipt = check(node, request.0).await?;
-        let ack = PopAck {
-            topic: receipt.topic.to_owned(),
-            queue_id: receipt.queue_id,
-            popped_ms: receipt.popped_ms,
-            places: Places::one(receipt.queue_offset),
-        };
-        propose_acks(node, receipt.group, vec![ack]).await?;
-        if receipt.is_ordered {
-            // The next messages of the queue may be available now.
-            self.waits.wake(receipt.group, receipt.topic);
-        }
-        Ok(())
+        let (sender, receiver) = oneshot::channel();
+        self.submit_ack(request, move |result| {
+            // The caller may have given up; the message is acknowledged all the same.
+            let _ = sender.send(result);
+        });
+        receiver.await.unwrap_or_else(|_| Err(SubmitError::Unknown.into()))
+    }
+
+    /// Like [`Self::ack`], for a caller without a task. `done` runs later on this runtime, and must not block.
+    pub fn submit_ack(
+        &self,
+        request: Authorized<'_, AckMessage<'_>>,
+        done: impl FnOnce(Result<(), Error>) + Send + 'static,
+    ) {
+        self.acks.submit(request.into_inner().0, Box::new(done));
     }
 
     /// Unknown queues and offsets beyond the end of a queue are ignored, as in RocketMQ.
@@ -182,7 +185,8 @@ impl PopService {
         request: Authorized<'_, ChangeInvisibleTime<'_>>,
     ) -> Result<Renewed, Error> {
         let node = &self.parts.node;
-        let receipt = check(node, request.receipt).await?;
+        let origin = Origin::of(request.receipt);
+        let receipt = origin.check(node, origin.bounds(node).await?, request.receipt.queue_offset)?;
         if !node.accepts_metadata() {
             return Err(Error::disk_full());
         }
@@ -229,55 +233,97 @@ impl PopService {
 }
 
 /// A [`Receipt`] that fits its queue.
-struct Checked<'a> {
-    group: &'a str,
-    topic: &'a str,
-    queue_id: u32,
-    queue_offset: u64,
-    popped_ms: u64,
-    is_ordered: bool,
+pub(super) struct Checked<'a> {
+    pub group: &'a str,
+    pub topic: &'a str,
+    pub queue_id: u32,
+    pub queue_offset: u64,
+    pub popped_ms: u64,
+    pub is_ordered: bool,
+}
+
+/// The pop and the queue that a [`Receipt`] names.
+#[derive(PartialEq, Eq)]
+pub(super) struct Origin<Text> {
+    queue_id: i32,
+    /// The time of the pop and whether it was in order, or else the text that is no handle.
+    pop: Result<(u64, bool), Text>,
+    group: Text,
+    topic: Text,
+}
+
+impl Origin<String> {
+    pub(super) fn borrowed(&self) -> Origin<&str> {
+        Origin {
+            queue_id: self.queue_id,
+            pop: self.pop.as_ref().copied().map_err(String::as_str),
+            group: self.group.as_str(),
+            topic: self.topic.as_str(),
+        }
+    }
+}
+
+impl<'a> Origin<&'a str> {
+    pub(super) fn of(receipt: Receipt<'a>) -> Self {
+        let pop = ReceiptHandle::parse(receipt.handle).map(|handle| {
+            let is_ordered = handle.revive_queue_id == ORDERED_REVIVE_QUEUE_ID;
+            (unsigned(handle.pop_time_ms), is_ordered)
+        });
+        Self {
+            queue_id: receipt.queue_id,
+            pop: pop.ok_or(receipt.handle),
+            group: receipt.group,
+            topic: receipt.topic,
+        }
+    }
+
+    pub(super) fn owned(&self) -> Origin<String> {
+        Origin {
+            queue_id: self.queue_id,
+            pop: self.pop.map_err(str::to_owned),
+            group: self.group.to_owned(),
+            topic: self.topic.to_owned(),
+        }
+    }
+
+    /// Returns the first and next offset of the queue, for [`Self::check`].
+    pub(super) async fn bounds(&self, node: &Node) -> Result<(i64, i64), Error> {
+        check_level(node)?;
+        bounds(node, self.topic, self.queue_id).await
+    }
+
+    /// Checks the receipt of one message.
+    pub(super) fn check(&self, node: &Node, (min, max): (i64, i64), queue_offset: i64) -> Result<Checked<'a>, Error> {
+        let Self { queue_id, pop, group, topic } = *self;
+        // Retention may have deleted a message that its consumer still holds.
+        let is_known = || {
+            let queue = (group, topic, u32::try_from(queue_id).ok()?);
+            let (offset, (popped_ms, _)) = (u64::try_from(queue_offset).ok()?, pop.ok()?);
+            Some(node.machine.state().has_popped(queue, offset, popped_ms))
+        };
+        if queue_offset > max || queue_offset < min && is_known() != Some(true) {
+            let text = format!(
+                "offset is illegal, key:{topic}@{queue_id}, commit:{queue_offset}, store:{min}~{max}"
+            );
+            return Err(Error::new(Cause::NotInFlight, text));
+        }
+        let (popped_ms, is_ordered) = pop.map_err(|text| {
+            let text = format!("extraInfo is not a receipt handle: {text}");
+            Error::new(Cause::InvalidReceipt, text)
+        })?;
+        Ok(Checked {
+            group,
+            topic,
+            queue_id: u32::try_from(queue_id).unwrap_or(0),
+            queue_offset: unsigned(queue_offset),
+            popped_ms,
+            is_ordered,
+        })
+    }
 }
 
 fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
-}
-
-async fn check<'a>(node: &Node, receipt: Receipt<'a>) -> Result<Checked<'a>, Error> {
-    let Receipt {
-        group,
-        topic,
-        queue_id,
-        queue_offset,
-        handle: text,
-    } = receipt;
-    check_level(node)?;
-    let handle = ReceiptHandle::parse(text);
-    let (min, max) = bounds(node, topic, queue_id).await?;
-    // Retention may have deleted a message that its consumer still holds.
-    let is_known = || {
-        let queue = (group, topic, u32::try_from(queue_id).ok()?);
-        let (offset, receipt) = (u64::try_from(queue_offset).ok()?, handle.as_ref()?);
-        let state = node.machine.state();
-        Some(state.has_popped(queue, offset, unsigned(receipt.pop_time_ms)))
-    };
-    if queue_offset > max || queue_offset < min && is_known() != Some(true) {
-        let text = format!(
-            "offset is illegal, key:{topic}@{queue_id}, commit:{queue_offset}, store:{min}~{max}"
-        );
-        return Err(Error::new(Cause::NotInFlight, text));
-    }
-    let handle = handle.ok_or_else(|| {
-        let text = format!("extraInfo is not a receipt handle: {text}");
-        Error::new(Cause::InvalidReceipt, text)
-    })?;
-    Ok(Checked {
-        group,
-        topic,
-        queue_id: u32::try_from(queue_id).unwrap_or(0),
-        queue_offset: unsigned(queue_offset),
-        popped_ms: unsigned(handle.pop_time_ms),
-        is_ordered: handle.revive_queue_id == ORDERED_REVIVE_QUEUE_ID,
-    })
 }
 
 /// Returns the first and next offset of a queue. Includes queues that the topic no longer exposes:
@@ -308,7 +354,7 @@ async fn bounds(node: &Node, topic: &str, queue_id: i32) -> Result<(i64, i64), E
     Ok((signed(min), signed(max)))
 }
 
-async fn propose_acks(node: &Node, group: &str, acks: Vec<PopAck>) -> Result<(), Error> {
+pub(super) async fn propose_acks(node: &Node, group: &str, acks: Vec<PopAck>) -> Result<(), Error> {
     let places = acks
         .iter()
         .map(|ack| u64::from(ack.places.mask.count_ones()));

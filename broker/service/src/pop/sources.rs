@@ -21,10 +21,12 @@ const PRIORITY_FACTOR: &str = "priority.factor";
 #[derive(Debug)]
 pub(super) struct Source {
     pub kind: PopSource,
-    pub topic: String,
+    pub topic: Arc<str>,
     pub queue_id: u32,
     /// Internal number of the queue.
     pub queue: u32,
+    /// Whether the group is at its end, so that there is no need to look.
+    pub is_consumed: bool,
 }
 
 /// Whether a pop reads queues by priority. An orderly one does not, as in RocketMQ. `chance`: random, 0 to 99.
@@ -47,16 +49,18 @@ pub(super) fn sources(node: &Node, queues: Queues<'_>, is_ordered: bool) -> Vec<
     let state = node.machine.state();
     let of_topic = |kind: PopSource| {
         let topic = kind.topic(queues.topic, queues.group);
-        let numbers = state.topic(&topic).map(|found| {
-            let shown = found.config.read_queue_nums as usize;
-            found.queues.iter().take(shown).map(|queue| queue.number)
-        });
-        let sources = numbers.into_iter().flatten().zip(0..);
-        let sources = sources.map(|(queue, queue_id)| Source {
+        let Some(found) = state.topic(&topic) else {
+            return Vec::new();
+        };
+        let offsets = state.offsets.in_topic(queues.group, &topic);
+        let topic = Arc::<str>::from(topic);
+        let shown = found.queues.iter().zip(0..found.config.read_queue_nums);
+        let sources = shown.map(|(queue, queue_id)| Source {
             kind,
-            topic: topic.clone(),
+            topic: Arc::clone(&topic),
             queue_id,
-            queue,
+            queue: queue.number,
+            is_consumed: offsets.and_then(|offsets| offsets.get(&queue_id)) == Some(&queue.next_offset),
         });
         sources.collect::<Vec<_>>()
     };
@@ -102,13 +106,20 @@ impl Pop<'_> {
         }
     }
 
+    /// Whether a queue is worth a look. Drops the notice of a reset, which has already set the offset.
+    pub(super) fn visits(&self, parts: &PopParts, source: &Source) -> bool {
+        let term = || parts.node.serving_term();
+        parts.resets.take(term, self.queues.group, &source.topic, source.queue_id);
+        !source.is_consumed
+    }
+
     /// Moves the queues that this attempt has taken before to the front. If others filled the answer, these would stay
     /// blocked for their invisible time.
     fn repeated_first(&self, node: &Node, mut sources: Vec<Source>) -> Vec<Source> {
         if let Some(attempt_id) = self.order.filter(|id| !id.is_empty()) {
             let (now_ms, state) = (node.clock.now_ms(), node.machine.state());
             sources.sort_by_cached_key(|source| {
-                let queue = (self.queues.group, source.topic.as_str(), source.queue_id);
+                let queue = (self.queues.group, &*source.topic, source.queue_id);
                 let is_free_for = |id| state.offsets.ordered.until_ms(queue, id, now_ms).is_none();
                 is_free_for("") || !is_free_for(attempt_id)
             });
@@ -124,11 +135,6 @@ pub(super) async fn begin_of(
     source: &Source,
 ) -> Result<(Option<u64>, u64), Error> {
     let (node, group) = (&parts.node, pop.queues.group);
-    // A pop needs no notice of a reset, which has already set the offset.
-    let term = || node.serving_term();
-    parts
-        .resets
-        .take(term, group, &source.topic, source.queue_id);
     let committed = node
         .machine
         .state()
@@ -155,10 +161,9 @@ pub(super) async fn begin_of(
 
 /// Whether the group holds orderly messages of the queue, which block further ones.
 pub(super) fn is_held_up(node: &Node, pop: &Pop<'_>, source: &Source) -> bool {
-    let now_ms = node.clock.now_ms();
-    let queue = (pop.queues.group, source.topic.as_str(), source.queue_id);
+    let queue = (pop.queues.group, &*source.topic, source.queue_id);
     pop.order.is_some_and(|attempt_id| {
-        let state = node.machine.state();
+        let (now_ms, state) = (node.clock.now_ms(), node.machine.state());
         let ordered = &state.offsets.ordered;
         ordered.until_ms(queue, attempt_id, now_ms).is_some()
     })

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use raftmq_host::budget::NoRoom;
-use raftmq_remoting::{message::views, name, pop::PopSource};
+use raftmq_remoting::{name, pop::PopSource};
 use raftmq_replica::long_poll::TagFilter;
 use raftmq_state::{
     Command, CommitMode, OffsetCommit, Places, Pop as PopCommand, PopPart, PopTake, Reject, Reply,
@@ -85,11 +85,12 @@ impl PopService {
                 if batch.messages >= pop.messages_max {
                     break;
                 }
+                if !pop.visits(parts, &source) { continue; }
                 let Some(guard) = self.waits.enter(pop.queues.group, source.queue, wake) else {
                     continue;
                 };
                 if is_held_up(node, pop, &source) {
-                    let queue = (pop.queues.group, source.topic.as_str(), source.queue_id);
+                    let queue = (pop.queues.group, &*source.topic, source.queue_id);
                     begin_again(node, queue).await;
                     continue;
                 }
@@ -181,9 +182,7 @@ async fn choose<'a>(
         found.keep_matching(selector, wanted);
     }
     keep_wanted(node, pop, &source, &mut found, wanted)?;
-    let offsets: Vec<u64> = views(&found.body)
-        .filter_map(|view| Some(view.ok()?.queue_offset()))
-        .collect();
+    let offsets = std::mem::take(&mut found.offsets);
     // A purged lite topic makes way for the next.
     let is_followed = found.next < found.max || pop.lite.is_some();
     let has_more = offsets.is_empty() && found.next > begin && is_followed;
@@ -201,7 +200,7 @@ async fn choose<'a>(
     batch.rest += found.max.saturating_sub(found.next);
     batch.chosen.push(Chosen {
         part: PopPart {
-            topic: source.topic.clone(),
+            topic: source.topic.to_string(),
             queue_id: source.queue_id,
             expected,
             next: found.next,
@@ -233,7 +232,7 @@ async fn back_to_end(node: &Node, pop: &Pop<'_>, source: &Source, end: u64) -> R
     }
     let commits = vec![OffsetCommit {
         group: pop.queues.group.to_owned(),
-        topic: source.topic.clone(),
+        topic: source.topic.to_string(),
         queue_id: source.queue_id,
         offset: end,
         mode: CommitMode::Set,

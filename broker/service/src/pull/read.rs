@@ -78,6 +78,8 @@ pub struct Found {
     queue: u32,
     /// Number of records in the body.
     pub messages: usize,
+    /// Their queue offsets.
+    pub offsets: Vec<u64>,
     /// The records, concatenated, with their offsets patched; see [`Found::read`].
     pub body: Bytes,
     /// Physical offset of the last record; 0 if there is none.
@@ -187,6 +189,7 @@ impl Wanted {
             chosen: Vec::new(),
             queue: self.range.queue,
             messages: 0,
+ offsets: Vec::new(),
             body: Bytes::new(),
             last_physical_offset: 0,
         };
@@ -241,6 +244,7 @@ impl Wanted {
             if units.is_empty() {
                 break;
             }
+            chosen.reserve(units.len().min(self.range.messages_max - chosen.len()));
             for unit in units {
                 if wants(&self.range.filter, unit.tags_code) {
                     let size = unit.size as usize;
@@ -375,6 +379,7 @@ impl Found {
             chosen: Vec::new(),
             queue,
             messages: 0,
+ offsets: Vec::new(),
             body: Bytes::new(),
             last_physical_offset: 0,
         }
@@ -399,6 +404,7 @@ impl Found {
         let mut body = BytesMut::with_capacity(self.bytes());
         let chosen = std::mem::take(&mut self.chosen);
         self.messages = chosen.len();
+ self.offsets = chosen.iter().map(|(queue_offset, _)| *queue_offset).collect();
         self.last_physical_offset = chosen.last().map_or(0, |(_, unit)| unit.physical_offset);
         let from = chosen.first().map_or(0, |(queue_offset, _)| *queue_offset);
         let cold_reads = &node.cold_reads;
@@ -430,6 +436,7 @@ impl Found {
                 self.status = Status::MessageWasRemoving;
                 self.next = bounds.await?.0.max(from);
                 self.messages = 0;
+ self.offsets.clear();
                 self.last_physical_offset = 0;
             }
             Err(error) => return Err(error.into()),
@@ -446,6 +453,7 @@ impl Found {
     pub fn keep(&mut self, is_wanted: impl Fn(&MessageView<'_>) -> bool, most: usize) {
         let mut body = BytesMut::new();
         let (mut kept, mut at) = (0, 0);
+ self.offsets.clear();
         self.last_physical_offset = 0;
         for view in views(&self.body) {
             let Ok(view) = view else {
@@ -461,6 +469,7 @@ impl Found {
             }
             if is_wanted(&view) {
                 body.extend_from_slice(view.record());
+                self.offsets.push(view.queue_offset());
                 self.last_physical_offset = view.physical_offset();
                 kept += 1;
             }

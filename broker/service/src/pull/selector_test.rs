@@ -38,6 +38,7 @@ fn found(values: &[&str]) -> Found {
         chosen: Vec::new(),
         queue: 0,
         messages: values.len(),
+        offsets: (10..).take(values.len()).collect(),
         body: body.freeze(),
         last_physical_offset: 1,
     }

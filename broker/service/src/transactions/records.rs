@@ -1,6 +1,5 @@
 //! Reads half messages, and builds what they become.
 
-use bytes::BytesMut;
 use raftmq_remoting::{
     message::MessageRecord,
     properties::{PROPERTY_REAL_QUEUE_ID, PROPERTY_REAL_TOPIC, PROPERTY_TRANSACTION_CHECK_TIMES},
@@ -52,18 +51,13 @@ pub(super) fn end_command(
     physical_offset: u64,
     becomes: Option<(i64, MessageRecord)>,
 ) -> Result<EncodedCommand, Error> {
-    let record = match becomes {
-        Some((tags_code, record)) => {
-            let mut encoded = BytesMut::with_capacity(record.encoded_bytes());
-            record.encode(&mut encoded).map_err(illegal)?;
-            Some((tags_code, encoded.freeze()))
-        }
-        None => None,
-    };
+    if let Some((tags_code, record)) = becomes {
+        return EncodedCommand::commit(half_offset, physical_offset, tags_code, &record).map_err(illegal);
+    }
     let command = Command::Waiting(Waiting::EndTransaction {
         half_offset,
         physical_offset,
-        record,
+        record: None,
     });
     Ok(command.encode())
 }

@@ -1,6 +1,6 @@
 //! Which lite topics a pop reads.
 
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::{ops::Bound::{Excluded, Included, Unbounded}, sync::Arc};
 
 use raftmq_remoting::pop::PopSource;
 use raftmq_state::lite::SubscriberId;
@@ -55,9 +55,10 @@ impl Reader<'_> {
             let queue = state.topics.lite.get(name)?.queue.number;
             Some(Source {
                 kind: PopSource::Topic,
-                topic: name.to_string(),
+                topic: Arc::clone(name),
                 queue_id: 0,
                 queue,
+ is_consumed: false,
             })
         });
         sources.collect()
