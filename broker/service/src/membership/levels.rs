@@ -28,7 +28,7 @@ pub(super) async fn run(node: Arc<Node>) {
         let level = node.machine.level();
         let wanted = node.config().raft.feature_level_max.min(LEVEL_MAX);
         if level >= wanted {
-            sleep(REST_INTERVAL).await;
+            sleep(node.until_tick(REST_INTERVAL)).await;
             continue;
         }
         sleep(CHECK_INTERVAL).await;

@@ -38,7 +38,7 @@ pub(super) async fn leave_full_disk(node: Arc<Node>, peers: Arc<dyn MemberPeers>
     let is_stuck = || node.is_serving() && !node.accepts_message(0);
     loop {
         node.until_serving().await;
-        sleep(CHECK_INTERVAL).await;
+        sleep(node.until_tick(CHECK_INTERVAL)).await;
         let since = Instant::now();
         while is_stuck() {
             sleep(CHECK_INTERVAL).await;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use tokio::{
     sync::Semaphore,
-    time::{MissedTickBehavior, interval},
+    time::sleep,
 };
 
 use self::history::History;
@@ -98,11 +98,9 @@ impl MonitoringService {
 }
 
 async fn sample_stats(node: &Node, stats: &Stats) {
-    let mut ticks = interval(SAMPLE_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
         let local_ms = node.clock.now_ms() + node.clock.local_offset_ms();
         stats.sample(node.uptime_ms(), local_ms / MS_PER_DAY);
+ sleep(node.until_tick(SAMPLE_INTERVAL)).await;
     }
 }

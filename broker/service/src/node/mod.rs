@@ -6,7 +6,7 @@ pub mod live_config;
 mod peer_logs;
 pub mod purged;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use arc_swap::Guard;
 use raftmq_config::BrokerConfig;
@@ -87,6 +87,13 @@ impl Node {
     /// Returns the time since this node started. Unit: ms.
     pub fn uptime_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns the time until the uptime is next a multiple of `interval`. Periodic tasks that sleep for this long
+    /// wake together, and waking a thread costs an idle broker more than their work does.
+    pub(crate) fn until_tick(&self, interval: Duration) -> Duration {
+        let passed = self.started.elapsed().as_nanos() % interval.as_nanos();
+        interval.saturating_sub(Duration::from_nanos(u64::try_from(passed).unwrap_or(0)))
     }
 
     /// Whether this node leads and has applied everything that was acknowledged before.

@@ -96,7 +96,9 @@ pub(super) async fn run(node: &Arc<Node>, waits: &PopWaits) {
         if passed.is_over(due.first().map(|first| first.due_ms)) {
             continue;
         }
-        let pause = if due.is_empty() {
+        let pause = if node.machine.state().pops.count() == 0 {
+ node.until_tick(CHECK_INTERVAL)
+} else if due.is_empty() {
             let left_ms = next_ms.map(|next| next.saturating_sub(now_ms).max(1));
             left_ms.map_or(CHECK_INTERVAL, |left| {
                 CHECK_INTERVAL.min(Duration::from_millis(left))

@@ -31,7 +31,7 @@ pub(super) async fn run(node: Arc<Node>) {
             tracing::warn!(problem, "the configuration stays as it is");
         }
         told = problem;
-        sleep(CHECK_INTERVAL).await;
+        sleep(node.until_tick(CHECK_INTERVAL)).await;
     }
 }
 

@@ -61,7 +61,7 @@ pub(super) async fn run(node: Arc<Node>) {
         }
         let plenty = node.machine.log().space().available_bytes() >= PLENTY;
         sleep(if plenty {
-            CHECK_INTERVAL_PLENTY
+            node.until_tick(CHECK_INTERVAL_PLENTY)
         } else {
             CHECK_INTERVAL
         })

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::node::Node;
 
-/// Interval between checks.
+/// Interval between checks while the log is written.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time counted per check. If more has passed, the machine was short of CPU time.
 const LOOK_MAX: Duration = Duration::from_millis(150);
@@ -25,12 +25,20 @@ const DOUBLINGS_MAX: u8 = 5;
 pub(super) async fn run(node: Arc<Node>) {
     let consensus = &node.consensus;
     let mut stall = Stall::default();
+    let (log, mut end) = (node.machine.log(), 0);
     loop {
         node.until_serving().await;
+        let has_grown = std::mem::replace(&mut end, log.max_physical()) != end;
         let begin = Instant::now();
-        sleep(INTERVAL).await;
-        let waits = node.machine.log().waits_for_disk_since();
-        let stalled = stall.look(waits, begin.elapsed());
+        let stalled = if has_grown || log.waits_for_disk_since().is_some() {
+            sleep(INTERVAL).await;
+            stall.look(log.waits_for_disk_since(), begin.elapsed())
+        } else {
+            // A stall that begins now cannot exceed the limit any sooner.
+            stall.seen = node.until_tick(STALL_MAX);
+            sleep(stall.seen).await;
+            stall.look(log.waits_for_disk_since(), Duration::ZERO)
+        };
         if node.is_serving() && stalled > stall_max(consensus.stalls().in_a_row()) {
             tracing::warn!(?stalled, "the disk is stalled; handing over the leadership");
             if let Err(error) = consensus.leave_stalled_disk().await {

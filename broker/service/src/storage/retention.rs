@@ -173,7 +173,7 @@ pub(super) async fn run(
         let asked = tokio::select! {
             biased;
             () = asked.notified() => true,
-            () = sleep(FORCED_INTERVAL) => false,
+            () = sleep(node.until_tick(FORCED_INTERVAL)) => false,
         };
         let situation = observe(&node, &mut age, asked);
         let is_forced = situation

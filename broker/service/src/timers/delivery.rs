@@ -186,7 +186,7 @@ pub(super) async fn run(node: Arc<Node>, upcoming: &Upcoming, disk: Arc<dyn Disk
 
 fn until(node: &Node, next_ms: Option<u64>) -> Duration {
     let left = next_ms.map(|next| next.saturating_sub(node.clock.now_ms()));
-    left.map_or(CHECK_INTERVAL, |left| {
+    left.map_or(node.until_tick(CHECK_INTERVAL), |left| {
         // At least 1 ms: a message that is due but cannot be delivered now must not cause a busy loop.
         CHECK_INTERVAL.min(Duration::from_millis(left.max(1)))
     })

@@ -25,6 +25,8 @@ use crate::{
 
 /// Interval between checks. RocketMQ also checks every 100 ms.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The same while no message waits, and none that arrives can be due earlier.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Messages and bytes delivered in one command.
 const DELIVER_MESSAGES_MAX: usize = 256;
 const DELIVER_BYTES_MAX: usize = 1 << 20;
@@ -36,8 +38,17 @@ pub(super) async fn run(node: Arc<Node>) {
     let mut damaged = DamagedPlaces::default();
     loop {
         node.until_serving().await;
-        sleep(CHECK_INTERVAL).await;
+        sleep(node.until_tick(check_interval(&node))).await;
         while deliver_all(&node, &mut damaged).await {}
+    }
+}
+
+fn check_interval(node: &Node) -> Duration {
+    let is_long = |delay_ms: &u64| Duration::from_millis(*delay_ms) > IDLE_INTERVAL;
+    let may_rest = node.config().message_delay_levels.iter().all(is_long);
+    match may_rest && waiting_messages(&node.machine.state()) == 0 {
+        true => IDLE_INTERVAL,
+        false => CHECK_INTERVAL,
     }
 }
 
