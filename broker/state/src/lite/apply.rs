@@ -166,7 +166,7 @@ impl State {
 
     /// Removes all that belongs to the lite topics of a deleted topic.
     pub(crate) fn remove_lite_topics(&mut self, parent: &str, out: &mut Output) {
-        self.lite_subscriptions.remove_all(|id| id.parent == parent);
+        self.lite_subscriptions.remove_parent(parent);
         let lite = &mut self.topics.lite;
         lite.parents.remove(parent);
         if lite.of_parent(parent).next().is_some() {
