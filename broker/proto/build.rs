@@ -9,7 +9,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         // Ordered maps, so that equal messages are stored as equal bytes.
         .btree_map(".")
         .bytes(".")
-        .codec_path("crate::codec::Codec")
+        .build_client(false)
+        .build_server(false)
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::metadata::Metadata;
 #[derive(Clone)]
 pub(crate) struct Call {
     pub caller: Caller,
-    pub metadata: Metadata,
+    pub metadata: Arc<Metadata>,
     /// When the client gives up.
     pub deadline: Instant,
     /// Pays for the memory of the answer.

@@ -176,7 +176,7 @@ impl Directory {
         let cache = self.cache_of(topic);
         let is_answered = || cache.known().is_answered;
         if !is_answered() {
-            self.route(topic, Freshness::Current).await;
+            Box::pin(self.route(topic, Freshness::Current)).await;
         }
         is_answered()
     }

@@ -1,8 +1,8 @@
 //! The headers by which a client says who it is. They travel with a relayed call, and each broker checks them itself.
 
-use std::{fmt, net::SocketAddr};
+use std::{fmt, net::SocketAddr, sync::Arc};
 
-use hyper::HeaderMap;
+use http::HeaderMap;
 use raftmq_auth::{Secret, mqv2::Authorization};
 use raftmq_frontend::broker::Broker;
 use raftmq_proto::v2::Code;
@@ -11,10 +11,18 @@ use raftmq_service::{
     error::Error,
 };
 
-use crate::status::Failure;
+use crate::{status::Failure, validation::ensure};
 
 /// Longest value of a header that is read. Unit: bytes.
 const VALUE_BYTES_MAX: usize = 1024;
+/// The headers, in the order of the fields.
+const NAMES: [&str; 5] = [
+    "x-mq-client-id",
+    "authorization",
+    "x-mq-date-time",
+    "x-mq-language",
+    "x-mq-client-version",
+];
 
 #[derive(Clone, PartialEq, prost::Message)]
 #[prost(skip_debug)]
@@ -42,29 +50,46 @@ impl fmt::Debug for Metadata {
 }
 
 impl Metadata {
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, Failure> {
-        let text = |name: &str| match headers.get(name) {
-            Some(value) if value.len() > VALUE_BYTES_MAX => {
-                let text = format!("the header {name} has more than {VALUE_BYTES_MAX} bytes");
-                Err(Failure::new(Code::RequestHeaderFieldsTooLarge, text))
+    /// Replaces `last` unless the headers say the same, as those of one client do for a second.
+    pub(crate) fn update(last: &mut Arc<Self>, headers: &HeaderMap) -> Result<(), Failure> {
+        let mut values = [None; NAMES.len()];
+        for (name, value) in headers {
+            if let Some(at) = NAMES.iter().position(|known| *known == name.as_str()) {
+                if value.len() > VALUE_BYTES_MAX {
+                    let text = format!("the header {name} has more than {VALUE_BYTES_MAX} bytes");
+                    return Err(Failure::new(Code::RequestHeaderFieldsTooLarge, text));
+                }
+                values[at].get_or_insert(value.as_bytes());
             }
-            Some(value) => Ok(String::from_utf8_lossy(value.as_bytes()).into_owned()),
-            None => Ok(String::new()),
-        };
-        let client_id = text("x-mq-client-id")?;
-        if client_id.trim().is_empty() {
-            return Err(Failure::new(
-                Code::ClientIdRequired,
-                "client id cannot be empty",
-            ));
         }
-        Ok(Self {
-            client_id,
-            authorization: text("authorization")?,
-            date_time: text("x-mq-date-time")?,
-            language: text("x-mq-language")?,
-            version: text("x-mq-client-version")?,
-        })
+        let values: [&[u8]; 5] = values.map(Option::unwrap_or_default);
+        let known = [
+            &last.client_id,
+            &last.authorization,
+            &last.date_time,
+            &last.language,
+            &last.version,
+        ];
+        // Without access control the signature is empty, and `memcmp` is slow on the address of an empty slice.
+        let is_same = |(value, known): (&&[u8], &String)| {
+            value.is_empty() && known.is_empty() || *value == known.as_bytes()
+        };
+        if !values.iter().zip(known).all(is_same) {
+            let [client_id, authorization, date_time, language, version] =
+                values.map(|value| String::from_utf8_lossy(value).into_owned());
+            *last = Arc::new(Self {
+                client_id,
+                authorization,
+                date_time,
+                language,
+                version,
+            });
+        }
+        ensure(
+            !last.client_id.trim().is_empty(),
+            Code::ClientIdRequired,
+            "client id cannot be empty",
+        )
     }
 
     /// Returns the caller as the user that has signed these headers.

@@ -3,7 +3,11 @@
 //! A handle names the broker name and an entry of the replicated state, so it is good at any member, and after a
 //! failover.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fmt::{self, Write as _},
+    sync::Arc,
+};
 
 use futures::future::join_all;
 use raftmq_frontend::broker::Broker;
@@ -43,14 +47,27 @@ pub(crate) struct Handle<'a> {
 impl<'a> Handle<'a> {
     pub(crate) fn parse(text: &'a str) -> Result<Self, Failure> {
         let parse = || {
+            let mut rest = text
+                .as_bytes()
+                .split(|byte| *byte == b' ')
+                .skip(8)
+                .flat_map(str::from_utf8);
             Some(Self {
                 pop: ReceiptHandle::parse(text)?,
-                physical_offset: text.split(' ').nth(8)?.parse().ok()?,
-                lite_topic: text.split(' ').nth(9).filter(|name| lite::is_legal(name)),
+                physical_offset: rest.next()?.parse().ok()?,
+                lite_topic: rest.next().filter(|name| lite::is_legal(name)),
             })
         };
         parse()
             .ok_or_else(|| Failure::new(Code::InvalidReceiptHandle, "receipt handle is malformed"))
+    }
+
+    /// Like `to_string`, which would grow its text four times.
+    pub(crate) fn text(&self) -> String {
+        let mut text = String::with_capacity(96);
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{self}");
+        text
     }
 
     /// Returns the topic that stores the message, which `group` has received from `topic`.
@@ -127,7 +144,7 @@ impl<'a> Delivery<'a> {
         let mut handle = self.handle.clone();
         handle.pop.pop_time_ms = renewed.popped_ms.cast_signed();
         handle.pop.invisible_time_ms = renewed.invisible_ms.cast_signed();
-        Ok(handle.to_string())
+        Ok(handle.text())
     }
 
     /// Stores the dead letter first, so that a failure in between loses nothing. A delivery that has ended is not
@@ -204,25 +221,39 @@ pub(crate) async fn ack(
     call: &Call,
     request: AckMessageRequest,
 ) -> Result<AckMessageResponse, Failure> {
-    let (topic, group) = (
-        validation::topic(&request.topic)?,
-        validation::group(&request.group)?,
-    );
+    validation::topic(&request.topic)?;
+    validation::group(&request.group)?;
     check_count(&request)?;
+    let owner = owner_of(gateway, &request.entries[0]);
+    if request.entries[1..]
+        .iter()
+        .any(|entry| owner_of(gateway, entry) != owner)
+    {
+        return Ok(Box::pin(ack_at_each(gateway, call, &request)).await);
+    }
+    Ok(ack_at(gateway, call, owner, &request).await)
+}
+
+/// Returns the broker name that judges a handle.
+fn owner_of<'a>(gateway: &'a Gateway, entry: &'a AckMessageEntry) -> &'a str {
+    Handle::parse(&entry.receipt_handle)
+        .map_or(gateway.name.as_str(), |handle| handle.pop.broker_name)
+}
+
+async fn ack_at_each(
+    gateway: &Arc<Gateway>,
+    call: &Call,
+    request: &AckMessageRequest,
+) -> AckMessageResponse {
     let mut owners: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, entry) in request.entries.iter().enumerate() {
-        let owner = Handle::parse(&entry.receipt_handle)
-            .map_or(gateway.name.as_str(), |handle| handle.pop.broker_name);
-        owners.entry(owner).or_default().push(at);
+        owners.entry(owner_of(gateway, entry)).or_default().push(at);
     }
     let mut entries = vec![AckMessageResultEntry::default(); request.entries.len()];
     for (broker_name, places) in owners {
-        if places.len() == entries.len() {
-            return Ok(ack_at(gateway, call, broker_name, &request).await);
-        }
         let part = AckMessageRequest {
-            group: Some(validation::resource(group)),
-            topic: Some(validation::resource(topic)),
+            group: request.group.clone(),
+            topic: request.topic.clone(),
             entries: places
                 .iter()
                 .map(|at| request.entries[*at].clone())
@@ -233,7 +264,7 @@ pub(crate) async fn ack(
             entries[at] = entry;
         }
     }
-    Ok(ack_response(entries))
+    ack_response(entries)
 }
 
 fn check_count(request: &AckMessageRequest) -> Result<(), Failure> {
@@ -290,17 +321,11 @@ impl LeaderCall for AckMessageRequest {
             validation::group(&self.group)?,
         );
         check_count(self)?;
-        let mut acks = Vec::with_capacity(self.entries.len());
-        for entry in &self.entries {
-            let delivery = Delivery::new(
-                &gateway.broker,
-                &call.caller,
-                group,
-                topic,
-                &entry.receipt_handle,
-            );
-            acks.push(async move { delivery?.ack().await });
-        }
+        let acks = (0..self.entries.len()).map(|at| async move {
+            let handle = &self.entries[at].receipt_handle;
+            let delivery = Delivery::new(&gateway.broker, &call.caller, group, topic, handle)?;
+            delivery.ack().await
+        });
         let results = join_all(acks).await;
         let mut entries = Vec::with_capacity(results.len());
         for (entry, result) in self.entries.iter().zip(results) {

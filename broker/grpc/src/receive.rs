@@ -315,7 +315,7 @@ impl Poll {
                         .then(|| view.property(PROPERTY_LITE_TOPIC))
                         .flatten(),
                 }
-                .to_string();
+                .text();
                 let attempt = attempt_of(queue, &view);
                 if bytes >= ANSWER_BYTES || self.context.is_abandoned() {
                     withheld.push((handle, Withheld::GivenBack));

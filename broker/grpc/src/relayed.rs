@@ -169,7 +169,7 @@ async fn answer(
     let caller = header.metadata.authenticate(broker, client, name)?;
     let call = Call {
         caller,
-        metadata: header.metadata,
+        metadata: Arc::new(header.metadata),
         deadline,
         account,
     };

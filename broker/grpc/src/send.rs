@@ -51,7 +51,13 @@ pub(crate) async fn send(
     request: SendMessageRequest,
 ) -> Result<SendMessageResponse, Failure> {
     let (mut store, _memory) = convert(gateway, call, &request.messages)?;
-    let key = request.messages.first().and_then(order_key);
+    let key = request
+        .messages
+        .first()
+        .and_then(order_key)
+        .map(java_string_hash);
+    // Cheaper now than when the processor has forgotten it.
+    drop(request);
     if key.is_some() && !gateway.directory.is_answered(&store.topic).await {
         let text = "no name server answers, so the queue of this message group is unknown";
         return Err(Failure::new(Code::InternalServerError, text));
@@ -132,9 +138,9 @@ fn convert(
         messages: Vec::with_capacity(messages.len()),
     };
     let (mut bytes, mut memory) = (0, Vec::new());
-    for message in messages {
+    for (at, message) in messages.iter().enumerate() {
         ensure(
-            message.topic == first.topic,
+            at == 0 || message.topic == first.topic,
             Code::MessageCorrupted,
             "the messages of a batch must have one topic",
         )?;
@@ -172,8 +178,8 @@ fn locate(route: &[QueueData], mut index: u64) -> (usize, u32) {
 }
 
 /// Lamping and Veach's consistent hash, with the arithmetic of RocketMQ's proxy, so that both choose the same queue.
-fn jump_hash(key: &str, count: u64) -> u64 {
-    let (mut state, mut index) = (i64::from(java_string_hash(key)).cast_unsigned(), 0);
+fn jump_hash(key: i32, count: u64) -> u64 {
+    let (mut state, mut index) = (i64::from(key).cast_unsigned(), 0);
     loop {
         state = state
             .wrapping_mul(2_862_933_555_777_941_757)
@@ -343,11 +349,11 @@ mod tests {
 
     #[test]
     fn a_group_moves_only_to_a_queue_that_is_new() {
-        let keys = (0..900).map(|number| format!("order-{number}"));
+        let keys = (0..900).map(|number| java_string_hash(&format!("order-{number}")));
         let moved: Vec<_> = keys
-            .filter(|key| jump_hash(key, 8) != jump_hash(key, 9))
+            .filter(|key| jump_hash(*key, 8) != jump_hash(*key, 9))
             .collect();
-        assert!(moved.iter().all(|key| jump_hash(key, 9) == 8));
+        assert!(moved.iter().all(|key| jump_hash(*key, 9) == 8));
         assert!((50..150).contains(&moved.len()), "{}", moved.len());
     }
 }

@@ -1,10 +1,8 @@
 //! The gRPC protocol of RocketMQ 5's clients, generated from `proto/` at build time. This crate holds no logic.
 
-mod codec;
-
 pub use prost_types::{Duration, Timestamp};
 
-/// The messages, client and server of `apache.rocketmq.v2`.
+/// The messages of `apache.rocketmq.v2`.
 #[allow(
     unreachable_pub,
     unused_qualifications,

@@ -151,7 +151,10 @@ fn body(sent: &Bytes, encoding: Encoding, bytes_max: u32) -> Result<(Bytes, i32)
 
 /// The separators of stored properties are control characters, so plain text cannot add a property.
 fn is_plain(text: &str) -> bool {
-    !text.contains(char::is_control)
+    let is_printable_ascii = text
+        .bytes()
+        .fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    is_printable_ascii || !text.contains(char::is_control)
 }
 
 fn is_word(text: &str) -> bool {
@@ -172,11 +175,11 @@ impl Encoder {
     }
 
     fn add_number(&mut self, name: &str, number: impl Display) {
+        self.0.push_str(name);
+        self.0.push(NAME_VALUE_SEPARATOR);
         // Writing to a string cannot fail.
-        let _ = write!(
-            self.0,
-            "{name}{NAME_VALUE_SEPARATOR}{number}{PROPERTY_SEPARATOR}"
-        );
+        let _ = write!(self.0, "{number}");
+        self.0.push(PROPERTY_SEPARATOR);
     }
 
     /// Adds user properties, tag and keys.

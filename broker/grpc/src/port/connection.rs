@@ -6,28 +6,32 @@ use std::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
+use h2::{Ping, PingPong};
 use raftmq_host::{
     budget::{Account, Holder, NoRoom, Permit},
     limits::CONNECTION_IDLE_TIMEOUT,
     lobby::Pass,
 };
 use raftmq_service::{access::Caller, error::Error, quotas::Seat};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::Server;
+use super::Successes;
 use crate::{gateway::Gateway, session::Sessions};
 
 /// Users that a connection remembers. A client has one; a proxy may pass on the calls of many.
 const USERS_MAX: usize = 64;
 /// Memory of a stream whose answer is not written yet, besides that answer. Unit: bytes.
 const ANSWER_COST_BYTES: usize = 1 << 10;
+/// Silence after which a client is pinged, and the time for its answer. A frozen one would keep its messages.
+const PING_TIME: Duration = Duration::from_secs(45);
 
 pub(super) struct Connection {
     pub(super) gateway: Arc<Gateway>,
-    pub(super) server: Server,
+    pub(super) successes: Successes,
     pub(super) peer: SocketAddr,
     pub(super) account: Arc<Account>,
     /// `None` at a broker without authentication.
@@ -36,6 +40,8 @@ pub(super) struct Connection {
     users: Mutex<Vec<(String, Seat<String>)>>,
     /// Whether the client has read anything since the last check.
     has_read: AtomicBool,
+    /// When the client last began a call or answered a ping.
+    heard: Mutex<Instant>,
     _seat: Seat<IpAddr>,
 }
 
@@ -43,7 +49,7 @@ impl Connection {
     /// Returns `None` if the address has too many connections.
     pub(super) fn admit(
         gateway: &Arc<Gateway>,
-        server: Server,
+        successes: Successes,
         peer: SocketAddr,
     ) -> Option<Arc<Self>> {
         let broker = &gateway.broker;
@@ -56,13 +62,14 @@ impl Connection {
         Some(Arc::new(Self {
             _seat: broker.services.quotas.connect(peer.ip(), make_room).ok()?,
             gateway: Arc::clone(gateway),
-            server,
+            successes,
             peer,
             account: broker.budget.account(),
             pass,
             sessions: Sessions::new(Arc::clone(gateway)),
             users: Mutex::default(),
             has_read: AtomicBool::new(false),
+            heard: Mutex::new(Instant::now()),
         }))
     }
 
@@ -105,15 +112,15 @@ impl Connection {
     }
 
     /// Charges a part of an answer until it has been written.
-    pub(super) fn charged(self: &Arc<Self>, bytes: Bytes) -> Bytes {
+    pub(super) fn charged(self: &Arc<Self>, bytes: Bytes) -> Unsent {
         let permit = self
             .account
             .take(Holder::Answers, bytes.len() + ANSWER_COST_BYTES);
-        Bytes::from_owner(Unsent {
+        Unsent {
             bytes,
             connection: Arc::clone(self),
             _permit: permit,
-        })
+        }
     }
 
     /// Waits until the client has long made no call, or has long read none of its answers.
@@ -130,26 +137,47 @@ impl Connection {
         }
     }
 
+    pub(super) fn hear(&self, now: Instant) {
+        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = now;
+    }
+
+    /// Waits until a silent client fails to answer a ping.
+    pub(super) async fn until_frozen(&self, mut pings: PingPong) {
+        loop {
+            let due = *self.heard.lock().unwrap_or_else(PoisonError::into_inner) + PING_TIME;
+            if Instant::now() < due {
+                sleep_until(due).await;
+            } else if let Ok(Ok(_)) = timeout(PING_TIME, pings.ping(Ping::opaque())).await {
+                self.hear(Instant::now());
+            } else {
+                return;
+            }
+        }
+    }
+
     pub(super) fn close(&self) {
         self.account.close();
         self.sessions.close();
     }
 }
 
-struct Unsent {
+pub(super) struct Unsent {
     bytes: Bytes,
     connection: Arc<Connection>,
     _permit: Permit,
 }
 
-impl AsRef<[u8]> for Unsent {
-    fn as_ref(&self) -> &[u8] {
+impl Buf for Unsent {
+    fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
         &self.bytes
     }
-}
 
-impl Drop for Unsent {
-    fn drop(&mut self) {
+    fn advance(&mut self, count: usize) {
+        self.bytes.advance(count);
         self.connection.has_read.store(true, Ordering::Relaxed);
     }
 }

@@ -4,11 +4,11 @@
 //! is compressed u8 | length u32 | protobuf
 //! ```
 
-use std::{mem, sync::Arc};
+use std::{mem, pin::pin, sync::Arc};
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
+use futures::future::poll_immediate;
+use h2::RecvStream;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use raftmq_host::{budget::Permit, framing::intake::REQUEST_COST_BYTES, limits::FRAME_TIMEOUT};
 use raftmq_proto::v2::Code;
@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::connection::Connection;
 use crate::status::Failure;
 
-const HEAD_BYTES: usize = 5;
+pub(super) const HEAD_BYTES: usize = 5;
 /// Longest message of a call other than a send. Unit: bytes.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Most fields of a message, at its top and in all. Two bytes can decode to hundreds.
@@ -33,22 +33,22 @@ const SHORT_BYTES: usize = 128;
 pub(super) struct Frames {
     connection: Arc<Connection>,
     method: &'static str,
-    body: Incoming,
+    body: RecvStream,
     /// Bytes that have arrived and are not used yet.
     rest: Bytes,
     /// Memory for the largest message so far, because the decoder keeps its buffer.
-    pub(super) permits: Vec<Permit>,
+    memory: Option<Permit>,
     paid_bytes: usize,
 }
 
 impl Frames {
-    pub(super) fn new(connection: Arc<Connection>, method: &'static str, body: Incoming) -> Self {
+    pub(super) fn new(connection: Arc<Connection>, method: &'static str, body: RecvStream) -> Self {
         Self {
             connection,
             method,
             body,
             rest: Bytes::new(),
-            permits: Vec::new(),
+            memory: None,
             paid_bytes: 0,
         }
     }
@@ -62,11 +62,22 @@ impl Frames {
     /// Returns a message that has to come now.
     pub(super) async fn expect(&mut self) -> Result<Bytes, Failure> {
         let late = |_| Failure::new(Code::RequestTimeout, "the request did not arrive in time");
-        timeout(FRAME_TIMEOUT, self.read()).await.map_err(late)?
+        let mut read = pin!(self.read());
+        // Most have arrived with their headers, and need no timer.
+        if let Some(frame) = poll_immediate(&mut read).await {
+            return frame;
+        }
+        Box::pin(timeout(FRAME_TIMEOUT, read)).await.map_err(late)?
+    }
+
+    /// Ignores whatever else the client sends.
+    pub(super) fn into_memory(self) -> Option<Permit> {
+        self.memory
     }
 
     async fn read(&mut self) -> Result<Bytes, Failure> {
         let cut = || Failure::new(Code::BadRequest, "the request is incomplete");
+        self.pay(0).await?;
         self.gather(HEAD_BYTES).await.ok_or_else(cut)?;
         let length = (&self.rest[1..]).get_u32() as usize;
         // The path has the numbers of the nested fields that may hold many others.
@@ -111,8 +122,12 @@ impl Frames {
     pub(super) async fn pay(&mut self, bytes: usize) -> Result<(), Failure> {
         let needed = (REQUEST_COST_BYTES + bytes + 1).next_multiple_of(REQUEST_COST_BYTES);
         if needed > self.paid_bytes {
-            self.permits
-                .push(self.connection.take(needed - self.paid_bytes).await?);
+            let more = needed - self.paid_bytes;
+            let granted = self.connection.take(more).await?;
+            match &mut self.memory {
+                Some(memory) => memory.grow(more),
+                None => self.memory = Some(granted),
+            }
             self.paid_bytes = needed;
         }
         Ok(())
@@ -121,7 +136,11 @@ impl Frames {
     /// Waits until `rest` is not empty. Returns `None` if the body ends or breaks first.
     async fn fill(&mut self) -> Option<()> {
         while self.rest.is_empty() {
-            self.rest = self.body.frame().await?.ok()?.into_data().ok()?;
+            self.rest = self.body.data().await?.ok()?;
+            self.body
+                .flow_control()
+                .release_capacity(self.rest.len())
+                .ok()?;
         }
         Some(())
     }

@@ -13,6 +13,7 @@ pub(crate) mod wire;
 
 use std::{sync::Arc, time::Duration};
 
+use futures::FutureExt as _;
 use raftmq_proto::v2::Code;
 use raftmq_remoting::RemotingCommand;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -68,21 +69,26 @@ impl Gateway {
             };
             is_unknown |= failure.outcome == Outcome::Unknown;
             let is_late = Instant::now() + pause + ANSWER_TIME >= call.deadline;
-            let mut role = self.broker.consensus().role();
-            role.mark_unchanged();
-            // The role ends with Raft, when the process stops.
-            if is_late || role.has_changed().is_err() {
+            if is_late || Box::pin(self.pause(&mut pause)).await.is_none() {
                 return Err(if is_unknown {
                     Failure::leader_gone()
                 } else {
                     failure
                 });
             }
-            pause = match timeout(pause, role.changed()).await {
-                Ok(_) => PAUSE_MIN,
-                Err(_) => PAUSE_MAX.min(pause * 2),
-            };
         }
+    }
+
+    /// Waits for `pause` or a new role, and sets the next pause. Returns `None` if Raft has ended with the process.
+    async fn pause(&self, pause: &mut Duration) -> Option<()> {
+        let mut role = self.broker.consensus().role();
+        role.mark_unchanged();
+        role.has_changed().ok()?;
+        *pause = match timeout(*pause, role.changed()).await {
+            Ok(_) => PAUSE_MIN,
+            Err(_) => PAUSE_MAX.min(*pause * 2),
+        };
+        Some(())
     }
 
     /// Like [`Self::at_leader`], but tries only once.
@@ -95,17 +101,19 @@ impl Gateway {
         if broker_name == self.name && self.broker.is_serving() {
             return self.serve_here(call, request).await;
         }
-        let command = wire::encode_call(broker_name, call, request)?;
-        let response = match broker_name == self.name {
-            true => {
-                Box::pin(self.ask_own_leader(call.caller.address, command, call.deadline)).await?
-            }
-            false => {
-                Box::pin(self.ask_other_name(broker_name, R::UNKNOWN_NAME, command, call.deadline))
-                    .await?
+        // Boxed, so that calls which stay here do not carry its size.
+        let response = {
+            let command = wire::encode_call(broker_name, call, request)?;
+            match broker_name == self.name {
+                true => self
+                    .ask_own_leader(call.caller.address, command, call.deadline)
+                    .boxed(),
+                false => self
+                    .ask_other_name(broker_name, R::UNKNOWN_NAME, command, call.deadline)
+                    .boxed(),
             }
         };
-        wire::decode_answer(broker_name, response)
+        wire::decode_answer(broker_name, response.await?)
     }
 
     pub(crate) async fn serve_here<R: LeaderCall>(

@@ -62,18 +62,19 @@ pub(super) fn encode_call<R: LeaderCall>(
         broker_name: broker_name.to_owned(),
         client: call.caller.address.to_string(),
         timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
-        metadata: call.metadata.clone(),
+        metadata: Metadata::clone(&call.metadata),
     };
-    let (mut body, bytes) = (
-        header.encode_length_delimited_to_vec(),
-        request.encoded_len(),
-    );
+    let header_bytes = header.encoded_len();
+    let bytes = prost::length_delimiter_len(header_bytes) + header_bytes + request.encoded_len();
     ensure(
-        body.len() + bytes <= BODY_BYTES_MAX,
+        bytes <= BODY_BYTES_MAX,
         Code::PayloadTooLarge,
         "a request cannot exceed 16 MiB",
     )?;
-    body.reserve_exact(bytes);
+    let mut body = Vec::with_capacity(bytes);
+    header
+        .encode_length_delimited(&mut body)
+        .expect("a vector grows");
     request.encode(&mut body).expect("a vector grows");
     let mut command = RemotingCommand::request(CALL).with_body(body);
     command.serialize = SerializeType::RocketMq;

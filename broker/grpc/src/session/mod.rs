@@ -44,7 +44,7 @@ type Key = Box<(String, Option<String>)>;
 
 /// The sessions of one connection: usually one, and many behind a proxy. The memory budget bounds them.
 pub(crate) struct Sessions {
-    gateway: Arc<Gateway>,
+    pub(crate) gateway: Arc<Gateway>,
     table: Mutex<BTreeMap<Key, Arc<Session>>>,
 }
 
