@@ -27,6 +27,8 @@ pub enum Change {
     Write(FileId, u64, Arc<[u8]>),
     /// Sets the length.
     SetLen(FileId, u64),
+    /// Allocates space: extends a shorter file with zeros to this length.
+    Allocate(FileId, u64),
     /// Syncs the content of a file.
     Sync(FileId),
     /// A failed sync. Unsynced content will never become durable, though it can be read until the machine crashes:
@@ -468,6 +470,25 @@ impl DiskFile for SimFile {
         inner.change(self.id, |content| set_len(content, len));
         inner.note(|| Change::SetLen(self.id, len));
         Ok(())
+    }
+
+    fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
+        let _cost = cost::disk(Operation::Write, &self.path());
+        let mut inner = self.disk.lock_inner();
+        inner.attempt(Operation::Write, self.id)?;
+        // Like ext4, it keeps the part that fits.
+        let end = inner.end_that_fits(self.id, offset + len);
+        inner.change(self.id, |content| put(content, end, &[]));
+        inner.note(|| Change::Allocate(self.id, end));
+        if end < offset + len {
+            return Err(inner.faults.out_of_space());
+        }
+        Ok(())
+    }
+
+    fn is_unlinked(&self) -> bool {
+        let inner = self.disk.lock_inner();
+        inner.names.get(&inner.paths[self.id]) != Some(&self.id)
     }
 }
 

@@ -3,7 +3,7 @@
 //! Content is durable once its file was synced, a name once its folder was. Of unsynced changes, a crash leaves all
 //! (the process died, the machine did not), none, or some: any sectors of the content, some of them torn, and the name
 //! changes up to some point, as a journal keeps them in order. Truncation counts as a change of content here, ordered
-//! with the writes.
+//! with the writes. An allocation is kept or lost regardless of them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,6 +19,7 @@ pub const SECTOR_BYTES: usize = 512;
 enum Pending {
     Write(u64, Arc<[u8]>),
     SetLen(u64),
+    Allocate(u64),
 }
 
 impl Pending {
@@ -26,6 +27,7 @@ impl Pending {
         match self {
             Self::Write(offset, bytes) => put(content, *offset, bytes),
             Self::SetLen(len) => set_len(content, *len),
+            Self::Allocate(end) => put(content, *end, &[]),
         }
     }
 }
@@ -149,6 +151,7 @@ impl Standing {
                 self.files[*id].change(Pending::Write(*offset, bytes.clone()));
             }
             Change::SetLen(id, len) => self.files[*id].change(Pending::SetLen(*len)),
+            Change::Allocate(id, end) => self.files[*id].change(Pending::Allocate(*end)),
             Change::Sync(id) => self.files[*id].sync(),
             Change::SyncFailed(id) => self.files[*id].give_up(),
             Change::Flip(id, offset, mask) => self.files[*id].flip(*offset, *mask),
@@ -360,6 +363,8 @@ impl File {
                 }
                 Pending::SetLen(len) if number < reached => set_len(&mut content, *len),
                 Pending::SetLen(_) => break,
+                Pending::Allocate(_) if number < reached => change.apply(&mut content),
+                Pending::Allocate(_) => {}
             }
         }
         content

@@ -20,7 +20,7 @@ pub struct CommitLogConfig {
     pub flush_interval_ms: u64,
     /// `mappedFileSizeCommitLog`: size at which a segment file is closed. Unit: bytes.
     pub segment_bytes: u64,
-    /// `commitLogPreallocateBytes` (own key): space that is zero-filled ahead of the writes. Unit: bytes.
+    /// `commitLogPreallocateBytes` (own key): space that is allocated ahead of the writes. Unit: bytes.
     pub preallocate_bytes: u64,
     /// `commitLogTailBytes` (own key): newest part of the log kept in memory. Unit: bytes.
     pub tail_bytes: u64,

@@ -15,6 +15,7 @@ use bytes::{Buf, Bytes};
 
 use crate::disk::{Disk, DiskSpace};
 use crate::error::StoreError;
+use crate::extend::SYNC_BYTES;
 use crate::record::LogId;
 
 const MAGIC: &[u8; 4] = b"RMQC";
@@ -303,8 +304,11 @@ impl CheckpointDir {
             .join(format!("{}{TMP_SUFFIX}", name_of(checkpoint.id.index)));
         let write = || {
             let file = self.disk.create(&tmp)?;
-            file.write_all_at(&checkpoint.encode(), 0)?;
-            file.sync_data()?;
+            let bytes = checkpoint.encode();
+            for (number, part) in (0..).zip(bytes.chunks(SYNC_BYTES as usize)) {
+                file.write_all_at(part, number * SYNC_BYTES)?;
+                file.sync_data()?;
+            }
             self.disk.rename(&tmp, &path)?;
             self.disk.sync_dir(&self.dir)
         };

@@ -168,3 +168,14 @@ fn an_interrupted_write_leaves_nothing_behind() {
     assert!(dir(&disk).list().unwrap().is_empty());
     assert!(disk.list(Path::new("/checkpoints")).unwrap().is_empty());
 }
+
+#[test]
+fn a_large_checkpoint_is_synced_in_parts() {
+    let disk = MemoryDisk::default();
+    let mut large = checkpoint(5);
+    large.sections.insert(9, vec![3; 2 << 20].into());
+    dir(&disk).write(&large).unwrap();
+    assert_eq!(disk.syncs(), 3);
+    disk.crash();
+    assert!(dir(&disk).read(5).unwrap() == large);
+}

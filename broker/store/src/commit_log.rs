@@ -21,6 +21,7 @@ use crate::identity::lock_folder;
 use crate::log_state::LogState;
 use crate::noted_damage::NotedDamage;
 use crate::open_segments::OpenSegments;
+use crate::page_cache::PageCache;
 use crate::position::LogPosition;
 use crate::prealloc::{PreallocState, Preallocator};
 use crate::record::LogId;
@@ -47,6 +48,7 @@ pub struct CommitLog {
     vote: Mutex<VoteFile>,
     pub(crate) prealloc: PreallocState,
     space: Space,
+    page_cache: PageCache,
     damage: NotedDamage,
     _lock: Box<dyn DiskLock>,
 }
@@ -94,6 +96,7 @@ impl CommitLog {
             queue: FlushQueue::default(),
             vote: Mutex::new(vote),
             space: Space::default(),
+            page_cache: PageCache::default(),
             damage: NotedDamage::default(),
             _lock: lock,
         }
@@ -216,6 +219,11 @@ impl CommitLog {
     /// The space that is left for the log.
     pub fn space(&self) -> &Space {
         &self.space
+    }
+
+    /// How much of the log stays in the page cache.
+    pub fn page_cache(&self) -> &PageCache {
+        &self.page_cache
     }
 
     /// The damage found so far.

@@ -30,7 +30,7 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// Memory for the newest entries, in bytes.
     pub tail_bytes: u64,
-    /// How far ahead of the last entry files are filled with zeros, in bytes; 0 turns preallocation off.
+    /// How far ahead of the last entry disk space is allocated, in bytes; 0 turns preallocation off.
     pub preallocate_bytes: u64,
     /// When an append counts as complete.
     pub flush: FlushPolicy,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::commit_log::CommitLog;
 use crate::disk::Disk;
 use crate::error::StoreError;
+use crate::extend::shrink_unlinked;
 use crate::flush::Writer;
 use crate::log_state::End;
 use crate::record::LogId;
@@ -75,7 +76,7 @@ impl PurgedSegments {
         // Each is closed before the next is opened, because there may be thousands. A file that cannot be removed does
         // not keep the others from being removed.
         let removed = self.0.into_iter();
-        let removed = removed.map(|segment| remove_segment(log.disk(), &segment));
+        let removed = removed.map(|segment| remove_gradually(log.disk(), segment));
         let removed = removed.fold(Ok(()), Result::and);
         sync_dir(log)?;
         removed
@@ -289,6 +290,18 @@ fn remove_segment(disk: &dyn Disk, segment: &Segment) -> Result<(), StoreError> 
     remove_if_there(disk, segment.path())
 }
 
+/// Removes a purged segment without holding up the writes of the log.
+fn remove_gradually(disk: &dyn Disk, segment: Arc<Segment>) -> Result<(), StoreError> {
+    remove_segment(disk, &segment)?;
+    // A reader that still has the segment or its file needs the content.
+    let file = Arc::into_inner(segment).and_then(|segment| segment.handle.if_open());
+    if let Some(file) = file.filter(|file| Arc::strong_count(file) == 1) {
+        // Closing the file frees whatever this leaves.
+        let _ = shrink_unlinked(file.as_ref());
+    }
+    Ok(())
+}
+
 /// Unlinks a file if it exists. It may be gone already when a crash interrupted an earlier removal.
 pub(crate) fn remove_if_there(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
     match disk.remove(path) {
@@ -296,5 +309,33 @@ pub(crate) fn remove_if_there(disk: &dyn Disk, path: &Path) -> Result<(), StoreE
             Err(StoreError::io("remove", path, error))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::RealDisk;
+
+    #[test]
+    fn a_purged_segment_stays_whole_for_its_reader() {
+        const BYTES: u64 = 20 << 20;
+        let dir = tempfile::tempdir().unwrap();
+        let create = || {
+            let segment = Arc::new(Segment::new(dir.path(), 0, 0, 0));
+            let file = RealDisk.create(segment.path()).unwrap();
+            file.set_len(BYTES).unwrap();
+            (segment, file)
+        };
+        let (segment, observed) = create();
+        remove_gradually(&RealDisk, Arc::clone(&segment)).unwrap();
+        assert_eq!(observed.len().unwrap(), BYTES, "it has the segment");
+        let (segment, _) = create();
+        let read = segment.file(&RealDisk).unwrap();
+        remove_gradually(&RealDisk, segment).unwrap();
+        assert_eq!(read.len().unwrap(), BYTES, "it has the file");
+        let (segment, observed) = create();
+        remove_gradually(&RealDisk, segment).unwrap();
+        assert!(observed.len().unwrap() < BYTES, "there is no reader");
     }
 }

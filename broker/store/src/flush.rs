@@ -13,6 +13,7 @@ use crate::flush_queue::{Operation, PendingEntry, complete};
 use crate::log_state::LogState;
 use crate::segment::Segment;
 use crate::vote::Hints;
+use crate::zero_fill::ZeroFill;
 
 /// With [`FlushPolicy::Async`], the log is synced before more than this is written without a sync.
 pub(crate) const ASYNC_UNSYNCED_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -58,6 +59,7 @@ pub(crate) struct Writer {
     /// Index of the last entry written.
     pub(crate) written_index: Option<u64>,
     scratch: Vec<u8>,
+    zero_fill: ZeroFill,
     unsynced_bytes: u64,
     unsynced_since: Option<Instant>,
     hinted: Hints,
@@ -74,6 +76,7 @@ impl Writer {
             active: active.filter(|segment| segment.is_on_disk()).cloned(),
             written_index: state.flushed_index,
             scratch: Vec::new(),
+            zero_fill: ZeroFill::default(),
             unsynced_bytes: 0,
             unsynced_since: None,
             hinted: Hints::default(),
@@ -206,13 +209,15 @@ impl Writer {
         }
         segment.claim(end);
         let file = segment.file(log.disk())?;
-        write_entries(
-            file.as_ref(),
-            &entries,
-            &mut self.scratch,
-            first.physical - segment.base,
-        )
-        .map_err(|source| StoreError::io("write segment", segment.path(), source))?;
+        let io = |source| StoreError::io("write segment", segment.path(), source);
+        let offsets = first.physical - segment.base..end - segment.base;
+        write_entries(file.as_ref(), &entries, &mut self.scratch, offsets.start).map_err(io)?;
+        if log.config().flush == FlushPolicy::Sync {
+            let allocated = segment.initialised() - segment.base;
+            self.zero_fill
+                .follow(file.as_ref(), offsets, allocated)
+                .map_err(io)?;
+        }
         segment.set_written(end);
         self.written_index = Some(last.index);
         self.unsynced_bytes += end - first.physical;

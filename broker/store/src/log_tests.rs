@@ -421,6 +421,7 @@ fn a_full_disk_stops_only_the_preallocator() {
 #[test]
 fn a_failed_sync_of_the_preallocator_is_final_too() {
     let disk = MemoryDisk::default();
+    disk.refuse_allocations();
     let (log, mut flusher, mut preallocator, _) = open(&disk, None).unwrap();
     append_flushed(&log, 1, 3, 100);
     disk.fail_syncs();

@@ -1,6 +1,6 @@
-//! Preallocation: zero-fills the active segment and a spare file for the next one, because an fdatasync that has to
-//! grow a file costs several times one that overwrites. Pauses while appends come faster than zeros, when filling would
-//! only compete for the disk. Also writes the sidecars of sealed segments.
+//! Preallocation: takes disk space ahead of the log, in the active segment and in a spare file for the next one. Where
+//! that needs zeros to be written, it pauses while appends come faster, as it would only compete for the disk. Also
+//! writes the sidecars of sealed segments, and trims the page cache.
 //!
 //! Nothing here is needed for correctness, and a full disk does no harm. The space preallocated before is then all that
 //! the log has left, so it is kept across restarts.
@@ -13,17 +13,14 @@ use crate::config::LogConfig;
 use crate::cut::remove_if_there;
 use crate::disk::{Disk, DiskFile};
 use crate::error::StoreError;
+use crate::extend::{SYNC_BYTES, extend};
 use crate::log_state::LogState;
 use crate::segment::Segment;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::{Condvar, Mutex, MutexGuard};
 
-/// Bytes zero-filled at once; few, so that a flush that needs the same range does not wait long.
-const STEP_BYTES: u64 = 1024 * 1024;
 /// After a failure (a full disk), nothing is tried until this much space is available.
-const RESUME_BYTES: u64 = 2 * STEP_BYTES;
-
-static ZEROS: [u8; STEP_BYTES as usize] = [0; STEP_BYTES as usize];
+const RESUME_BYTES: u64 = 2 * SYNC_BYTES;
 
 /// Name of the file that becomes the next segment. It holds only zeros, all synced.
 const SPARE_NAME: &str = "spare";
@@ -33,7 +30,7 @@ pub(crate) const NEW_SPARE_NAME: &str = "spare.new";
 /// Result of one call of [`Preallocator::run_once`].
 #[derive(Debug)]
 pub enum PreallocOutcome {
-    /// This many bytes were zero-filled.
+    /// This many bytes were preallocated.
     Filled(u64),
     /// Preallocation failed, for example because the disk is full. Not fatal.
     Failed(StoreError),
@@ -127,6 +124,7 @@ impl Preallocator {
             let _ = self.log.space().measure(self.log.disk(), self.log.dir());
         }
         self.log.count_preallocated(&self.log.state());
+        self.log.page_cache().trim(&self.log);
         match sidecars.and(filled) {
             Ok(bytes) => PreallocOutcome::Filled(bytes),
             Err(error) => PreallocOutcome::Failed(error),
@@ -137,7 +135,7 @@ impl Preallocator {
         let config = self.log.config();
         let window = config.preallocate_bytes;
         let file = segment.file(self.log.disk())?;
-        let io = |source| StoreError::io("zero-fill segment", segment.path(), source);
+        let io = |source| StoreError::io("preallocate segment", segment.path(), source);
         let mut filled = 0;
         let mut lead = 0;
         let limit = loop {
@@ -149,17 +147,18 @@ impl Preallocator {
             if allocation.sealed || from >= target || self.log.is_closed() {
                 break limit;
             }
-            let step = STEP_BYTES.min(target - from);
-            file.write_all_at(&ZEROS[..step as usize], from - segment.base)
-                .map_err(io)?;
-            segment.set_initialised(from + step);
+            let step = extend(file.as_ref(), from - segment.base, target - from).map_err(io)?;
+            segment.set_initialised(from + step.bytes);
             drop(allocation);
+            filled += step.bytes;
+            if !step.needs_sync {
+                continue;
+            }
             // The file may hold entries that this sync makes durable instead of the flusher's. A failure may concern
             // them, and would not be reported a second time.
             file.sync_data()
                 .map_err(io)
                 .inspect_err(|error| self.log.fail(&error.to_string()))?;
-            filled += step;
             let lead_now = segment.initialised().saturating_sub(segment.written());
             if lead_now <= lead {
                 self.pause(window);
@@ -207,18 +206,15 @@ impl Preallocator {
         path: &Path,
         bytes: u64,
     ) -> Result<Option<Arc<dyn DiskFile>>, StoreError> {
-        let io = |source| StoreError::io("zero-fill", path, source);
+        let io = |source| StoreError::io("preallocate", path, source);
         let file = self.log.disk().create(path).map_err(io)?;
         let mut from = 0;
         while from < bytes {
             if self.log.is_closed() {
                 return Ok(None);
             }
-            let step = STEP_BYTES.min(bytes - from);
-            file.write_all_at(&ZEROS[..step as usize], from)
-                .map_err(io)?;
+            from += extend(file.as_ref(), from, bytes - from).map_err(io)?.bytes;
             file.sync_data().map_err(io)?;
-            from += step;
         }
         // Renamed only now, because a restart takes a file of this name for zeros.
         self.log
@@ -261,7 +257,7 @@ impl PreallocState {
         }
     }
 
-    /// Asks for more zero-filled space when less than half of the window is left.
+    /// Asks for more space when less than half of the window is left.
     pub(crate) fn request(&self, segment: &Arc<Segment>) {
         let window = self.window;
         let written = segment.written();

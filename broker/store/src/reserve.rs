@@ -7,13 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::disk::Disk;
 use crate::error::StoreError;
+use crate::extend::extend;
 
 /// Name of the file in its folder.
 const FILE_NAME: &str = "reserve";
-/// Bytes written at once.
-const STEP_BYTES: u64 = 1024 * 1024;
-
-static ZEROS: [u8; STEP_BYTES as usize] = [0; STEP_BYTES as usize];
 
 /// Disk space held in reserve in a folder.
 #[derive(Debug)]
@@ -61,14 +58,11 @@ impl Reserve {
             self.disk.create(&self.path).map_err(io)?
         };
         while *held < bytes {
-            let step = STEP_BYTES.min(bytes - *held);
             // Synced step by step, because a file system with delayed allocation reports a full disk only then.
-            let written = file
-                .write_all_at(&ZEROS[..step as usize], *held)
-                .and_then(|()| file.sync_data())
-                .map_err(io);
-            match written {
-                Ok(()) => *held += step,
+            let extended = extend(file.as_ref(), *held, bytes - *held)
+                .and_then(|step| file.sync_data().map(|()| step.bytes));
+            match extended.map_err(io) {
+                Ok(step) => *held += step,
                 Err(error) if error.is_out_of_space() => return Ok(()),
                 Err(error) => return Err(error),
             }

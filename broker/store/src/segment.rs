@@ -53,7 +53,7 @@ pub(crate) struct Segment {
     on_disk: AtomicBool,
     /// Address up to which entries are written.
     written: AtomicU64,
-    /// Address up to which the file's blocks are initialised: written or zero-filled.
+    /// Address up to which the file's blocks are initialised: written, or preallocated to read as zeros.
     initialised: AtomicU64,
     allocation: Mutex<Allocation>,
     sparse: Mutex<Sparse>,

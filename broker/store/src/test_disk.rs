@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -37,6 +38,9 @@ struct Faults {
     available: AtomicU64,
     sync: AtomicBool,
     write: AtomicBool,
+    allocate: AtomicBool,
+    written_bytes: AtomicU64,
+    evicted: Mutex<Vec<Range<u64>>>,
     syncs: AtomicU64,
     reads: AtomicU64,
     page_cache: AtomicBool,
@@ -50,6 +54,9 @@ impl Default for Faults {
             available: AtomicU64::new(BYTES_MAX),
             sync: AtomicBool::new(false),
             write: AtomicBool::new(false),
+            allocate: AtomicBool::new(false),
+            written_bytes: AtomicU64::new(0),
+            evicted: Mutex::default(),
             syncs: AtomicU64::new(0),
             reads: AtomicU64::new(0),
             page_cache: AtomicBool::new(true),
@@ -117,6 +124,21 @@ impl MemoryDisk {
     /// Lets only this many more changes (writes, cuts, syncs, names) reach the disk.
     pub(crate) fn stop_after(&self, changes: Option<u64>) {
         *self.faults.changes_left.lock().unwrap() = changes;
+    }
+
+    /// From now on, this is a file system that cannot allocate space without writing.
+    pub(crate) fn refuse_allocations(&self) {
+        self.faults.allocate.store(true, Ordering::Relaxed);
+    }
+
+    /// Bytes written so far.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.faults.written_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Offsets evicted from the page cache so far, of any file.
+    pub(crate) fn evicted(&self) -> Vec<Range<u64>> {
+        self.faults.evicted.lock().unwrap().clone()
     }
 
     /// Number of file syncs so far.
@@ -307,6 +329,8 @@ impl DiskFile for MemoryFile {
         if self.faults.write.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::StorageFull.into());
         }
+        let written = &self.faults.written_bytes;
+        written.fetch_add(buf.len() as u64, Ordering::Relaxed);
         let mut content = self.content.lock().unwrap();
         let end = offset as usize + buf.len();
         if content.now.len() < end {
@@ -325,6 +349,25 @@ impl DiskFile for MemoryFile {
             bad.remove(&sector);
         }
         Ok(())
+    }
+
+    fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
+        if self.faults.allocate.load(Ordering::Relaxed) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        self.faults.change()?;
+        if self.faults.write.load(Ordering::Relaxed) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let mut content = self.content.lock().unwrap();
+        let end = content.now.len().max((offset + len) as usize);
+        self.faults.resize(content.now.len(), end)?;
+        content.now.resize(end, 0);
+        Ok(())
+    }
+
+    fn evict(&self, offsets: Range<u64>) {
+        self.faults.evicted.lock().unwrap().push(offsets);
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -9,13 +9,12 @@ use super::{IndexUnit, QueueNo};
 use crate::behind::is_bad_sector;
 use crate::disk::{Disk, DiskFile};
 use crate::error::StoreError;
+use crate::extend::SYNC_BYTES;
 
 /// Blocks read by one call: large enough for a merge to stream, small enough to bound the buffer.
 pub(crate) const BLOCKS_PER_READ: u32 = 64;
 /// Bytes collected before a write.
 const WRITE_BYTES: usize = 1024 * 1024;
-/// Bytes written between two syncs: one large sync at the end would stall the log's own syncs.
-const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
 /// File name of a run.
 pub(crate) fn run_name(run_id: u64) -> String {

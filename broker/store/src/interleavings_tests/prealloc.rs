@@ -33,6 +33,9 @@ fn fill_to_the_end(parts: Parts, mut preallocator: Preallocator) {
 
 fn program(parts: Parts, closed: Closed) {
     let disk = MemoryDisk::default();
+    if shuttle::rand::thread_rng().next_u32().is_multiple_of(2) {
+        disk.refuse_allocations();
+    }
     let (log, flusher, preallocator) = open(&disk, FlushPolicy::Sync);
     let flushing = thread::spawn(move || flush_to_the_end(parts, flusher));
     let filling = thread::spawn(move || fill_to_the_end(parts, preallocator));

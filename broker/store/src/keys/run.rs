@@ -10,11 +10,10 @@ use super::format::{
 use super::{Covered, KeyUnit};
 use crate::disk::{Disk, DiskFile};
 use crate::error::StoreError;
+use crate::extend::SYNC_BYTES;
 
 /// Bytes collected before a write.
 const WRITE_BYTES: usize = 256 * 1024;
-/// Bytes written between two syncs: one large sync at the end would stall the log's own syncs.
-const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 /// Blocks that a merge reads at once.
 const BLOCKS_PER_READ: u32 = 16;
 /// Extension of an unfinished file, which is ignored.

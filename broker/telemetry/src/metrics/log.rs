@@ -16,7 +16,7 @@ pub struct LogReading {
     pub first_physical: u64,
     /// End of the log as a physical offset.
     pub end_physical: u64,
-    /// Zero-filled bytes after the end of the log.
+    /// Preallocated bytes after the end of the log.
     pub preallocated_bytes: u64,
     /// Bytes of commands that wait for their entry, or for its outcome.
     pub waiting_bytes: u64,
