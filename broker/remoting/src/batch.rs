@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::{
     limits::{BATCH_MESSAGES_MAX, PROPERTIES_BYTES_MAX},
-    message::MessageError,
+    message::{Content, MessageError},
 };
 
 /// Bytes of an item without body and properties.
@@ -73,20 +73,53 @@ impl Iterator for BatchItems {
     type Item = Result<BatchItem, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        let mut contents = Contents {
+            rest: &self.rest,
+            number: self.number,
+        };
+        let item = contents.next()?.map(|content| BatchItem {
+            flag: content.flag,
+            body: self.rest.slice_ref(content.body),
+            properties: content.properties.into_owned(),
+        });
+        let read = self.rest.len() - contents.rest.len();
+        self.rest.advance(read);
+        self.number += 1;
+        Some(item)
+    }
+}
+
+/// Like [`items`], but borrows everything.
+pub fn contents(body: &[u8]) -> impl Iterator<Item = Result<Content<'_>, BatchError>> {
+    Contents {
+        rest: body,
+        number: 0,
+    }
+}
+
+struct Contents<'a> {
+    rest: &'a [u8],
+    number: usize,
+}
+
+impl<'a> Iterator for Contents<'a> {
+    type Item = Result<Content<'a>, BatchError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
             return None;
         }
         let item = self.take_item();
         self.number += 1;
         if item.is_err() {
-            self.rest.clear();
+            self.rest = &[];
         }
         Some(item)
     }
 }
 
-impl BatchItems {
-    fn take_item(&mut self) -> Result<BatchItem, BatchError> {
+impl<'a> Contents<'a> {
+    fn take_item(&mut self) -> Result<Content<'a>, BatchError> {
         if self.number >= BATCH_MESSAGES_MAX {
             return Err(BatchError::TooMany);
         }
@@ -96,16 +129,14 @@ impl BatchItems {
             .rest
             .first_chunk::<4>()
             .map(|size| u32::from_be_bytes(*size) as usize);
-        let size = size.filter(|size| (ITEM_BYTES_MIN..=self.rest.len()).contains(size));
-        let mut item = self.rest.split_to(size.ok_or(truncated("fixed part"))?);
+        let size = size.filter(|size| *size >= ITEM_BYTES_MIN);
+        let item = size.and_then(|size| self.rest.split_off(..size));
+        let mut item = item.ok_or(truncated("fixed part"))?;
         // Size, magic and crc; producers leave the latter two zero.
         item.advance(12);
         let flag = item.get_i32();
         let body_length = item.get_u32() as usize;
-        if body_length > item.len() {
-            return Err(truncated("body"));
-        }
-        let body = item.split_to(body_length);
+        let body = item.split_off(..body_length).ok_or(truncated("body"))?;
         let length = item.try_get_u16().ok().map(usize::from);
         // The same limit as for a message sent alone: later stages rely on it.
         if length.is_some_and(|length| length > PROPERTIES_BYTES_MAX) {
@@ -113,11 +144,11 @@ impl BatchItems {
         }
         let properties = length.and_then(|length| item.get(..length));
         let properties = properties.ok_or(truncated("properties"))?;
-        let properties = std::str::from_utf8(properties);
+        let properties = simdutf8::basic::from_utf8(properties);
         let properties = properties
             .map_err(|_| BatchError::NotUtf8 { number })?
-            .to_owned();
-        Ok(BatchItem {
+            .into();
+        Ok(Content {
             flag,
             body,
             properties,

@@ -2,8 +2,16 @@
 //!
 //! A send has fourteen fields, so this map costs two allocations whatever the number of fields:
 //! one text that holds all keys and values, and one list of spans into it.
+//!
+//! Fields are not copied one by one. The text of a decoded map begins with the whole JSON header, and an inserted
+//! field is appended as `"key":"value",`, so that the text of a response is usually its JSON already.
 
-use std::fmt::{self, Write as _};
+use std::{
+    fmt::{self, Write as _},
+    ops::Range,
+};
+
+use crate::{json, scan::fingerprint};
 
 /// A request header field is missing or invalid. The error text is suitable as a remark.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,11 +33,19 @@ pub enum HeaderError {
 /// Capacity that an empty map reserves with its first field: enough for the response to a send or a
 /// pull, which would otherwise grow both buffers several times.
 const FIRST_FIELDS: usize = 8;
-const FIRST_TEXT_BYTES: usize = 192;
+const FIRST_TEXT_BYTES: usize = 256;
+/// Fields that a decoded map has room for: a signed send has sixteen.
+const DECODED_FIELDS: usize = 16;
+/// What stands around an inserted field: four quotes, a colon and a comma.
+const QUOTES: usize = 4;
+const PUNCTUATION_BYTES: usize = QUOTES + 2;
 
 #[derive(Clone, Copy, Debug)]
 struct Span {
+    /// Of the key. A look-up compares these, and at most a few texts.
+    fingerprint: u32,
     key_start: u32,
+    key_end: u32,
     value_start: u32,
     value_end: u32,
 }
@@ -48,24 +64,65 @@ impl ExtFields {
         Self::default()
     }
 
-    /// Creates an empty map with room for `text_bytes` bytes of keys and values.
-    pub(crate) fn with_capacity(fields: usize, text_bytes: usize) -> Self {
+    /// Creates an empty map for the fields of a header, with room for `text_bytes` bytes.
+    pub(crate) fn with_capacity(text_bytes: usize) -> Self {
         Self {
             text: String::with_capacity(text_bytes),
-            spans: Vec::with_capacity(fields),
+            spans: Vec::with_capacity(DECODED_FIELDS),
         }
+    }
+
+    /// Returns the text, to which a decoder appends what it then passes to [`Self::define`].
+    pub(crate) fn text_mut(&mut self) -> &mut String {
+        &mut self.text
+    }
+
+    /// Sets a field whose key and value are in the text already.
+    #[inline]
+    pub(crate) fn define(&mut self, key: Range<usize>, value: Range<usize>) {
+        let narrow = |at: usize| u32::try_from(at).expect("a header is far below 4 GiB");
+        let name = &self.text.as_bytes()[key.start..key.end];
+        let span = Span {
+            fingerprint: fingerprint(name),
+            key_start: narrow(key.start),
+            key_end: narrow(key.end),
+            value_start: narrow(value.start),
+            value_end: narrow(value.end),
+        };
+        match self.position(name) {
+            Some(at) => self.spans[at] = span,
+            None => self.spans.push(span),
+        }
+    }
+
+    /// Removes all fields, and keeps the text.
+    pub(crate) fn undefine_all(&mut self) {
+        self.spans.clear();
+    }
+
+    /// Returns the members of the JSON object, if the text holds nothing else and needs no escapes.
+    pub(crate) fn as_json(&self) -> Option<&str> {
+        let bytes = |span: &Span| {
+            (span.key_end - span.key_start + span.value_end - span.value_start) as usize
+        };
+        let inserted = self.spans.iter().map(bytes).sum::<usize>() + PUNCTUATION_BYTES * self.len();
+        let is_json = self.text.starts_with('"')
+            && self.text.len() == inserted
+            && json::count_special(&self.text) == QUOTES * self.len();
+        self.text.strip_suffix(',').filter(|_| is_json)
     }
 
     /// Returns the value of `key`.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.position(key).map(|at| self.value(self.spans[at]))
+        self.position(key.as_bytes())
+            .map(|at| self.value(self.spans[at]))
     }
 
     /// Returns whether the map contains `key`.
     #[must_use]
     pub fn contains(&self, key: &str) -> bool {
-        self.position(key).is_some()
+        self.position(key.as_bytes()).is_some()
     }
 
     /// Sets `key`. A key that is already present keeps its position.
@@ -75,31 +132,46 @@ impl ExtFields {
         });
     }
 
-    /// Sets `key` to the text that `write` appends.
-    pub(crate) fn insert_with(&mut self, key: &str, write: impl FnOnce(&mut String)) {
+    /// Like [`Self::insert`], without the cost of formatting.
+    #[inline(always)]
+    pub fn insert_str(&mut self, key: &str, value: &str) {
+        self.insert_with(key, |text| text.push_str(value));
+    }
+
+    /// Like [`Self::insert`], without the cost of formatting.
+    #[inline(always)]
+    pub fn insert_number(&mut self, key: &str, value: impl itoa::Integer) {
+        self.insert_str(key, itoa::Buffer::new().format(value));
+    }
+
+    /// Sets `key` to the text that `write` appends. It must leave the rest of the string as it is.
+    #[inline(always)]
+    pub fn insert_with(&mut self, key: &str, write: impl FnOnce(&mut String)) {
         if self.spans.capacity() == 0 {
-            self.spans.reserve(FIRST_FIELDS);
-            self.text.reserve(FIRST_TEXT_BYTES);
+            self.allocate();
         }
-        let at = self.position(key);
-        let key_start = self.end();
+        self.text.push('"');
+        let key_start = self.text.len();
         self.text.push_str(key);
-        let value_start = self.end();
+        self.text.push_str("\":\"");
+        let value_start = self.text.len();
         write(&mut self.text);
-        let span = Span {
-            key_start,
-            value_start,
-            value_end: self.end(),
-        };
-        match at {
-            Some(at) => self.spans[at] = span,
-            None => self.spans.push(span),
-        }
+        self.end_field(key_start..key_start + key.len(), value_start);
+    }
+
+    fn allocate(&mut self) {
+        self.spans = Vec::with_capacity(FIRST_FIELDS);
+        self.text = String::with_capacity(FIRST_TEXT_BYTES);
+    }
+
+    fn end_field(&mut self, key: Range<usize>, value_start: usize) {
+        self.define(key, value_start..self.text.len());
+        self.text.push_str("\",");
     }
 
     /// Removes `key` and returns whether it was present.
     pub fn remove(&mut self, key: &str) -> bool {
-        let at = self.position(key);
+        let at = self.position(key.as_bytes());
         if let Some(at) = at {
             self.spans.remove(at);
         }
@@ -134,6 +206,7 @@ impl ExtFields {
     ///
     /// # Errors
     /// [`HeaderError::Missing`].
+    #[inline]
     pub fn required_str(&self, key: &str) -> Result<&str, HeaderError> {
         self.get(key).ok_or_else(|| HeaderError::Missing {
             field: key.to_owned(),
@@ -144,6 +217,7 @@ impl ExtFields {
     ///
     /// # Errors
     /// [`HeaderError`] when it is absent or not an int32.
+    #[inline]
     pub fn required_i32(&self, key: &str) -> Result<i32, HeaderError> {
         required(key, self.optional_i32(key))
     }
@@ -152,6 +226,7 @@ impl ExtFields {
     ///
     /// # Errors
     /// [`HeaderError`] when it is absent or not an int64.
+    #[inline]
     pub fn required_i64(&self, key: &str) -> Result<i64, HeaderError> {
         required(key, self.optional_i64(key))
     }
@@ -168,6 +243,7 @@ impl ExtFields {
     ///
     /// # Errors
     /// [`HeaderError::Invalid`] when it is not an int32.
+    #[inline]
     pub fn optional_i32(&self, key: &str) -> Result<Option<i32>, HeaderError> {
         self.optional(key, "a 32-bit integer", |value| value.parse().ok())
     }
@@ -176,12 +252,14 @@ impl ExtFields {
     ///
     /// # Errors
     /// [`HeaderError::Invalid`] when it is not an int64.
+    #[inline]
     pub fn optional_i64(&self, key: &str) -> Result<Option<i64>, HeaderError> {
         self.optional(key, "a 64-bit integer", |value| value.parse().ok())
     }
 
     /// Returns the value of `key`, or an empty string if it is absent.
     #[must_use]
+    #[inline]
     pub fn text(&self, key: &str) -> &str {
         self.get(key).unwrap_or_default()
     }
@@ -189,6 +267,7 @@ impl ExtFields {
     /// Returns the value of `key` as an int32. Any other value counts as absent, as in headers that
     /// RocketMQ reads by reflection.
     #[must_use]
+    #[inline]
     pub fn lenient_i32(&self, key: &str) -> Option<i32> {
         self.optional_i32(key).ok().flatten()
     }
@@ -203,6 +282,7 @@ impl ExtFields {
     ///
     /// # Errors
     /// Never; the signature is that of the other getters.
+    #[inline]
     pub fn optional_bool(&self, key: &str) -> Result<Option<bool>, HeaderError> {
         let value = self.get(key);
         Ok(value.map(|value| value.eq_ignore_ascii_case("true")))
@@ -227,26 +307,22 @@ impl ExtFields {
         }
     }
 
-    /// Compares the first byte before the rest: a send has fourteen keys of one letter, and each is
-    /// looked up once when it is parsed and once when it is read.
-    fn position(&self, key: &str) -> Option<usize> {
-        let (text, key) = (self.text.as_bytes(), key.as_bytes());
+    #[inline]
+    fn position(&self, key: &[u8]) -> Option<usize> {
+        let (text, wanted) = (self.text.as_bytes(), fingerprint(key));
         self.spans.iter().position(|span| {
-            let own = &text[span.key_start as usize..span.value_start as usize];
-            own.first() == key.first() && own == key
+            span.fingerprint == wanted
+                && (key.len() <= 3 || text[span.key_start as usize..span.key_end as usize] == *key)
         })
     }
 
     fn key(&self, span: Span) -> &str {
-        &self.text[span.key_start as usize..span.value_start as usize]
+        &self.text[span.key_start as usize..span.key_end as usize]
     }
 
+    #[inline]
     fn value(&self, span: Span) -> &str {
         &self.text[span.value_start as usize..span.value_end as usize]
-    }
-
-    fn end(&self) -> u32 {
-        u32::try_from(self.text.len()).expect("a header is far below 4 GiB")
     }
 }
 

@@ -5,7 +5,7 @@
 //! ```
 //! `total length` counts what follows it. All integers are big endian.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 pub use crate::limits::FRAME_BYTES_MAX;
 use crate::{
@@ -69,6 +69,7 @@ struct Mark {
 ///
 /// # Errors
 /// [`FrameError::TooLong`] and [`FrameError::TooShort`].
+#[inline]
 pub fn frame_bytes(buffer: &[u8]) -> Result<Option<usize>, FrameError> {
     let Some(length) = buffer.first_chunk::<LENGTH_BYTES>() else {
         return Ok(None);
@@ -85,6 +86,7 @@ pub fn frame_bytes(buffer: &[u8]) -> Result<Option<usize>, FrameError> {
         .ok_or(FrameError::TooLong { bytes: claimed })
 }
 
+#[inline]
 fn read_mark(buffer: &[u8]) -> Result<Option<Mark>, FrameError> {
     let Some(frame_bytes) = frame_bytes(buffer)? else {
         return Ok(None);
@@ -125,6 +127,7 @@ pub struct Announced {
 ///
 /// # Errors
 /// [`FrameError`] for everything but the content of the header.
+#[inline]
 pub fn announced(buffer: &[u8]) -> Result<Option<Announced>, FrameError> {
     let mark = read_mark(buffer)?;
     Ok(mark.map(|mark| Announced {
@@ -160,19 +163,16 @@ pub fn decode(buffer: &mut BytesMut) -> Result<Option<RemotingCommand>, FrameErr
     if buffer.len() < mark.frame_bytes {
         return Ok(None);
     }
-    decode_whole(mark, buffer.split_to(mark.frame_bytes).freeze()).map(Some)
-}
-
-fn decode_whole(mark: Mark, mut frame: Bytes) -> Result<RemotingCommand, FrameError> {
     let body_start = LENGTH_BYTES + MARK_BYTES + mark.header_bytes;
-    let header = &frame[LENGTH_BYTES + MARK_BYTES..body_start];
-    let mut command = decode_header(mark, header)?;
-    if body_start < frame.len() {
-        command.body = frame.split_off(body_start);
+    let mut command = decode_header(mark, &buffer[LENGTH_BYTES + MARK_BYTES..body_start])?;
+    buffer.advance(body_start);
+    if body_start < mark.frame_bytes {
+        command.body = buffer.split_to(mark.frame_bytes - body_start).freeze();
     }
-    Ok(command)
+    Ok(Some(command))
 }
 
+#[inline]
 fn decode_header(mark: Mark, header: &[u8]) -> Result<RemotingCommand, FrameError> {
     Ok(match mark.serialize {
         SerializeType::Json => header::decode_json(header)?,

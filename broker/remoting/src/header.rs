@@ -6,6 +6,8 @@
 //!         i32, value)*
 //! ```
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::{
@@ -15,6 +17,9 @@ use crate::{
     json::{self, JsonError, Scalar, Scanner},
     limits::EXT_FIELDS_MAX,
 };
+
+/// Most room that is reserved for the unescaped form of strings, such as the properties of a send. Unit: bytes.
+const UNESCAPED_BYTES: usize = 1024;
 
 /// Why a header cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,7 +57,7 @@ fn empty_command(serialize: SerializeType) -> RemotingCommand {
 
 /// Reads a JSON header. Unknown fields are ignored.
 pub(crate) fn decode_json(header: &[u8]) -> Result<RemotingCommand, HeaderDecodeError> {
-    let text = std::str::from_utf8(header).map_err(|_| HeaderDecodeError::NotUtf8)?;
+    let text = simdutf8::basic::from_utf8(header).map_err(|_| HeaderDecodeError::NotUtf8)?;
     let mut command = empty_command(SerializeType::Json);
     let mut scanner = Scanner::new(text);
     scanner.expect(b'{', "expected an object")?;
@@ -94,96 +99,113 @@ fn decode_json_field(
                 Scalar::Other(text) => Some(text.to_owned()),
             };
         }
-        "extFields" => command.ext_fields = decode_json_ext_fields(scanner)?,
+        "extFields" => decode_json_ext_fields(scanner, &mut command.ext_fields)?,
         _ => scanner.skip_value(1)?,
     }
     Ok(())
 }
 
-fn decode_json_ext_fields(scanner: &mut Scanner<'_>) -> Result<ExtFields, HeaderDecodeError> {
+fn decode_json_ext_fields(
+    scanner: &mut Scanner<'_>,
+    fields: &mut ExtFields,
+) -> Result<(), HeaderDecodeError> {
+    // Of several such objects the last one counts. The header is still copied only once.
+    fields.undefine_all();
     if scanner.peek() == Some(b'n') {
-        scanner.skip_value(1)?;
-        return Ok(ExtFields::new());
+        return Ok(scanner.skip_value(1)?);
     }
     scanner.expect(b'{', "expected the object of extFields")?;
     if scanner.take(b'}') {
-        return Ok(ExtFields::new());
+        return Ok(());
     }
-    let mut fields = ExtFields::with_capacity(16, 256);
+    if fields.text_bytes() == 0 {
+        let header = scanner.text();
+        *fields = ExtFields::with_capacity(header.len() + UNESCAPED_BYTES.min(header.len() / 2));
+        fields.text_mut().push_str(header);
+    }
     // Repeated fields count too: each insertion compares the key with all present ones.
     for _ in 0..EXT_FIELDS_MAX {
-        let key = scanner.string()?;
+        let key = locate_string(scanner, fields.text_mut())?;
         scanner.expect(b':', "expected a colon")?;
-        match scanner.scalar()? {
-            Scalar::Null => {}
-            Scalar::Text(text) => fields.insert_with(&key, |out| out.push_str(&text)),
-            Scalar::Other(text) => fields.insert_with(&key, |out| out.push_str(text)),
+        let value = if scanner.peek() == Some(b'"') {
+            Some(locate_string(scanner, fields.text_mut())?)
+        } else {
+            let start = scanner.position();
+            (scanner.scalar()? != Scalar::Null).then(|| start..scanner.position())
+        };
+        if let Some(value) = value {
+            fields.define(key, value);
         }
         if !scanner.take_separator(b'}')? {
-            return Ok(fields);
+            return Ok(());
         }
     }
     Err(HeaderDecodeError::TooManyFields)
 }
 
+/// Reads a string, and returns its place in `copy`, which begins with the scanned text. One with escapes is appended.
+#[inline(always)]
+fn locate_string(scanner: &mut Scanner<'_>, copy: &mut String) -> Result<Range<usize>, JsonError> {
+    if let Some(range) = scanner.plain_string() {
+        return Ok(range);
+    }
+    let start = copy.len();
+    scanner.append_string(copy)?;
+    Ok(start..copy.len())
+}
+
 /// Writes a JSON header with its fields in alphabetical order, as Java does, and without absent ones.
 pub(crate) fn encode_json(command: &RemotingCommand, out: &mut BytesMut) {
-    let mut text = Vec::with_capacity(json_bytes_estimate(command));
-    text.extend_from_slice(b"{\"code\":");
-    put_integer(command.code, &mut text);
+    out.reserve(json_bytes_estimate(command));
+    out.extend_from_slice(b"{\"code\":");
+    put_integer(command.code, out);
     if !command.ext_fields.is_empty() {
-        text.extend_from_slice(b",\"extFields\":{");
-        for (at, (key, value)) in command.ext_fields.iter().enumerate() {
-            if at > 0 {
-                text.push(b',');
-            }
-            json::write_string(key, &mut text);
-            text.push(b':');
-            json::write_string(value, &mut text);
-        }
-        text.push(b'}');
+        out.extend_from_slice(b",\"extFields\":{");
+        encode_json_ext_fields(&command.ext_fields, out);
+        out.put_u8(b'}');
     }
-    text.extend_from_slice(b",\"flag\":");
-    put_integer(command.flag, &mut text);
-    text.extend_from_slice(b",\"language\":\"");
-    text.extend_from_slice(command.language.name().as_bytes());
-    text.extend_from_slice(b"\",\"opaque\":");
-    put_integer(command.opaque, &mut text);
+    out.extend_from_slice(b",\"flag\":");
+    put_integer(command.flag, out);
+    out.extend_from_slice(b",\"language\":\"");
+    out.extend_from_slice(command.language.name().as_bytes());
+    out.extend_from_slice(b"\",\"opaque\":");
+    put_integer(command.opaque, out);
     if let Some(remark) = &command.remark {
-        text.extend_from_slice(b",\"remark\":");
-        json::write_string(remark, &mut text);
+        out.extend_from_slice(b",\"remark\":");
+        json::write_string(remark, out);
     }
-    text.extend_from_slice(b",\"serializeTypeCurrentRPC\":\"");
-    text.extend_from_slice(command.serialize.name().as_bytes());
-    text.extend_from_slice(b"\",\"version\":");
-    put_integer(command.version, &mut text);
-    text.push(b'}');
-    out.extend_from_slice(&text);
+    out.extend_from_slice(b",\"serializeTypeCurrentRPC\":\"");
+    out.extend_from_slice(command.serialize.name().as_bytes());
+    out.extend_from_slice(b"\",\"version\":");
+    put_integer(command.version, out);
+    out.put_u8(b'}');
 }
 
-/// Estimates the length of a JSON header, high enough that the buffer nearly never grows.
+fn encode_json_ext_fields(fields: &ExtFields, out: &mut BytesMut) {
+    if let Some(members) = fields.as_json() {
+        return out.extend_from_slice(members.as_bytes());
+    }
+    for (at, (key, value)) in fields.iter().enumerate() {
+        if at > 0 {
+            out.put_u8(b',');
+        }
+        json::write_string(key, out);
+        out.put_u8(b':');
+        json::write_string(value, out);
+    }
+}
+
+/// Estimates the length of a JSON header, not counting escapes.
 fn json_bytes_estimate(command: &RemotingCommand) -> usize {
     let remark = command.remark.as_ref().map_or(0, String::len);
-    160 + remark + command.ext_fields.text_bytes() * 5 / 4 + command.ext_fields.len() * 6
+    160 + remark + command.ext_fields.text_bytes()
 }
 
-fn put_integer(value: i32, out: &mut Vec<u8>) {
-    let mut digits = [0_u8; 11];
-    let mut at = digits.len();
-    let mut rest = value.unsigned_abs();
-    loop {
-        at -= 1;
-        digits[at] = b'0' + u8::try_from(rest % 10).unwrap_or_default();
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
+fn put_integer(value: i32, out: &mut BytesMut) {
+    match u8::try_from(value) {
+        Ok(digit @ 0..10) => out.put_u8(b'0' + digit),
+        _ => out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes()),
     }
-    if value < 0 {
-        at -= 1;
-        digits[at] = b'-';
-    }
-    out.extend_from_slice(&digits[at..]);
 }
 
 /// Reads a binary header.
@@ -209,7 +231,7 @@ pub(crate) fn decode_binary(mut header: &[u8]) -> Result<RemotingCommand, Header
     if fields.is_empty() {
         return Ok(command);
     }
-    command.ext_fields = ExtFields::with_capacity(16, fields.len());
+    command.ext_fields = ExtFields::with_capacity(fields.len());
     let mut read = 0;
     while !fields.is_empty() {
         if read >= EXT_FIELDS_MAX {
@@ -225,9 +247,7 @@ pub(crate) fn decode_binary(mut header: &[u8]) -> Result<RemotingCommand, Header
         let key = std::str::from_utf8(key).map_err(|_| HeaderDecodeError::NotUtf8)?;
         let value = take_text(&mut fields, "extFields")?;
         if !value.is_empty() {
-            command
-                .ext_fields
-                .insert_with(key, |out| out.push_str(value));
+            command.ext_fields.insert_str(key, value);
         }
     }
     Ok(command)

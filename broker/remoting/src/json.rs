@@ -3,12 +3,13 @@
 //!
 //! Tolerated beyond JSON: raw control characters in strings, as some C++ clients send them.
 //!
-//! `serde_json` needs 1.27 µs for the header of a send where this scanner needs 0.77, because all
-//! fields share one buffer; the test `beside_serde_json` measures it.
+//! It is faster than `serde_json` because fields stay where they are; the test `beside_serde_json` measures it.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, ops::Range};
 
-use crate::limits::JSON_DEPTH_MAX;
+use bytes::BufMut;
+
+use crate::{limits::JSON_DEPTH_MAX, scan};
 
 /// A syntax error in a JSON text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +51,10 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    pub(crate) fn text(&self) -> &'a str {
+        self.text
+    }
+
     pub(crate) fn position(&self) -> usize {
         self.position
     }
@@ -60,6 +65,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Skips white space and returns the next byte without consuming it.
+    #[inline]
     pub(crate) fn peek(&mut self) -> Option<u8> {
         let bytes = self.text.as_bytes();
         while let Some(byte) = bytes.get(self.position) {
@@ -72,13 +78,18 @@ impl<'a> Scanner<'a> {
     }
 
     /// Consumes `byte` if it comes next, and returns whether it did.
+    #[inline]
     pub(crate) fn take(&mut self, byte: u8) -> bool {
-        let found = self.peek() == Some(byte);
-        self.position += usize::from(found);
+        let found =
+            self.text.as_bytes().get(self.position) == Some(&byte) || self.peek() == Some(byte);
+        if found {
+            self.position += 1;
+        }
         found
     }
 
     /// Consumes `byte`, or fails when something else comes next.
+    #[inline]
     pub(crate) fn expect(&mut self, byte: u8, reason: &'static str) -> Result<(), JsonError> {
         if self.take(byte) {
             Ok(())
@@ -96,6 +107,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Consumes the comma or `close` after a member. Returns whether another member follows.
+    #[inline]
     pub(crate) fn take_separator(&mut self, close: u8) -> Result<bool, JsonError> {
         if self.take(b',') {
             return Ok(true);
@@ -105,39 +117,48 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads a string, which is borrowed when it has no escapes.
+    #[inline]
     pub(crate) fn string(&mut self) -> Result<Cow<'a, str>, JsonError> {
-        self.expect(b'"', "expected a string")?;
-        let start = self.position;
-        let rest = &self.text.as_bytes()[start..];
-        let plain = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
-        match plain.map(|length| (length, rest[length])) {
-            Some((length, b'"')) => {
-                self.position = start + length + 1;
-                Ok(Cow::Borrowed(&self.text[start..start + length]))
-            }
-            Some((length, _)) => {
-                self.position = start + length;
-                self.escaped_string(&self.text[start..start + length])
-                    .map(Cow::Owned)
-            }
-            None => Err(self.error("unterminated string")),
+        if let Some(range) = self.plain_string() {
+            return Ok(Cow::Borrowed(&self.text[range]));
         }
+        let mut text = String::new();
+        self.append_string(&mut text)?;
+        Ok(Cow::Owned(text))
     }
 
-    fn escaped_string(&mut self, head: &str) -> Result<String, JsonError> {
-        let mut out = String::with_capacity(head.len() + 32);
-        out.push_str(head);
+    /// Consumes a string without escapes if one comes next, and returns where its content is.
+    #[inline(always)]
+    pub(crate) fn plain_string(&mut self) -> Option<Range<usize>> {
+        if self.peek() != Some(b'"') {
+            return None;
+        }
+        let start = self.position + 1;
+        let rest = &self.text.as_bytes()[start..];
+        let end = start + scan::find(rest, quote_or_backslash).filter(|at| rest[*at] == b'"')?;
+        self.position = end + 1;
+        Some(start..end)
+    }
+
+    /// Reads a string, and appends its unescaped content to `out`.
+    pub(crate) fn append_string(&mut self, out: &mut String) -> Result<(), JsonError> {
+        self.expect(b'"', "expected a string")?;
         loop {
-            let rest = &self.text.as_bytes()[self.position..];
-            let Some(length) = rest.iter().position(|byte| matches!(byte, b'"' | b'\\')) else {
+            let rest = &self.text[self.position..];
+            let Some(length) = scan::find(rest.as_bytes(), quote_or_backslash) else {
                 return Err(self.error("unterminated string"));
             };
-            out.push_str(&self.text[self.position..self.position + length]);
+            out.push_str(&rest[..length]);
             self.position += length + 1;
-            if rest[length] == b'"' {
-                return Ok(out);
+            match &rest.as_bytes()[length..] {
+                [b'"', ..] => return Ok(()),
+                // The separators of properties: a send has two for each.
+                [_, b'u', b'0', b'0', b'0', digit @ (b'1' | b'2'), ..] => {
+                    out.push(char::from(digit & 3));
+                    self.position += 5;
+                }
+                _ => out.push(self.escape()?),
             }
-            out.push(self.escape()?);
         }
     }
 
@@ -207,6 +228,9 @@ impl<'a> Scanner<'a> {
 
     /// Reads an int32, which may be a string. `null` is zero, as for a Java primitive.
     pub(crate) fn integer(&mut self) -> Result<i32, JsonError> {
+        if let Some(number) = self.plain_integer() {
+            return Ok(number);
+        }
         let value = self.scalar()?;
         let parsed = match &value {
             Scalar::Null => Some(0),
@@ -214,6 +238,25 @@ impl<'a> Scanner<'a> {
             Scalar::Other(text) => text.parse().ok(),
         };
         parsed.ok_or_else(|| self.error("expected a 32-bit integer"))
+    }
+
+    /// Consumes a member's value if it is an int32 of digits alone.
+    fn plain_integer(&mut self) -> Option<i32> {
+        let mut number = 0_u64;
+        for (length, byte) in self.text.as_bytes()[self.position..]
+            .iter()
+            .take(11)
+            .enumerate()
+        {
+            if !byte.is_ascii_digit() {
+                let is_whole = length > 0 && matches!(byte, b',' | b'}');
+                let number = i32::try_from(number).ok().filter(|_| is_whole)?;
+                self.position += length;
+                return Some(number);
+            }
+            number = number * 10 + u64::from(byte - b'0');
+        }
+        None
     }
 
     /// Skips any value. `depth` is the number of brackets around it.
@@ -269,7 +312,8 @@ impl<'a> Scanner<'a> {
         }
         let literal = self.since(start);
         let number = literal.starts_with(|first: char| first == '-' || first.is_ascii_digit())
-            && literal.parse::<f64>().is_ok();
+            && (literal.bytes().all(|byte| byte.is_ascii_digit())
+                || literal.parse::<f64>().is_ok());
         if number || matches!(literal, "null" | "true" | "false") {
             Ok(())
         } else {
@@ -281,31 +325,48 @@ impl<'a> Scanner<'a> {
     }
 }
 
+#[inline]
+fn quote_or_backslash(word: u64) -> u64 {
+    scan::equal(word, b'"') | scan::equal(word, b'\\')
+}
+
+/// Counts the bytes that a JSON string has to escape.
+pub(crate) fn count_special(text: &str) -> usize {
+    // Without a branch and in sums of one byte, so that the compiler uses vector instructions.
+    let add = |count: u8, byte: &u8| {
+        count.wrapping_add(u8::from(
+            (*byte < 0x20) | (*byte == b'"') | (*byte == b'\\'),
+        ))
+    };
+    text.as_bytes()
+        .chunks(224)
+        .map(|chunk| usize::from(chunk.iter().fold(0, add)))
+        .sum()
+}
+
 /// Appends `text` as a JSON string with its quotes.
-pub(crate) fn write_string(text: &str, out: &mut Vec<u8>) {
+pub(crate) fn write_string(text: &str, out: &mut impl BufMut) {
     const HEX: [u8; 16] = *b"0123456789abcdef";
-    out.push(b'"');
-    let bytes = text.as_bytes();
-    let mut written = 0;
-    for (at, byte) in bytes.iter().enumerate() {
-        let escape: &[u8] = match byte {
-            b'"' => b"\\\"",
-            b'\\' => b"\\\\",
-            b'\n' => b"\\n",
-            b'\r' => b"\\r",
-            b'\t' => b"\\t",
-            0..0x20 => {
+    out.put_u8(b'"');
+    let mut rest = text.as_bytes();
+    while let Some(at) = scan::find(rest, |word| {
+        quote_or_backslash(word) | scan::below(word, 0x20)
+    }) {
+        out.put_slice(&rest[..at]);
+        match rest[at] {
+            byte @ (b'"' | b'\\') => out.put_slice(&[b'\\', byte]),
+            b'\n' => out.put_slice(b"\\n"),
+            b'\r' => out.put_slice(b"\\r"),
+            b'\t' => out.put_slice(b"\\t"),
+            byte => {
                 let (high, low) = (HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]);
-                &[b'\\', b'u', b'0', b'0', high, low]
+                out.put_slice(&[b'\\', b'u', b'0', b'0', high, low]);
             }
-            _ => continue,
-        };
-        out.extend_from_slice(&bytes[written..at]);
-        out.extend_from_slice(escape);
-        written = at + 1;
+        }
+        rest = &rest[at + 1..];
     }
-    out.extend_from_slice(&bytes[written..]);
-    out.push(b'"');
+    out.put_slice(rest);
+    out.put_u8(b'"');
 }
 
 #[cfg(test)]

@@ -42,6 +42,9 @@ mod message_tests;
 pub mod name;
 pub mod pop;
 pub mod properties;
+#[cfg(test)]
+mod reference_tests;
+mod scan;
 pub mod sys_flag;
 pub mod tags;
 #[cfg(test)]

@@ -14,7 +14,10 @@
 
 mod view;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::{
+    borrow::Cow,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -106,6 +109,17 @@ pub struct MessageRecord {
     pub properties: Properties,
 }
 
+/// The fields of a record in which the messages of a batch differ.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Content<'a> {
+    /// User flag.
+    pub flag: i32,
+    /// User bytes.
+    pub body: &'a [u8],
+    /// Encoded properties; see [`crate::properties`].
+    pub properties: Cow<'a, str>,
+}
+
 impl Default for MessageRecord {
     fn default() -> Self {
         let nowhere = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
@@ -134,8 +148,31 @@ impl MessageRecord {
     /// # Errors
     /// [`MessageError::TooLong`]; nothing is then appended.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), MessageError> {
-        let properties = self.properties.as_str();
-        let total_size = self.encoded_bytes();
+        self.encode_with(&self.content(), out)
+    }
+
+    /// Returns the flag, the body and the properties.
+    #[must_use]
+    #[inline]
+    pub fn content(&self) -> Content<'_> {
+        Content {
+            flag: self.flag,
+            body: &self.body,
+            properties: Cow::Borrowed(self.properties.as_str()),
+        }
+    }
+
+    /// Appends the record to `out`, with `content` instead of its own.
+    ///
+    /// # Errors
+    /// [`MessageError::TooLong`]; nothing is then appended.
+    pub fn encode_with(
+        &self,
+        content: &Content<'_>,
+        out: &mut BytesMut,
+    ) -> Result<(), MessageError> {
+        let properties = &*content.properties;
+        let total_size = self.encoded_bytes_with(content);
         check_length("properties", properties.len(), PROPERTIES_BYTES_MAX)?;
         check_length("topic", self.topic.len(), i16::MAX as usize)?;
         check_length("record", total_size, MESSAGE_BYTES_MAX)?;
@@ -143,9 +180,9 @@ impl MessageRecord {
         out.reserve(total_size);
         out.put_u32(u32_of(total_size));
         out.put_u32(self.magic());
-        out.put_u32(body_crc(&self.body));
+        out.put_u32(body_crc(content.body));
         out.put_u32(self.queue_id);
-        out.put_i32(self.flag);
+        out.put_i32(content.flag);
         out.put_u64(self.queue_offset);
         out.put_u64(self.physical_offset);
         out.put_i32(self.encoded_sys_flag());
@@ -155,8 +192,8 @@ impl MessageRecord {
         put_host(self.store_host, out);
         out.put_i32(self.reconsume_times);
         out.put_i64(self.prepared_transaction_offset);
-        out.put_u32(u32_of(self.body.len()));
-        out.put_slice(&self.body);
+        out.put_u32(u32_of(content.body.len()));
+        out.put_slice(content.body);
         if self.magic() == MESSAGE_MAGIC_V1 {
             out.put_u8(u8::try_from(self.topic.len()).expect("V1 is for topics up to 127 bytes"));
         } else {
@@ -176,13 +213,20 @@ impl MessageRecord {
     /// Returns the length of the record that [`Self::encode`] writes. Unit: bytes.
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {
+        self.encoded_bytes_with(&self.content())
+    }
+
+    /// Returns the length of the record that [`Self::encode_with`] writes. Unit: bytes.
+    #[must_use]
+    #[inline]
+    pub fn encoded_bytes_with(&self, content: &Content<'_>) -> usize {
         let topic_length_bytes = if self.magic() == MESSAGE_MAGIC_V1 {
             0
         } else {
             1
         };
         let host_bytes = (host_bytes(self.born_host) - 8) + (host_bytes(self.store_host) - 8);
-        let texts = self.body.len() + self.topic.len() + self.properties.as_str().len();
+        let texts = content.body.len() + self.topic.len() + content.properties.len();
         MESSAGE_BYTES_MIN + topic_length_bytes + host_bytes + texts
     }
 
@@ -291,6 +335,7 @@ fn u16_of(length: usize) -> u16 {
 }
 
 /// Returns the encoded length of an address; an IPv4-mapped IPv6 address counts as IPv4.
+#[inline]
 fn host_bytes(host: SocketAddr) -> usize {
     if host.ip().to_canonical().is_ipv4() {
         8
@@ -299,6 +344,7 @@ fn host_bytes(host: SocketAddr) -> usize {
     }
 }
 
+#[inline]
 fn put_host(host: SocketAddr, out: &mut BytesMut) {
     match host.ip().to_canonical() {
         IpAddr::V4(ip) => out.put_slice(&ip.octets()),

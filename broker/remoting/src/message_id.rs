@@ -2,10 +2,7 @@
 //! bytes), port (int32) and physical offset (int64). A client that views a message by such an id
 //! connects to the address inside it.
 
-use std::{
-    fmt::Write as _,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// The text is not an offset message id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,14 +13,43 @@ pub struct MessageIdError;
 #[must_use]
 pub fn encode(store_host: SocketAddr, physical_offset: u64) -> String {
     let mut id = String::with_capacity(56);
-    let written = match store_host.ip().to_canonical() {
-        IpAddr::V4(ip) => write!(id, "{:08X}", ip.to_bits()),
-        IpAddr::V6(ip) => write!(id, "{:032X}", ip.to_bits()),
-    };
-    written
-        .and_then(|()| write!(id, "{:08X}{physical_offset:016X}", store_host.port()))
-        .expect("a String takes every text");
+    append(store_host, &[physical_offset], &mut id);
     id
+}
+
+/// Appends the ids of messages of one broker, separated by commas.
+pub fn append(store_host: SocketAddr, physical_offsets: &[u64], out: &mut String) {
+    let mut id = [0; 56];
+    let start = match store_host.ip().to_canonical() {
+        IpAddr::V4(ip) => {
+            write_hex(&ip.octets(), &mut id[24..32]);
+            24
+        }
+        IpAddr::V6(ip) => {
+            write_hex(&ip.octets(), &mut id[..32]);
+            0
+        }
+    };
+    write_hex(&u32::from(store_host.port()).to_be_bytes(), &mut id[32..40]);
+    out.reserve(physical_offsets.len() * (id.len() - start + 1));
+    for (at, offset) in physical_offsets.iter().enumerate() {
+        if at > 0 {
+            out.push(',');
+        }
+        write_hex(&offset.to_be_bytes(), &mut id[40..]);
+        out.push_str(std::str::from_utf8(&id[start..]).expect("digits are ASCII"));
+    }
+}
+
+#[inline]
+fn write_hex(bytes: &[u8], out: &mut [u8]) {
+    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+    for (byte, pair) in bytes.iter().zip(out.as_chunks_mut::<2>().0) {
+        *pair = [
+            DIGITS[usize::from(byte >> 4)],
+            DIGITS[usize::from(byte & 15)],
+        ];
+    }
 }
 
 /// Returns the address and physical offset inside `id`.

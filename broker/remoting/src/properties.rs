@@ -2,16 +2,18 @@
 //! `name 0x01 value 0x02 name 0x01 value 0x02 ...`, and the names RocketMQ gives a meaning to.
 //!
 //! A message has about five of them, so they stay in their encoded form: parsing is one copy,
-//! encoding is none, and a look-up scans some hundred bytes.
+//! encoding is none, and a look-up scans some hundred bytes, or none for most absent names.
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
+
+use crate::scan;
 
 /// Ends a name.
 pub const NAME_VALUE_SEPARATOR: char = '\u{1}';
 /// Ends a value.
 pub const PROPERTY_SEPARATOR: char = '\u{2}';
-/// End of a property with an empty value.
-const NO_VALUE: &str = "\u{1}\u{2}";
+/// Room for up to four properties from the broker, and three more if the message waits in a system topic. Unit: bytes.
+const SPARE_BYTES: usize = 192;
 
 macro_rules! property_names {
     ($($name:ident = $text:literal, $meaning:literal;)*) => {
@@ -124,6 +126,8 @@ const OF_ONE_DELIVERY: [&str; 27] = [
 pub struct Properties {
     /// Encoded form; empty or ends with [`PROPERTY_SEPARATOR`], every piece has a name.
     text: String,
+    /// The [`name_bit`] of every name. A send looks up a dozen names, nearly all of them absent.
+    names: u64,
 }
 
 impl Properties {
@@ -136,15 +140,21 @@ impl Properties {
     /// Parses the encoded form. Pieces without a name are dropped, as in RocketMQ.
     #[must_use]
     pub fn parse(encoded: &str) -> Self {
-        // Room for up to four properties from the broker, and three more if the message waits in a system topic.
-        let mut text = String::with_capacity(encoded.len() + 192);
-        for piece in encoded.split(PROPERTY_SEPARATOR) {
-            if piece.find(NAME_VALUE_SEPARATOR).is_some_and(|at| at > 0) {
-                text.push_str(piece);
-                text.push(PROPERTY_SEPARATOR);
+        Self::retained(encoded, |_, _| true)
+    }
+
+    fn retained(encoded: &str, keep: impl Fn(&str, &str) -> bool) -> Self {
+        let mut names = 0;
+        let kept = retain_properties(encoded, |name, value| {
+            let is_kept = keep(name, value);
+            if is_kept {
+                names |= name_bit(name);
             }
-        }
-        Self { text }
+            is_kept
+        });
+        let mut text = String::with_capacity(kept.len() + SPARE_BYTES);
+        text.push_str(&kept);
+        Self { text, names }
     }
 
     /// Like [`Self::parse`], for input from a client: also drops pieces without a value, and the
@@ -152,13 +162,9 @@ impl Properties {
     /// and the next one to pop it would acknowledge with that.
     #[must_use]
     pub fn parse_sent(encoded: &str) -> Self {
-        let mut properties = Self::parse(encoded);
-        properties.delete(PROPERTY_POP_CK);
-        if properties.text.contains(NO_VALUE) {
-            let pieces = properties.text.split_inclusive(PROPERTY_SEPARATOR);
-            properties.text = pieces.filter(|piece| !piece.ends_with(NO_VALUE)).collect();
-        }
-        properties
+        Self::retained(encoded, |name, value| {
+            name != PROPERTY_POP_CK && !value.is_empty() && !value.ends_with(NAME_VALUE_SEPARATOR)
+        })
     }
 
     /// Returns the encoded form.
@@ -169,15 +175,23 @@ impl Properties {
 
     /// Returns the value of `name`.
     #[must_use]
+    #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
+        if self.names & name_bit(name) == 0 {
+            return None;
+        }
         find_property(&self.text, name)
     }
 
     /// Sets `name`, which moves to the end. The two separators cannot be part of a name or value;
     /// each one there is replaced by a space.
     pub fn set(&mut self, name: &str, value: &str) {
-        self.delete(name);
+        if self.get(name).is_some() {
+            self.delete(name);
+        }
+        let start = self.text.len();
         push_clean(name, &mut self.text);
+        self.names |= name_bit(&self.text[start..]);
         self.text.push(NAME_VALUE_SEPARATOR);
         push_clean(value, &mut self.text);
         self.text.push(PROPERTY_SEPARATOR);
@@ -213,62 +227,89 @@ impl Properties {
 
     /// Removes every occurrence of `name` in one pass, so that repeated names do not cost quadratic time.
     fn delete(&mut self, name: &str) {
-        if !self.text.contains(name) {
-            return;
-        }
-        let is_there = |piece: &str| has_name(piece, name);
-        let Some(first) = self.text.split(PROPERTY_SEPARATOR).position(is_there) else {
-            return;
-        };
-        let mut kept = String::with_capacity(self.text.capacity());
-        let pieces = self.text.split_inclusive(PROPERTY_SEPARATOR);
-        for (at, piece) in pieces.enumerate() {
-            if at < first || !is_there(piece) {
-                kept.push_str(piece);
-            }
-        }
-        self.text = kept;
+        *self = Self::retained(&self.text, |own, _| own != name);
     }
 }
 
-fn push_clean(text: &str, out: &mut String) {
-    let separators = [NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR];
-    for (at, piece) in text.split(separators).enumerate() {
-        if at > 0 {
-            out.push(' ');
-        }
-        out.push_str(piece);
-    }
+/// Hashes a name to one bit. The factor keeps the names that a send looks for apart from those that clients set.
+#[inline]
+fn name_bit(name: &str) -> u64 {
+    1 << (scan::fingerprint(name.as_bytes()).wrapping_mul(0x9E37_79C3) >> 26)
 }
 
-fn has_name(piece: &str, name: &str) -> bool {
-    piece
-        .strip_prefix(name)
-        .is_some_and(|rest| rest.starts_with(NAME_VALUE_SEPARATOR))
+#[inline]
+fn property_separator(word: u64) -> u64 {
+    scan::equal(word, PROPERTY_SEPARATOR as u8)
+}
+
+#[inline]
+fn any_separator(word: u64) -> u64 {
+    scan::equal(word, NAME_VALUE_SEPARATOR as u8) | property_separator(word)
+}
+
+#[inline]
+fn push_clean(mut text: &str, out: &mut String) {
+    while let Some(at) = scan::find(text.as_bytes(), any_separator) {
+        out.push_str(&text[..at]);
+        out.push(' ');
+        text = &text[at + 1..];
+    }
+    out.push_str(text);
+}
+
+/// Removes the first property that has a name from `rest`, with all before it.
+#[inline]
+fn take_property<'a>(rest: &mut &'a str) -> Option<(&'a str, &'a str)> {
+    loop {
+        let piece = *rest;
+        let name_end = scan::find(piece.as_bytes(), any_separator)?;
+        let after_name = &piece.as_bytes()[name_end..];
+        let end = name_end + scan::find(after_name, property_separator).unwrap_or(after_name.len());
+        *rest = piece.get(end + 1..).unwrap_or_default();
+        if 0 < name_end && name_end < end {
+            return Some((&piece[..name_end], &piece[name_end + 1..end]));
+        }
+    }
 }
 
 /// Iterates over names and values of encoded properties in order. Pieces without a name are skipped.
-pub fn iter_properties(encoded: &str) -> impl Iterator<Item = (&str, &str)> {
-    encoded
-        .split(PROPERTY_SEPARATOR)
-        .filter_map(|piece| piece.split_once(NAME_VALUE_SEPARATOR))
-        .filter(|(name, _)| !name.is_empty())
+#[inline]
+pub fn iter_properties(mut encoded: &str) -> impl Iterator<Item = (&str, &str)> {
+    std::iter::from_fn(move || take_property(&mut encoded))
+}
+
+/// Returns the properties that `keep` accepts, encoded as they are stored. Copies them only if that changes them.
+pub fn retain_properties<'a>(
+    encoded: &'a str,
+    mut keep: impl FnMut(&'a str, &'a str) -> bool,
+) -> Cow<'a, str> {
+    let (mut kept, mut rest) = (Cow::Borrowed(""), encoded);
+    while let Some((name, value)) = take_property(&mut rest) {
+        if !keep(name, value) {
+            continue;
+        }
+        let read = &encoded[..encoded.len() - rest.len()];
+        if read.len() == kept.len() + name.len() + value.len() + 2
+            && read.ends_with(PROPERTY_SEPARATOR)
+        {
+            kept = Cow::Borrowed(read);
+        } else {
+            let text = kept.to_mut();
+            text.push_str(name);
+            text.push(NAME_VALUE_SEPARATOR);
+            text.push_str(value);
+            text.push(PROPERTY_SEPARATOR);
+        }
+    }
+    kept
 }
 
 /// Returns the value of `name` in encoded properties, the last one if the name is repeated. For
 /// readers that need only one property of a stored record.
 #[must_use]
 pub fn find_property<'a>(encoded: &'a str, name: &str) -> Option<&'a str> {
-    // A send looks up a dozen names, nearly all of them absent. One search of the whole text
-    // detects that several times faster than comparing each piece.
-    if !encoded.contains(name) {
-        return None;
-    }
-    let pieces = encoded.rsplit(PROPERTY_SEPARATOR);
-    pieces
-        .filter(|piece| has_name(piece, name))
-        .map(|piece| &piece[name.len() + 1..])
-        .next()
+    let named = iter_properties(encoded).filter(|(own, _)| *own == name);
+    named.last().map(|(_, value)| value)
 }
 
 impl fmt::Debug for Properties {

@@ -46,7 +46,7 @@ mod raw;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
-use raftmq_remoting::message::{MessageError, MessageRecord};
+use raftmq_remoting::message::{Content, MessageError, MessageRecord};
 
 pub(crate) use self::raw::{RawCommand, Tag};
 use crate::codec::{DecodeError, Reader, config_json, put_length, put_text, read_config};
@@ -222,17 +222,41 @@ impl EncodedCommand {
 
     /// Encodes messages, each with its tags code, directly into an `AppendBatch` command.
     pub fn append_batch(records: &[(i64, MessageRecord)]) -> Result<Self, MessageError> {
+        Self::batch_of(
+            records
+                .iter()
+                .map(|(tags_code, record)| (*tags_code, record, record.content())),
+        )
+    }
+
+    /// Like [`Self::append_batch`], for messages that have all fields of `shared` except its content.
+    pub fn append_contents(
+        shared: &MessageRecord,
+        contents: &[(i64, Content<'_>)],
+    ) -> Result<Self, MessageError> {
+        Self::batch_of(
+            contents
+                .iter()
+                .map(|(tags_code, content)| (*tags_code, shared, content)),
+        )
+    }
+
+    fn batch_of<'r, 'c, C: std::borrow::Borrow<Content<'c>>>(
+        mut records: impl ExactSizeIterator<Item = (i64, &'r MessageRecord, C)> + Clone,
+    ) -> Result<Self, MessageError> {
         let bytes = records
-            .iter()
-            .map(|(_, record)| RECORD_HEAD_BYTES + record.encoded_bytes())
+            .clone()
+            .map(|(_, record, content)| {
+                RECORD_HEAD_BYTES + record.encoded_bytes_with(content.borrow())
+            })
             .sum::<usize>();
         let mut encoded = Ok(());
         let command = Self::build(Tag::AppendBatch, 4 + bytes, |out| {
             put_length(out, records.len());
-            encoded = records.iter().try_for_each(|(tags_code, record)| {
-                out.put_i64_le(*tags_code);
-                put_length(out, record.encoded_bytes());
-                record.encode(out)
+            encoded = records.try_for_each(|(tags_code, record, content)| {
+                out.put_i64_le(tags_code);
+                put_length(out, record.encoded_bytes_with(content.borrow()));
+                record.encode_with(content.borrow(), out)
             });
         });
         encoded.map(|()| command)

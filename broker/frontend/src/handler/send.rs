@@ -95,34 +95,34 @@ pub(super) fn decode(command: &RemotingCommand) -> Result<SendMessage<'_>, Refus
 }
 
 pub(super) fn encode(broker: &Broker, request: &RemotingCommand, sent: &Sent) -> RemotingCommand {
-    let id = |physical_offset| message_id::encode(broker.node.store_host, physical_offset);
-    let (queue_offset, message_id) = match &sent.stored {
+    let (queue_offset, physical_offsets) = match &sent.stored {
         Stored::Message {
             queue_offset,
             physical_offset,
-        } => (*queue_offset, id(*physical_offset)),
+        } => (*queue_offset, std::slice::from_ref(physical_offset)),
         Stored::Batch {
             first_queue_offset,
             physical_offsets,
-        } => {
-            let ids: Vec<String> = physical_offsets.iter().copied().map(id).collect();
-            (*first_queue_offset, ids.join(","))
-        }
+        } => (*first_queue_offset, physical_offsets.as_slice()),
         // Clients expect an offset and an id all the same.
-        Stored::Nothing => (0, id(0)),
+        Stored::Nothing => (0, [0].as_slice()),
     };
     let config = broker.config();
-    let mut response = RemotingCommand::response_to(request, ResponseCode::SUCCESS)
-        .with_ext("msgId", message_id)
-        .with_ext("queueId", sent.queue_id)
-        .with_ext("queueOffset", queue_offset)
-        .with_ext(properties::PROPERTY_MSG_REGION, config.region_id.as_str())
-        .with_ext(properties::PROPERTY_TRACE_SWITCH, config.trace_on);
+    let mut response = RemotingCommand::response_to(request, ResponseCode::SUCCESS);
+    let fields = &mut response.ext_fields;
+    fields.insert_with("msgId", |ids| {
+        message_id::append(broker.node.store_host, physical_offsets, ids)
+    });
+    fields.insert_number("queueId", sent.queue_id);
+    fields.insert_number("queueOffset", queue_offset);
+    fields.insert_str(properties::PROPERTY_MSG_REGION, &config.region_id);
+    let traced = if config.trace_on { "true" } else { "false" };
+    fields.insert_str(properties::PROPERTY_TRACE_SWITCH, traced);
     if let Some(key) = &sent.unique_key {
-        response = response.with_ext("transactionId", key.as_str());
+        fields.insert_str("transactionId", key);
     }
     if let Some(handle) = &sent.recall_handle {
-        response = response.with_ext("recallHandle", handle.as_str());
+        fields.insert_str("recallHandle", handle);
     }
     if sent.slaves_timed_out {
         response.code = ResponseCode::FLUSH_SLAVE_TIMEOUT.0;

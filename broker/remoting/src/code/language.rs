@@ -40,7 +40,10 @@ impl LanguageCode {
     /// Returns the language with the given name; an unknown name is `OTHER`.
     #[must_use]
     pub fn from_name(name: &str) -> Self {
-        let number = LANGUAGES.iter().position(|known| *known == name);
+        let first = name.bytes().next();
+        let number = LANGUAGES
+            .iter()
+            .position(|known| known.bytes().next() == first && *known == name);
         number
             .and_then(|number| u8::try_from(number).ok())
             .map_or(Self::OTHER, Self)

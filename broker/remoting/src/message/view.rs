@@ -66,6 +66,7 @@ impl<'a> MessageView<'a> {
 
     /// Returns the length of the record. Unit: bytes.
     #[must_use]
+    #[inline]
     pub fn total_size(&self) -> u32 {
         u32_at(self.record, 0)
     }
@@ -90,6 +91,7 @@ impl<'a> MessageView<'a> {
 
     /// Returns the queue of the topic.
     #[must_use]
+    #[inline]
     pub fn queue_id(&self) -> u32 {
         u32_at(self.record, 12)
     }
@@ -114,6 +116,7 @@ impl<'a> MessageView<'a> {
 
     /// Returns the bits of [`crate::sys_flag`].
     #[must_use]
+    #[inline]
     pub fn sys_flag(&self) -> i32 {
         i32::from_be_bytes(array_at(self.record, SYS_FLAG_AT))
     }
@@ -136,6 +139,7 @@ impl<'a> MessageView<'a> {
 
     /// Returns the time the leader proposed the message. Unit: ms since 1970.
     #[must_use]
+    #[inline]
     pub fn store_timestamp_ms(&self) -> u64 {
         u64_at(self.record, self.store_timestamp_at)
     }
@@ -205,6 +209,7 @@ pub fn views(mut bytes: &[u8]) -> impl Iterator<Item = Result<MessageView<'_>, M
     })
 }
 
+#[inline]
 fn whole_record(bytes: &[u8]) -> Result<&[u8], MessageError> {
     let truncated = MessageError::Truncated {
         field: "fixed part",
@@ -219,6 +224,7 @@ fn whole_record(bytes: &[u8]) -> Result<&[u8], MessageError> {
     }
 }
 
+#[inline]
 fn take<'a>(
     from: &mut &'a [u8],
     length: usize,
@@ -228,25 +234,29 @@ fn take<'a>(
         .ok_or(MessageError::Truncated { field })
 }
 
+#[inline]
 fn take_text<'a>(
     from: &mut &'a [u8],
     length: usize,
     field: &'static str,
 ) -> Result<&'a str, MessageError> {
     let bytes = take(from, length, field)?;
-    std::str::from_utf8(bytes).map_err(|_| MessageError::NotUtf8 { field })
+    simdutf8::basic::from_utf8(bytes).map_err(|_| MessageError::NotUtf8 { field })
 }
 
 /// Returns the bytes at a position that [`MessageView::new`] has found to be inside the record.
+#[inline]
 pub(super) fn array_at<const N: usize>(record: &[u8], at: usize) -> [u8; N] {
     let bytes = record.get(at..).and_then(<[u8]>::first_chunk);
     *bytes.expect("the view checked the length of the record")
 }
 
+#[inline]
 fn u32_at(record: &[u8], at: usize) -> u32 {
     u32::from_be_bytes(array_at(record, at))
 }
 
+#[inline]
 fn u64_at(record: &[u8], at: usize) -> u64 {
     u64::from_be_bytes(array_at(record, at))
 }
@@ -270,6 +280,7 @@ fn host_at(record: &[u8], at: usize, v6: bool) -> SocketAddr {
     SocketAddr::new(ip, u32_at(record, port_at) as u16)
 }
 
+#[inline]
 pub(super) fn store_timestamp_at(sys_flag: i32) -> usize {
     if sys_flag & BORN_HOST_V6 == 0 {
         BORN_HOST_AT + 8

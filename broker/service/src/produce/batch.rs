@@ -3,10 +3,12 @@
 use std::net::SocketAddr;
 
 use raftmq_remoting::{
-    batch::items,
-    message::MessageRecord,
+    batch::contents,
+    message::{Content, MessageRecord},
     name,
-    properties::{PROPERTY_POP_CK, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, Properties},
+    properties::{
+        PROPERTY_POP_CK, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, Properties, retain_properties,
+    },
     tags::tags_code,
 };
 use raftmq_state::EncodedCommand;
@@ -38,47 +40,55 @@ pub(super) fn prepare(
         return Err(illegal("a batch cannot be delayed".into()));
     }
     let unique_key = outer.get(PROPERTY_UNIQ_KEY).map(str::to_owned);
-    let mut records = Vec::new();
-    let mut bytes = 0;
-    for item in items(request.body) {
-        let item = item.map_err(|error| illegal(format!("the batch is illegal: {error}")))?;
-        let mut inner = Properties::parse(&item.properties);
-        // As for a message sent alone.
-        inner.remove(PROPERTY_POP_CK);
-        let tags_code = tags_code(inner.get(PROPERTY_TAGS));
-        let record = MessageRecord {
-            queue_id,
-            flag: item.flag,
-            queue_offset: 0,
-            physical_offset: 0,
-            sys_flag: request.sys_flag,
-            born_timestamp_ms: request.born_timestamp_ms,
-            born_host: peer,
-            store_timestamp_ms: 0,
-            store_host: node.store_host,
-            reconsume_times: request.reconsume_times,
-            prepared_transaction_offset: 0,
-            body: item.body,
-            topic: request.topic.to_owned(),
-            properties: inner,
-        };
-        bytes += record.encoded_bytes();
-        records.push((tags_code, record));
-    }
+    let shared = MessageRecord {
+        queue_id,
+        sys_flag: request.sys_flag,
+        born_timestamp_ms: request.born_timestamp_ms,
+        born_host: peer,
+        store_host: node.store_host,
+        reconsume_times: request.reconsume_times,
+        topic: request.topic.to_owned(),
+        ..MessageRecord::default()
+    };
+    let sent: Result<Vec<_>, _> = contents(request.body).collect();
+    let sent = sent.map_err(|error| illegal(format!("the batch is illegal: {error}")))?;
+    let records: Vec<_> = sent.iter().map(stored_form).collect();
     if records.is_empty() {
         return Err(illegal("the batch has no message".into()));
     }
-    let command = EncodedCommand::append_batch(&records)
+    let command = EncodedCommand::append_contents(&shared, &records)
         .map_err(|error| illegal(format!("a message of the batch is illegal: {error}")))?;
     let summary = Summary {
         queue_id,
         unique_key,
         messages: records.len(),
-        bytes,
-        topic: request.topic.to_owned(),
+        bytes: records
+            .iter()
+            .map(|(_, content)| shared.encoded_bytes_with(content))
+            .sum(),
+        topic: shared.topic,
         recall_handle: None,
         is_delayed: false,
         replicas: None,
     };
     Ok(Prepared { command, summary })
+}
+
+/// Returns the tags code of a message and what is stored of it: like one that is sent alone, it loses its receipt.
+fn stored_form<'a>(sent: &'a Content<'_>) -> (i64, Content<'a>) {
+    let mut tag = None;
+    let properties = retain_properties(&sent.properties, |name, value| {
+        if name == PROPERTY_TAGS {
+            tag = Some(value);
+        }
+        name != PROPERTY_POP_CK
+    });
+    (
+        tags_code(tag),
+        Content {
+            flag: sent.flag,
+            body: sent.body,
+            properties,
+        },
+    )
 }

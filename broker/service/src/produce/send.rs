@@ -160,7 +160,9 @@ impl ProduceService {
             let amount = Amount::new(prepared.summary.messages, prepared.summary.bytes);
             // Consumers send to a retry topic what they could not process, and not all of them notice a refusal.
             let may_fail = !request.is_one_way && !name::is_retry_topic(request.topic);
-            self.quotas.send(caller, request.topic, amount, may_fail)?;
+            if config.quotas.send.is_set() {
+                self.quotas.send(caller, request.topic, amount, may_fail)?;
+            }
         }
         Ok(preparation)
     }

@@ -28,7 +28,7 @@ impl ProduceService {
     ) -> Result<Preparation, Error> {
         let node = &self.node;
         let mut marks = Properties::parse_sent(request.properties);
-        let unique_key = self.unique_key(&marks);
+        let given_key = marks.get(properties::PROPERTY_UNIQ_KEY).map(str::to_owned);
         let is_half = half::is_half(&marks, request.reconsume_times);
         let mut sys_flag = request.sys_flag;
         let says_prepared = sys_flag::transaction_type(sys_flag);
@@ -54,7 +54,8 @@ impl ProduceService {
                 return Ok(Preparation::MissingTopic(topic));
             }
         }
-        mark(config, &mut marks, &unique_key);
+        let unique_key = given_key.unwrap_or_else(|| self.add_unique_key(&mut marks));
+        mark(config, &mut marks);
         let tags_code = tags::tags_code(marks.get(properties::PROPERTY_TAGS));
         let record = MessageRecord {
             queue_id,
@@ -78,13 +79,11 @@ impl ProduceService {
         prepare_record(node, record, tags_code, Some(unique_key)).map(Preparation::Ready)
     }
 
-    /// Returns the unique key of a message, or generates one if the producer set none.
-    fn unique_key(&self, properties: &Properties) -> String {
-        let given = properties.get(properties::PROPERTY_UNIQ_KEY);
-        match given.filter(|key| !key.is_empty()) {
-            Some(key) => key.to_owned(),
-            None => self.unique_keys.make(&*self.node.clock),
-        }
+    /// Generates the unique key of a message whose producer set none.
+    fn add_unique_key(&self, properties: &mut Properties) -> String {
+        let key = self.unique_keys.make(&*self.node.clock);
+        properties.set(properties::PROPERTY_UNIQ_KEY, &key);
+        key
     }
 
     /// Whether a message sent straight to a retry topic belongs in the dead-letter queue. A concurrent consumer sends
@@ -101,11 +100,8 @@ impl ProduceService {
 }
 
 /// Sets the properties that a broker adds to every message.
-fn mark(config: &BrokerConfig, properties: &mut Properties, unique_key: &str) {
+fn mark(config: &BrokerConfig, properties: &mut Properties) {
     let traced = if config.trace_on { "true" } else { "false" };
-    if properties.get(properties::PROPERTY_UNIQ_KEY) != Some(unique_key) {
-        properties.set(properties::PROPERTY_UNIQ_KEY, unique_key);
-    }
     properties.set(properties::PROPERTY_CLUSTER, &config.cluster_name);
     properties.set(properties::PROPERTY_MSG_REGION, &config.region_id);
     properties.set(properties::PROPERTY_TRACE_SWITCH, traced);
