@@ -30,6 +30,7 @@ use raftmq_telemetry::metrics::Metrics;
 use raftmq_tls::Tls;
 
 use crate::{
+    answer_counters::AnswerCounters,
     forwarding,
     grpc_relay::RelayHandler,
     peer::{PeerClient, registry::NameServers},
@@ -43,6 +44,7 @@ pub struct Broker {
     /// This node of the Raft group. Front ends ask it who leads.
     pub node: Arc<Node>,
     pub metrics: Arc<Metrics>,
+    pub(crate) answers: AnswerCounters,
     /// TLS of the client ports, the embedded name server and the HTTP port.
     pub tls: Arc<Tls>,
     /// Topic changes that the name servers have confirmed.
@@ -131,6 +133,7 @@ impl Broker {
             node: Arc::clone(&node),
             lobby: Lobby::new(bytes, move || !node.config().auth.audit_only),
             metrics,
+            answers: AnswerCounters::default(),
             tls,
             told,
             sign_in_throttle: SignInThrottle::default(),

@@ -5,6 +5,7 @@
 //! - [`http`]: the admin service, probes and metrics. [`console`]: the web pages on the same port.
 //! - [`peer`]: requests between brokers.
 
+mod answer_counters;
 pub mod broker;
 pub mod console;
 mod forwarding;

@@ -270,7 +270,7 @@ impl Account {
     }
 
     pub(crate) fn set_receiving(&self, receiving: bool) {
-        self.receiving.store(receiving, Ordering::SeqCst);
+        self.receiving.store(receiving, Ordering::Release);
     }
 
     /// Closes the account: tasks that wait for memory give up.

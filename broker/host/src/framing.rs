@@ -6,3 +6,4 @@
 
 pub mod frame_io;
 pub mod intake;
+pub mod outgoing;

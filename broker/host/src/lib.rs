@@ -15,3 +15,4 @@ pub mod process;
 pub mod terminal;
 pub mod unique_keys;
 pub mod usage;
+pub mod when_woken;

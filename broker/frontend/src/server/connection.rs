@@ -12,19 +12,20 @@ use std::{
     time::Duration,
 };
 
-use bytes::BytesMut;
 use raftmq_host::{
     budget::{Account, Holder, NoRoom, Permit, UNSENT_BYTES_MAX},
     framing::{
         frame_io::{self, ConnectionError, FrameWriter},
         intake::{Intake, Received},
+        outgoing::Outgoing,
     },
     limits::{CONNECTION_IDLE_TIMEOUT, WRITE_BUFFER_BYTES_IDLE, WRITE_BUFFER_IDLE_TIME},
     lobby::Pass,
     net::Stream,
+    when_woken::WhenWoken,
 };
 use raftmq_namesrv::RouteRefresh;
-use raftmq_remoting::{RemotingCommand, RequestCode, frame};
+use raftmq_remoting::{RemotingCommand, RequestCode};
 use raftmq_service::access::Caller;
 use tokio::{
     sync::{Notify, oneshot, watch},
@@ -50,28 +51,6 @@ const LINGER_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time to answer the requests that were read before a revocation. Some may still be permitted.
 const REVOKED_GRACE: Duration = Duration::from_secs(1);
 
-/// Frames to write, and the memory they hold.
-#[derive(Debug)]
-struct Out {
-    frames: BytesMut,
-    permit: Permit,
-}
-
-impl Out {
-    fn new(account: &Arc<Account>) -> Self {
-        Self {
-            frames: BytesMut::new(),
-            permit: account.take(Holder::Answers, 0),
-        }
-    }
-
-    fn push(&mut self, command: &RemotingCommand) {
-        let before = self.frames.len();
-        frame::encode(command, &mut self.frames);
-        self.permit.grow(self.frames.len() - before);
-    }
-}
-
 /// A connected client. Owns the response buffer and the table of requests sent to the client. Each lock is
 /// held only for an append or a lookup.
 #[derive(Debug)]
@@ -94,8 +73,8 @@ pub struct Connection {
     pub(super) farewell: Farewell,
     /// For clients that use an external listener as their name server.
     pub(super) refresh: RouteRefresh,
-    out: Mutex<Out>,
-    /// Notified when `out` has new frames or the connection is to close.
+    out: Mutex<Outgoing>,
+    /// Notified when `out` gets its first frame or the connection is to close.
     wake_writer: Notify,
     /// No more requests are read, and the writer ends once all are answered.
     finishing: AtomicBool,
@@ -112,6 +91,11 @@ pub struct InFlight {
 }
 
 impl InFlight {
+    /// Returns the connection that waits for the answer.
+    pub(super) fn connection(&self) -> &Arc<Connection> {
+        &self.connection
+    }
+
     /// Assigns the memory of the request to `holder`.
     pub(crate) fn becomes(&mut self, holder: Holder) {
         self.permit.becomes(holder);
@@ -159,7 +143,7 @@ impl Connection {
             peer: caller.address,
             caller,
             origin,
-            out: Mutex::new(Out::new(&account)),
+            out: Mutex::new(Outgoing::new(&account)),
             account,
             farewell: Farewell::default(),
             refresh: RouteRefresh::default(),
@@ -174,7 +158,7 @@ impl Connection {
         }
     }
 
-    fn out(&self) -> MutexGuard<'_, Out> {
+    fn out(&self) -> MutexGuard<'_, Outgoing> {
         self.out.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -195,16 +179,19 @@ impl Connection {
         if self.is_closed() {
             return;
         }
-        let waiting = {
+        let (is_first, waiting) = {
             let mut out = self.out();
+            let is_first = out.is_empty();
             out.push(command);
-            out.frames.len()
+            (is_first, out.bytes())
         };
         if waiting > OUT_BYTES_HARD {
             tracing::debug!(peer = %self.peer, waiting, "closing the connection: the client does not read");
             self.close();
         }
-        self.wake_writer.notify_one();
+        if is_first {
+            self.wake_writer.notify_one();
+        }
     }
 
     /// Sends a request to the client and waits up to `limit` for its response. Returns `None` at once if the
@@ -288,9 +275,7 @@ impl Connection {
 
     /// Whether reading has stopped and every request is answered.
     fn is_finished(&self) -> bool {
-        self.finishing.load(Ordering::SeqCst)
-            && self.unanswered() == 0
-            && self.out().frames.is_empty()
+        self.finishing.load(Ordering::SeqCst) && self.unanswered() == 0 && self.out().is_empty()
     }
 
     /// Whether responses are held back until every request has one.
@@ -350,36 +335,27 @@ pub(crate) async fn serve<P: Future<Output = ()>>(
     let (reader, writer) = frame_io::open(stream, CONNECTION_IDLE_TIMEOUT);
     let mut intake = Intake::new(reader, account).with_pass(pass);
     let mut write = pin!(write(&connection, writer));
-    let parting = parting(Arc::clone(&connection));
-    let stopped = async {
-        // A dropped sender means the same as a stop.
-        let _ = stopping.wait_for(|stop| *stop).await;
-        connection
-            .farewell
-            .before_stop(connection.throttle.is_paused())
-            .await;
+    let ending = {
+        let read = pin!(read(&connection, &mut intake, dispatch, refused));
+        let asked = pin!(asked_to_end(&connection, &mut stopping, parting));
+        tokio::select! {
+            biased;
+            result = WhenWoken::new(read) => Ending::Closed(result),
+            result = &mut write => Ending::Closed(result),
+            // Polled after the reader, so that no request that has arrived is lost.
+            ending = WhenWoken::new(asked) => ending,
+        }
     };
-    let mut has_parted = false;
-    let ended = tokio::select! {
-        biased;
-        result = read(&connection, &mut intake, dispatch, refused) => Some(result),
-        result = &mut write => Some(result),
-        () = connection.revoked() => {
+    let has_parted = matches!(ending, Ending::Parted);
+    let result = match ending {
+        Ending::Closed(result) => result,
+        Ending::Revoked => {
             connection.finish();
-            let written = timeout(REVOKED_GRACE, &mut write).await;
+            let written = timeout(REVOKED_GRACE, write).await;
             intake.discard(LINGER_TIMEOUT).await;
-            Some(written.unwrap_or(Ok(())))
+            written.unwrap_or(Ok(()))
         }
-        () = stopped => None,
-        // Polled after the reader, so that no request that has arrived is lost.
-        () = parting => {
-            has_parted = true;
-            None
-        }
-    };
-    let result = match ended {
-        Some(result) => result,
-        None => {
+        Ending::Stopped | Ending::Parted => {
             connection.finish();
             let result = write.await;
             intake.discard(LINGER_TIMEOUT).await;
@@ -390,6 +366,36 @@ pub(crate) async fn serve<P: Future<Output = ()>>(
         tracing::debug!(%peer, %error, "client connection ends");
     }
     has_parted
+}
+
+/// Why a connection is no longer read.
+enum Ending {
+    Closed(Result<(), ConnectionError>),
+    Revoked,
+    Stopped,
+    Parted,
+}
+
+/// Waits until the broker has a reason to end the connection.
+async fn asked_to_end<P: Future<Output = ()>>(
+    connection: &Arc<Connection>,
+    stopping: &mut watch::Receiver<bool>,
+    parting: impl FnOnce(Arc<Connection>) -> P,
+) -> Ending {
+    let stopped = async {
+        // A dropped sender means the same as a stop.
+        let _ = stopping.wait_for(|stop| *stop).await;
+        connection
+            .farewell
+            .before_stop(connection.throttle.is_paused())
+            .await;
+    };
+    tokio::select! {
+        biased;
+        () = connection.revoked() => Ending::Revoked,
+        () = stopped => Ending::Stopped,
+        () = parting(Arc::clone(connection)) => Ending::Parted,
+    }
 }
 
 /// An accepted connection that is about to be served.
@@ -449,41 +455,37 @@ async fn write(
     connection: &Arc<Connection>,
     mut writer: FrameWriter,
 ) -> Result<(), ConnectionError> {
-    let mut batch = Out::new(&connection.account);
+    let mut batch = Outgoing::new(&connection.account);
     while !connection.is_closed() {
         if connection.holds_answers() {
             connection.wake_writer.notified().await;
             continue;
         }
         std::mem::swap(&mut *connection.out(), &mut batch);
-        if batch.frames.is_empty() {
+        if batch.is_empty() {
             if connection.is_finished() {
                 return Ok(writer.finish().await?);
             }
             idle(connection, &mut batch).await;
             continue;
         }
-        writer.write(&mut batch.frames).await?;
-        batch.permit.clear();
+        batch.write_to(&mut writer).await?;
     }
     Ok(())
 }
 
 /// Waits until there may be something to write. Frees large buffers if that takes a while.
-async fn idle(connection: &Connection, batch: &mut Out) {
+async fn idle(connection: &Connection, batch: &mut Outgoing) {
     let woken = connection.wake_writer.notified();
-    let is_small = |out: &Out| out.frames.capacity() <= WRITE_BUFFER_BYTES_IDLE;
+    let is_small = |out: &Outgoing| out.capacity() <= WRITE_BUFFER_BYTES_IDLE;
     if is_small(batch) && is_small(&connection.out()) {
         return woken.await;
     }
     if timeout(WRITE_BUFFER_IDLE_TIME, woken).await.is_ok() {
         return;
     }
-    batch.frames = BytesMut::new();
-    let mut out = connection.out();
-    if out.frames.is_empty() {
-        out.frames = BytesMut::new();
-    }
+    batch.shrink();
+    connection.out().shrink();
 }
 
 #[cfg(test)]

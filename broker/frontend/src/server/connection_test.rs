@@ -2,9 +2,9 @@
 
 use std::sync::Mutex;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use raftmq_host::budget::{BUDGET_BYTES_MIN, Budget, SHARE_BYTES};
-use raftmq_remoting::{RequestCode, ResponseCode};
+use raftmq_remoting::{RequestCode, ResponseCode, frame};
 use tokio::{io::AsyncWriteExt, task::JoinSet};
 
 use super::*;
@@ -163,12 +163,15 @@ async fn buffers_go_when_there_is_nothing_to_write() {
     let (stream, _account) = server.connect();
     let (mut reader, mut writer) = frame_io::open(stream, LONG);
     for opaque in 0..3 {
-        writer.send(&request(opaque, 200 << 10)).await.unwrap();
+        writer
+            .send(&request(opaque, 2 * WRITE_BUFFER_BYTES_IDLE))
+            .await
+            .unwrap();
         reader.next().await.unwrap().unwrap();
     }
     tokio::time::sleep(2 * WRITE_BUFFER_IDLE_TIME).await;
     let connection = connected.lock().unwrap().take().unwrap();
-    assert_eq!(connection.out().frames.capacity(), 0);
+    assert_eq!(connection.out().capacity(), 0);
 }
 
 #[tokio::test(start_paused = true)]

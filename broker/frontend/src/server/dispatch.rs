@@ -5,6 +5,7 @@
 //! a task of their own: the task that completes a log entry answers all of its sends.
 
 use std::{
+    borrow::Cow,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -73,7 +74,10 @@ pub(super) fn dispatcher(
             let (connection, account) = (Arc::clone(connection), Arc::clone(&connection.account));
             let answer = relayed.answer(
                 broker.grpc.get(),
-                Sender::Outsider { caller, account },
+                Sender::Outsider {
+                    caller: caller.into_owned(),
+                    account,
+                },
                 command,
             );
             tokio::spawn(async move {
@@ -90,7 +94,7 @@ pub(super) fn dispatcher(
         }
         let is_commit = code == RequestCode::UPDATE_CONSUMER_OFFSET && command.is_oneway();
         if code.is_send() && broker.is_serving() {
-            start_send(&broker, connection, caller, command, in_flight);
+            start_send(&broker, connection, &caller, command, in_flight);
         } else if is_commit && (broker.is_serving() || broker.node.has_lost_master()) {
             let handled = handler::update_one_way(&broker, &caller, &command);
             let response = handled.unwrap_or_else(|refusal| refusal.response(&command));
@@ -100,7 +104,7 @@ pub(super) fn dispatcher(
             spawn(
                 &broker,
                 connection,
-                caller,
+                caller.into_owned(),
                 command,
                 in_flight,
                 Instant::now(),
@@ -110,12 +114,15 @@ pub(super) fn dispatcher(
 }
 
 /// Returns the caller of a request.
-fn sign_in(
+fn sign_in<'c>(
     broker: &Broker,
-    connection: &Connection,
+    connection: &'c Connection,
     command: &RemotingCommand,
-) -> Result<Caller, Error> {
-    let caller = broker.authenticate(&connection.caller, command)?;
+) -> Result<Cow<'c, Caller>, Error> {
+    let caller = match broker.services.auth.is_on() {
+        true => Cow::Owned(broker.authenticate(&connection.caller, command)?),
+        false => Cow::Borrowed(&connection.caller),
+    };
     if let Some(pass) = &connection.pass {
         let noted = connection.logins.note(&caller, &broker.services.quotas);
         if noted.is_err() && command.is_oneway() {
@@ -162,9 +169,22 @@ async fn when_ready(
         }
         sleep(RETRY_PAUSE).await;
     }
-    match sign_in(&broker, &connection, &command) {
-        Ok(caller) => spawn(&broker, &connection, caller, command, in_flight, since),
-        Err(error) => refuse(&broker, &connection, &command, error),
+    restart(&broker, command, in_flight, since);
+}
+
+/// Begins again with a request that arrived at `since` and has had no effect, now in a task of its own.
+fn restart(broker: &Arc<Broker>, command: RemotingCommand, in_flight: InFlight, since: Instant) {
+    let connection = Arc::clone(in_flight.connection());
+    match sign_in(broker, &connection, &command) {
+        Ok(caller) => spawn(
+            broker,
+            &connection,
+            caller.into_owned(),
+            command,
+            in_flight,
+            since,
+        ),
+        Err(error) => refuse(broker, &connection, &command, error),
     }
 }
 
@@ -206,14 +226,13 @@ pub(super) fn respond(
     request: &RemotingCommand,
     response: &RemotingCommand,
 ) {
-    let code = RequestCode(request.code).name().unwrap_or("UNKNOWN");
-    let result = ResponseCode(response.code).name().unwrap_or("UNKNOWN");
-    broker.metrics.request_answered(code, result);
+    let (code, result) = (RequestCode(request.code), ResponseCode(response.code));
+    broker.answers.count(&broker.metrics, code, result);
     connection.throttle.note_answer(request, response);
     if !request.is_oneway()
         && let Some(response) = understood(request, response)
     {
-        connection.answer(RequestCode(request.code), &response);
+        connection.answer(code, &response);
     }
 }
 
@@ -221,16 +240,23 @@ pub(super) fn respond(
 fn start_send(
     broker: &Arc<Broker>,
     connection: &Arc<Connection>,
-    caller: Caller,
+    caller: &Caller,
     command: RemotingCommand,
     mut in_flight: InFlight,
 ) {
     let started = Instant::now();
-    let prepared = match send::prepare(broker, &caller, &command) {
+    let prepared = match send::prepare(broker, caller, &command) {
         Ok(Preparation::Ready(prepared)) => prepared,
         // Its topic has to be created first, which needs a task.
         Ok(Preparation::MissingTopic(_)) => {
-            spawn(broker, connection, caller, command, in_flight, started);
+            spawn(
+                broker,
+                connection,
+                caller.clone(),
+                command,
+                in_flight,
+                started,
+            );
             return;
         }
         Err(refusal) => {
@@ -238,16 +264,15 @@ fn start_send(
             return;
         }
     };
-    let connection = Arc::clone(connection);
     in_flight.becomes(Holder::Proposer);
     ProduceService::submit(broker, prepared, started, move |broker, result| {
         let Some(response) = send::response(broker, &command, result) else {
             // An outcome that took too long is reported on a Raft thread, outside this runtime.
             let _guard = broker.proposer().answering().enter();
             in_flight.becomes(Holder::Received);
-            return spawn(broker, &connection, caller, command, in_flight, started);
+            return restart(broker, command, in_flight, started);
         };
-        respond(broker, &connection, &command, &response);
+        respond(broker, in_flight.connection(), &command, &response);
         drop(in_flight);
     });
 }

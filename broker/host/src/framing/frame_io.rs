@@ -5,16 +5,17 @@
 //! the frames. All limits are in [`crate::limits`].
 
 use std::fmt;
-use std::future::Future;
-use std::io;
-use std::pin::Pin;
+use std::future::{Future, poll_fn};
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use futures::future::poll_immediate;
 use raftmq_remoting::RemotingCommand;
 use raftmq_remoting::frame::{self, Announced, FrameError};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, Sleep};
 
@@ -203,9 +204,16 @@ impl FrameReader {
         }
         self.reserve(wanted);
         loop {
+            let read = poll_fn(|context| {
+                if self.buffer.is_empty() {
+                    // Once the last requests are answered, the next ones get the same memory, which is still cached.
+                    let _ = self.buffer.try_reclaim(self.read_bytes);
+                }
+                pin!(self.stream.read_buf(&mut self.buffer)).poll(context)
+            });
             tokio::select! {
                 biased;
-                read = self.stream.read_buf(&mut self.buffer) => {
+                read = read => {
                     let read = read?;
                     if self.buffer.len() == self.buffer.capacity() {
                         // The buffer was too small for what arrived.
@@ -262,30 +270,61 @@ impl FrameWriter {
     /// Writes everything in `frames` and clears it; its memory is kept unless it is large. Not
     /// cancel-safe.
     pub async fn write(&mut self, frames: &mut BytesMut) -> io::Result<()> {
-        let mut written = 0;
-        let least_seconds = (frames.len() / WRITE_BYTES_PER_SECOND_MIN) as u64;
-        let end = Instant::now() + self.stall_timeout + Duration::from_secs(least_seconds);
-        while let Some(rest) = frames.get(written..).filter(|rest| !rest.is_empty()) {
-            let stalled = end.min(Instant::now() + self.stall_timeout);
-            match tokio::time::timeout_at(stalled, self.half.write(rest)).await {
-                Ok(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(Ok(count)) => written += count,
-                Ok(Err(error)) => return Err(error),
-                Err(_) => return Err(io::ErrorKind::TimedOut.into()),
+        self.write_slices(&mut [IoSlice::new(frames)]).await?;
+        recycle(frames);
+        Ok(())
+    }
+
+    /// Writes all of `slices`, at once if the peer has room. Not cancel-safe.
+    pub(super) async fn write_slices(&mut self, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+        let mut left: usize = slices.iter().map(|slice| slice.len()).sum();
+        let stall = self.stall_timeout;
+        let allowed = stall + Duration::from_secs((left / WRITE_BYTES_PER_SECOND_MIN) as u64);
+        let mut first_wait = None;
+        let mut end = || *first_wait.get_or_insert_with(Instant::now) + allowed;
+        while left > 0 {
+            let write = poll_fn(|context| match &*slices {
+                [only] => Pin::new(&mut self.half).poll_write(context, only),
+                several => Pin::new(&mut self.half).poll_write_vectored(context, several),
+            });
+            let count = in_time(write, || end().min(Instant::now() + stall)).await?;
+            if count == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
             }
+            IoSlice::advance_slices(&mut slices, count);
+            left -= count;
         }
-        if frames.capacity() > WRITE_BUFFER_BYTES_KEPT {
-            *frames = BytesMut::new();
-        }
-        frames.clear();
         // TLS keeps the last records until the socket takes them.
-        tokio::time::timeout_at(end, self.half.flush()).await?
+        in_time(
+            poll_fn(|context| Pin::new(&mut self.half).poll_flush(context)),
+            end,
+        )
+        .await
     }
 
     /// Tells the peer that no more frames follow.
     pub async fn finish(mut self) -> io::Result<()> {
         tokio::time::timeout(self.stall_timeout, self.half.shutdown()).await?
     }
+}
+
+/// Waits for `io` until a deadline. Neither the clock nor a timer is used if it need not wait.
+async fn in_time<T>(
+    mut io: impl Future<Output = io::Result<T>> + Unpin,
+    deadline: impl FnOnce() -> Instant,
+) -> io::Result<T> {
+    if let Some(result) = poll_immediate(&mut io).await {
+        return result;
+    }
+    tokio::time::timeout_at(deadline(), io).await?
+}
+
+/// Clears a write buffer, and frees it if it is large.
+pub(super) fn recycle(frames: &mut BytesMut) {
+    if frames.capacity() > WRITE_BUFFER_BYTES_KEPT {
+        *frames = BytesMut::new();
+    }
+    frames.clear();
 }
 
 /// A call got no response.

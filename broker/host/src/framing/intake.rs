@@ -76,7 +76,7 @@ impl Intake {
             return Ok(None);
         }
         loop {
-            if !self.skipped().await? {
+            if self.to_skip > 0 && !self.skipped().await? {
                 return Ok(None);
             }
             let buffered = self.reader.buffered_bytes();
@@ -102,8 +102,6 @@ impl Intake {
                         return Ok(Some(Received::Refused(head)));
                     }
                 }
-                // Bytes that arrived during the wait are read first.
-                continue;
             }
             if missing > 0 {
                 // Fails when the peer closes the connection, because the buffer holds part of a frame.
