@@ -124,3 +124,25 @@ def test_a_leader_without_a_quorum_sends_its_clients_away(group):
         finally:
             for process in others:
                 process.send_signal(signal.SIGCONT)
+
+
+def test_the_address_looks_new_before_another_leader_is_elected(group):
+    def spelled_by_all():
+        found = {await_leader_address(node["inside"], GO) for node in group.all_nodes.values()}
+        return len(found) == 1 and found.pop()
+
+    def trusted():
+        leader, address = group.await_leader(), spelled_by_all()
+        return address and group.leader() == leader and (leader, address)
+
+    leader, old = e2e.await_that("a leader that nobody doubts", TIMEOUT, trusted)
+    survivor = next(name for name in group.all_nodes if name != leader)
+    others = [process for name, process in group.processes.items() if name != survivor]
+    try:
+        for process in others:
+            process.send_signal(signal.SIGSTOP)
+        new = await_leader_address(group.all_nodes[survivor]["inside"], GO, other_than=old)
+        assert remoting.split(new) == remoting.split(old)
+    finally:
+        for process in others:
+            process.send_signal(signal.SIGCONT)

@@ -148,6 +148,7 @@ impl Broker {
         });
         if let Some(namesrv) = &broker.namesrv {
             namesrv.guard_with(Arc::downgrade(&broker) as _);
+            namesrv.consult(Arc::downgrade(&broker) as _);
         }
         broker
     }

@@ -13,6 +13,7 @@ pub mod grpc_relay;
 mod handler;
 pub mod http;
 mod namesrv_gate;
+mod namesrv_witness;
 pub mod peer;
 pub mod port_keeper;
 mod refusal;

@@ -30,6 +30,7 @@ pub fn namesrv_requests(bytes: &[u8]) -> usize {
         table: RouteTable::default(),
         kv: KvConfig::default(),
         kv_changes: 0,
+        witness: None,
         config: NamesrvConfig::defaults(&host_info),
     };
     let (mut buffer, mut understood) = (BytesMut::from(bytes), 0);

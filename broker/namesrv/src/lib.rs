@@ -31,7 +31,7 @@ mod server_test;
 pub use access::{Attempt, Gate, Requirement, describe_change};
 pub use announcement::{Announcement, RegisteredRole, RegistrarInput};
 pub use announcement::{Announcements, ReadTopics};
-pub use reconnect::RouteRefresh;
+pub use reconnect::{RouteRefresh, Witness};
 pub use registrar::{NamesrvStatus, Registrar};
 pub use route_table::LEADER_BROKER_ID;
 pub use routes::Routes;

@@ -5,6 +5,9 @@
 //! the leader's port with a number of leading zeros that depends on its term. Unlike a real change of the port, that
 //! needs nothing from Services, load balancers or firewalls.
 //!
+//! They ask only every 30 s, so a refresh during an election must not leave them with the old spelling. A leader whom a
+//! [`Witness`] doubts gets another one. A wrong doubt costs the client a connection.
+//!
 //! Their name server may have been on the same machine, so they get a new connection for each refresh of their routes.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,6 +24,12 @@ const SPELLINGS: i64 = 8;
 /// connection fails, so this is not a round time at which a client's timer might fire.
 const REFRESH_OVER: Duration = Duration::from_millis(730);
 
+/// The broker that a name server is part of. It misses its leader long before another one registers.
+pub trait Witness: Send + Sync {
+    /// Returns whether the leader that has registered a broker name in `term` may be gone. Must not block.
+    fn doubts(&self, broker_name: &str, term: i64) -> bool;
+}
+
 /// Returns whether the sender keeps a connection on which its requests time out.
 pub(crate) fn keeps_dead_connections(command: &RemotingCommand) -> bool {
     command.language == LanguageCode::GO
@@ -29,9 +38,10 @@ pub(crate) fn keeps_dead_connections(command: &RemotingCommand) -> bool {
 
 /// Rewrites `host:port` for a term. There is always a zero: Java would otherwise use one connection for a leader and a
 /// name server with the same address, as on an external listener.
-pub(crate) fn respell(address: &mut String, term: i64) {
+pub(crate) fn respell(address: &mut String, term: i64, is_doubted: bool) {
+    let spelling = term.rem_euclid(SPELLINGS) + if is_doubted { SPELLINGS } else { 0 };
     if let Some(colon) = address.rfind(':') {
-        for _ in 0..=term.rem_euclid(SPELLINGS) {
+        for _ in 0..=spelling {
             address.insert(colon + 1, '0');
         }
     }
@@ -95,12 +105,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn successive_terms_spell_one_address_differently() {
+    fn successive_terms_and_doubts_spell_one_address_differently() {
         for plain in ["10.0.0.1:10911", "[fd00::1]:10911"] {
             let mut seen = BTreeSet::from([plain.to_owned()]);
-            for term in 5..5 + SPELLINGS {
+            for (term, is_doubted) in
+                (5..5 + SPELLINGS).flat_map(|term| [(term, false), (term, true)])
+            {
                 let mut address = plain.to_owned();
-                respell(&mut address, term);
+                respell(&mut address, term, is_doubted);
                 assert_eq!(address.parse::<SocketAddr>().unwrap().to_string(), plain);
                 assert!(seen.insert(address));
             }

@@ -20,7 +20,7 @@ use bytes::BytesMut;
 
 use super::access::{Access, Attempt, Gate};
 use super::kv_config::{KvConfig, KvFile};
-use super::reconnect::RouteRefresh;
+use super::reconnect::{RouteRefresh, Witness};
 use super::requests::{OF_CLIENTS, Reject, Request};
 use super::route_table::{ConnectionId, RouteTable};
 use super::state::{Answer, State};
@@ -142,6 +142,11 @@ impl NameServer {
     pub fn guard_with(&self, gate: Weak<dyn Gate>) {
         self.0.access.gate.get_or_init(|| gate);
     }
+
+    /// Asks a broker from now on whether its leader is still there.
+    pub fn consult(&self, witness: Weak<dyn Witness>) {
+        self.0.state().witness = Some(witness);
+    }
 }
 
 async fn serve_on(
@@ -239,6 +244,7 @@ impl Shared {
             table: RouteTable::default(),
             kv,
             kv_changes: 0,
+            witness: None,
             config,
         };
         Ok(Self {

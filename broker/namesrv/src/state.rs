@@ -1,6 +1,7 @@
 //! The state of the name server as a plain value, and the response to each request.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
 
 use bytes::Bytes;
 use raftmq_remoting::ResponseCode;
@@ -8,7 +9,7 @@ use raftmq_remoting::body::{self, SEND_ONLY_SUFFIX};
 use serde::Serialize;
 
 use super::kv_config::{KvConfig, ORDER_TOPIC_NAMESPACE};
-use super::reconnect::respell;
+use super::reconnect::{Witness, respell};
 use super::requests::{KvRequest, Reject, Request, TopicListRequest};
 use super::route_table::{Broker, LEADER_BROKER_ID, Place, Queues, Registration, RouteTable};
 use raftmq_config::{NamesrvConfig, Properties};
@@ -51,6 +52,8 @@ pub(super) struct State {
     pub(super) kv: KvConfig,
     /// Number of changes of `kv` so far.
     pub(super) kv_changes: u64,
+    /// `None` outside a broker.
+    pub(super) witness: Option<Weak<dyn Witness>>,
     pub(super) config: NamesrvConfig,
 }
 
@@ -226,7 +229,9 @@ impl State {
                 && let Some(term) = self.table.shared_term(broker)
                 && let Some(leader) = data.broker_addrs.get_mut(&LEADER_BROKER_ID.cast_signed())
             {
-                respell(leader, term);
+                let witness = self.witness.as_ref().and_then(Weak::upgrade);
+                let is_doubted = witness.is_some_and(|witness| witness.doubts(name, term));
+                respell(leader, term, is_doubted);
             }
             Some(data)
         });
