@@ -18,6 +18,8 @@ ABSENT = "pod" * 22
 JAVA_4_8 = {"language": "JAVA", "version": 373}
 JAVA_5 = {"language": "JAVA", "version": 475}
 GO = {"language": "GO", "version": 317}
+# How the port of a leader begins whom the name server's broker misses.
+DOUBTED = ":" + "0" * 9
 
 
 class Pods(configured.Brokers):
@@ -104,6 +106,7 @@ def test_the_same_address_looks_new_to_old_clients_after_the_leader_goes_silent(
     survivor = next(node for name, node in group.all_nodes.items() if name != leader)
     group.processes[leader].send_signal(signal.SIGSTOP)
     try:
+        group.await_leader(besides=[leader])
         for (side, client), old in zip(cases, before, strict=True):
             new = await_leader_address(survivor[side], client, other_than=old)
             assert remoting.split(new) == remoting.split(old) == ("127.0.0.1", group.leader_ports[side])
@@ -127,16 +130,13 @@ def test_a_leader_without_a_quorum_sends_its_clients_away(group):
 
 
 def test_the_address_looks_new_before_another_leader_is_elected(group):
-    def spelled_by_all():
-        found = {await_leader_address(node["inside"], GO) for node in group.all_nodes.values()}
-        return len(found) == 1 and found.pop()
-
     def trusted():
-        leader, address = group.await_leader(), spelled_by_all()
-        return address and group.leader() == leader and (leader, address)
+        leader = group.await_leader()
+        follower = next(name for name in group.all_nodes if name != leader)
+        address = await_leader_address(group.all_nodes[follower]["inside"], GO)
+        return DOUBTED not in address and group.leader() == leader and (follower, address)
 
-    leader, old = e2e.await_that("a leader that nobody doubts", TIMEOUT, trusted)
-    survivor = next(name for name in group.all_nodes if name != leader)
+    survivor, old = e2e.await_that("a follower that hears its leader", TIMEOUT, trusted)
     others = [process for name, process in group.processes.items() if name != survivor]
     try:
         for process in others:
