@@ -104,6 +104,8 @@ pub const LABEL_SLICE_MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by
 pub const LABEL_ZONE: &str = "topology.kubernetes.io/zone";
 /// Label of the additional pod that a group has while it moves to new volumes.
 pub const LABEL_SPARE: &str = "raftmq.io/spare";
+/// Label of a pod with a name server: `false` while clients should ask the others, otherwise `true`.
+pub const LABEL_LOOKUPS: &str = "raftmq.io/lookups";
 /// Label with the revision of a pod, set by the StatefulSet controller.
 pub const LABEL_REVISION: &str = "controller-revision-hash";
 

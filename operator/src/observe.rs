@@ -26,8 +26,8 @@ use crate::cache::Cache;
 use crate::endpoints::{GroupView, Views};
 use crate::names::{
     ANNOTATION_FILES, ANNOTATION_PROMOTE, ANNOTATION_RECOVER, ANNOTATION_REPLACE,
-    ANNOTATION_REVISION, CONTAINER, DATA_VOLUME, GroupId, LABEL_GROUP, LABEL_REVISION,
-    LABEL_SLICE_MANAGED_BY, LABEL_SPARE, LABEL_ZONE, OPERATOR,
+    ANNOTATION_REVISION, CONTAINER, DATA_VOLUME, GroupId, LABEL_GROUP, LABEL_LOOKUPS,
+    LABEL_REVISION, LABEL_SLICE_MANAGED_BY, LABEL_SPARE, LABEL_ZONE, OPERATOR,
 };
 use crate::secrets::Secrets;
 use crate::streams::{Caches, label};
@@ -87,6 +87,8 @@ pub struct PodFacts {
     pub is_node_unready: bool,
     /// Whether it has the label of a spare.
     pub is_spare: bool,
+    /// Whether its label offers its name server to clients; `None` without that label.
+    pub takes_lookups: Option<bool>,
     /// Address of its node, once it runs on one.
     pub node_address: Option<String>,
     /// Hash of the ConfigMap with the node ids that its node was last made to refresh.
@@ -310,6 +312,7 @@ pub(crate) fn pod_facts(pod: &Pod, owner: Option<&str>) -> Option<PodFacts> {
         node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
         is_node_unready: is_node_unready(pod),
         is_spare: label(pod, LABEL_SPARE).is_some(),
+        takes_lookups: label(pod, LABEL_LOOKUPS).map(|value| value == "true"),
         node_address: status.and_then(|status| status.host_ip.clone()),
         files: annotation(ANNOTATION_FILES).cloned(),
     })

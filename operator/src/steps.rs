@@ -25,8 +25,8 @@ use crate::build::ClaimSettings;
 use crate::metrics::Metrics;
 use crate::names::{
     ANNOTATION_FILES, ANNOTATION_LEADER, ANNOTATION_PROMOTE, ANNOTATION_REPLACE,
-    ANNOTATION_RESOURCES, ANNOTATION_REVISION, ANNOTATION_TERM, DATA_VOLUME, GroupId, LABEL_SPARE,
-    MANAGER_ENDPOINTS,
+    ANNOTATION_RESOURCES, ANNOTATION_REVISION, ANNOTATION_TERM, DATA_VOLUME, GroupId,
+    LABEL_LOOKUPS, LABEL_SPARE, MANAGER_ENDPOINTS,
 };
 use crate::plan::{Leftover, LeftoverKind, Step};
 
@@ -94,7 +94,10 @@ pub(crate) async fn take_with(
         }
         Step::AnnotateClaim { pod, patch, .. } => claims::patch(client, group, pod, patch).await?,
         Step::LabelSpare { pod, is_spare, .. } => {
-            label_spare(client, group, pod, *is_spare).await?
+            label(client, group, pod, LABEL_SPARE, is_spare.then_some(true)).await?;
+        }
+        Step::LabelLookups { pod, takes, .. } => {
+            label(client, group, pod, LABEL_LOOKUPS, Some(*takes)).await?;
         }
         Step::DeleteConfig { group, name, uid } => {
             delete::<ConfigMap>(client, group, name, &of_uid(uid)).await?;
@@ -344,14 +347,16 @@ fn is_about_uid(error: &kube::Error) -> bool {
     causes.any(|cause| cause.field == "metadata.uid")
 }
 
-async fn label_spare(
+/// Sets a label of a pod, or removes it.
+async fn label(
     client: &Client,
     group: &GroupId,
     pod: &str,
-    is_spare: bool,
+    name: &str,
+    value: Option<bool>,
 ) -> Result<(), ApplyError> {
     let pods: Api<Pod> = Api::namespaced(client.clone(), &group.namespace);
-    let labels = json!({LABEL_SPARE: is_spare.then_some("true")});
+    let labels = json!({name: value.map(|value| value.to_string())});
     let patch = Patch::Merge(json!({"metadata": {"labels": labels}}));
     let parameters = PatchParams::default();
     too_late_is_done(answered("Pod", pod, pods.patch_metadata(pod, &parameters, &patch)).await)

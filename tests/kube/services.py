@@ -58,18 +58,27 @@ def expect(checks, what, read, expected):
 
 
 def judge_silence(checks, group):
-    """Freezes a leader."""
+    """Freezes a leader, and then a follower."""
 
-    def ready():
-        services = (slices(group, name) for name in ("orders-namesrv", "orders-grpc"))
-        return [len([address for one in found for address in timeline.ready_addresses(one)]) for found in services]
+    def ready(service):
+        return {address for one in slices(group, service) for address in timeline.ready_addresses(one)}
 
-    expect(checks, "name servers are the first group, and gRPC has all brokers", ready, [3, 6])
-    pod = group.await_leader()
-    group.signal(pod, signal.SIGSTOP)
-    expect(checks, "a silent pod leaves both Services", ready, [2, 5])
-    group.signal(pod, signal.SIGCONT)
-    expect(checks, "and returns when it speaks again", ready, [3, 6])
+    def counts():
+        return [len(ready(service)) for service in ("orders-namesrv", "orders-grpc")]
+
+    def only_followers_take_lookups():
+        leader = group.await_leader()
+        followers = {pod["status"]["podIP"] for name, pod in group.pods().items() if name != leader}
+        return ready("orders-namesrv") == followers
+
+    for role, left in (("leader", [2, 5]), ("follower", [1, 5])):
+        expect(checks, "name servers are the followers of the first group", only_followers_take_lookups, True)
+        leader = group.await_leader()
+        pod = leader if role == "leader" else next(name for name in group.pods() if name != leader)
+        group.signal(pod, signal.SIGSTOP)
+        expect(checks, f"a silent {role} is in neither Service", counts, left)
+        group.signal(pod, signal.SIGCONT)
+        expect(checks, "and returns when it speaks again", counts, [2, 6])
     group.await_caught_up()
 
 

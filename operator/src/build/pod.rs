@@ -22,9 +22,9 @@ use super::grpc;
 use crate::names::{
     ANNOTATION_HOSTS, ANNOTATION_LEADER_PORT, ANNOTATION_RESTARTED_AT, CONFIG_FILE, CONFIG_PATH,
     CONFIG_VOLUME, CONTAINER, DATA_PATH, DATA_VOLUME, FOLLOW_FILES, GRPC_PORT, GroupId, HOSTS_PATH,
-    HOSTS_VOLUME, KEEPER_CONTAINER, KEEPER_PATH, KEEPER_SOCKET, KEEPER_VOLUME, LABEL_SPARE,
-    LABEL_ZONE, LIVE_FILE, NODES_PATH, NODES_VOLUME, PORT_HTTP, PORT_LEADER, PORT_NAMESRV,
-    PORT_RAFT, PORT_REMOTING, service_account,
+    HOSTS_VOLUME, KEEPER_CONTAINER, KEEPER_PATH, KEEPER_SOCKET, KEEPER_VOLUME, LABEL_LOOKUPS,
+    LABEL_SPARE, LABEL_ZONE, LIVE_FILE, NODES_PATH, NODES_VOLUME, PORT_HTTP, PORT_LEADER,
+    PORT_NAMESRV, PORT_RAFT, PORT_REMOTING, service_account,
 };
 use crate::validate::ValidCluster;
 
@@ -69,9 +69,13 @@ pub(super) fn template(cluster: &ValidCluster, group: &GroupId, config: String) 
         annotations.insert(ANNOTATION_LEADER_PORT.to_owned(), PORT_LEADER.to_string());
         volumes.push(keeper_volume());
     }
+    let mut labels = group.labels();
+    if cluster.namesrv_group() == Some(group) {
+        labels.insert(LABEL_LOOKUPS.to_owned(), true.to_string());
+    }
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
-            labels: Some(group.labels()),
+            labels: Some(labels),
             annotations: Some(annotations),
             ..ObjectMeta::default()
         }),

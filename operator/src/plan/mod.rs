@@ -21,6 +21,7 @@ mod hibernation;
 mod lifecycle;
 mod listeners;
 mod live;
+mod lookups;
 mod loss;
 mod moving;
 mod notices;
@@ -260,6 +261,7 @@ fn further(
     steps.extend(claims::label(cluster, world));
     steps.extend(claims::look(cluster, world));
     steps.extend(terms::look(cluster, world, groups));
+    steps.extend(lookups::label(cluster, world, groups));
     Further {
         steps,
         progress,

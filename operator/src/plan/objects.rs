@@ -12,7 +12,7 @@ use crate::observe::{SetFacts, World};
 use crate::validate::ValidCluster;
 
 use super::group::Assessment;
-use super::listeners;
+use super::{listeners, lookups};
 
 /// A needed name that belongs to another owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,9 +33,9 @@ pub(super) fn desired(
     let mut objects = vec![Desired::new(&build::service_account(cluster))?];
     if let Some(group) = cluster.namesrv_group() {
         let is_dark = is_dark(cluster, status, world, group);
-        objects.push(Desired::new(&build::namesrv_service(
-            cluster, group, is_dark,
-        ))?);
+        let mut service = build::namesrv_service(cluster, group, is_dark);
+        lookups::narrow(&mut service, cluster, world);
+        objects.push(Desired::new(&service)?);
     }
     for service in build::grpc::services(cluster) {
         objects.push(Desired::new(&service)?);

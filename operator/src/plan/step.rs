@@ -114,6 +114,12 @@ pub enum Step {
         pod: String,
         is_spare: bool,
     },
+    /// Offer the name server of a pod to clients, or stop that. May be repeated.
+    LabelLookups {
+        group: GroupId,
+        pod: String,
+        takes: bool,
+    },
     /// Delete a ConfigMap that no pod uses any more.
     DeleteConfig {
         group: GroupId,
@@ -218,6 +224,7 @@ impl Step {
             | Self::ChangeClaimTemplate { group, .. }
             | Self::AnnotateClaim { group, .. }
             | Self::LabelSpare { group, .. }
+            | Self::LabelLookups { group, .. }
             | Self::DeleteConfig { group, .. }
             | Self::Withdraw { group, .. }
             | Self::ForgetTerm { group, .. }
@@ -269,6 +276,7 @@ impl Step {
             Self::ChangeClaimTemplate { .. } => "change_claim_template",
             Self::AnnotateClaim { .. } => "annotate_claim",
             Self::LabelSpare { .. } => "label_spare",
+            Self::LabelLookups { .. } => "label_lookups",
             Self::DeleteConfig { .. } => "delete_config",
             Self::Withdraw { .. } => "withdraw_addresses",
             Self::ForgetTerm { .. } => "forget_term",

@@ -7,6 +7,7 @@ mod hibernation;
 mod lifecycle;
 mod listeners;
 mod live;
+mod lookups;
 mod loss;
 mod moving;
 mod recovery;

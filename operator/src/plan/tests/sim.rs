@@ -476,6 +476,7 @@ impl Sim {
                 node: None,
                 is_node_unready: false,
                 is_spare: sim.is_spare,
+                takes_lookups: None,
                 node_address: None,
                 files: None,
             };

@@ -111,6 +111,7 @@ fn ready_pod(ordinal: u64) -> PodFacts {
         node: None,
         is_node_unready: false,
         is_spare: false,
+        takes_lookups: None,
         node_address: None,
         files: None,
     }
