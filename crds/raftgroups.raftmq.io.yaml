@@ -43,6 +43,14 @@ spec:
           spec:
             description: A consumer group on every broker name of a RaftCluster. The fields are those of `mqadmin updateSubGroup`; where one is left out, the brokers keep their value.
             properties:
+              attributes:
+                additionalProperties:
+                  maxLength: 127
+                  minLength: 1
+                  type: string
+                description: Attributes, such as `lite.bind.topic`. The brokers keep their values for all others.
+                maxProperties: 16
+                type: object
               clusterRef:
                 description: The RaftCluster whose messages the group consumes.
                 properties:

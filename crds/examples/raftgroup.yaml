@@ -18,4 +18,6 @@ spec:
   # consumeMessageOrderly: true
   # retryQueueNums: 1
   # retryMaxTimes: 16                # then a message goes to the dead letters
+  # attributes:
+  #   lite.bind.topic: chat          # the group consumes the lite topics of this parent
   # deletionPolicy: Delete           # offsets, retries and dead letters go too; Retain keeps them

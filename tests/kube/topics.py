@@ -174,6 +174,12 @@ def created(checks, cluster, events, billing):
     checks.check(has_route(cluster, "events"), "and clients find it")
     found = group_at(address, "billing")
     checks.check(found and found["retryMaxTimes"] == 3, "so is a consumer group", found)
+    bound = {"lite.bind.topic": "chat"}
+    agents = Declared("group", "agents", {"attributes": bound}).make()
+    agents.await_ready()
+    agents.set(retryMaxTimes=5).await_ready()
+    found = group_at(address, "agents")
+    checks.check(found["attributes"] == bound, "a group is bound to a parent topic, also after another change", found)
     smallest = Declared("topic", "smallest").make()
     smallest.await_ready()
     found = topic_at(address, "smallest")

@@ -134,13 +134,23 @@ impl Leader {
         group: &str,
         config: SubscriptionGroupConfig,
     ) -> Result<(), BrokerError> {
+        let has_attributes = !config.attributes.is_empty();
         let request = admin::PutSubscriptionGroupRequest {
             group: group.to_owned(),
             config: Some(config),
         };
         let mut client = self.client.clone();
-        let put = self.answer(client.put_subscription_group(request)).await;
-        put.map(drop)
+        self.answer(client.put_subscription_group(request)).await?;
+        // An older broker ignores the field.
+        if has_attributes
+            && let Some(found) = self.group(group).await?
+            && found.attributes.is_empty()
+        {
+            return Err(BrokerError::TooOld {
+                address: self.address,
+            });
+        }
+        Ok(())
     }
 
     /// Deletes a subscription group with its offsets, retry messages and dead letters.

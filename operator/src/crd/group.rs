@@ -1,12 +1,14 @@
 //! `RaftGroup`: a consumer group of a `RaftCluster`, which RocketMQ also calls a subscription group. As in `RaftTopic`,
 //! fields have RocketMQ's names, and a field that is left out keeps its value at the brokers.
 
+use std::collections::BTreeMap;
+
 use kube::{CustomResource, KubeSchema};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use super::rules;
-use super::{ClusterRef, DeclaredStatus, DeletionPolicy};
+use super::{ClusterRef, DeclaredStatus, DeletionPolicy, TOPIC_NAME_LENGTH_MAX};
 
 /// Longest name of a consumer group. Unit: characters. Source: RocketMQ, whose retry topics contain the name.
 pub const GROUP_NAME_LENGTH_MAX: usize = 120;
@@ -92,9 +94,22 @@ pub struct RaftGroupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_retry_policy: Option<GroupRetryPolicy>,
 
+    /// Attributes, such as `lite.bind.topic`. The brokers keep their values for all others.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "attributes_schema")]
+    pub attributes: BTreeMap<String, String>,
+
     /// What happens to the group, its offsets, retries and dead letters when this resource is deleted.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
+}
+
+fn attributes_schema(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "object",
+        "maxProperties": 16,
+        "additionalProperties": {"type": "string", "minLength": 1, "maxLength": TOPIC_NAME_LENGTH_MAX}
+    })
 }
 
 /// Delays between retries. Set one of the two fields. The policy applies to clients of RocketMQ's gRPC protocol;

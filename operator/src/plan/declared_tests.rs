@@ -161,15 +161,19 @@ fn groups() -> impl Strategy<Value = SubscriptionGroupConfig> {
         exponential: None,
     });
     let flags = option::of(any::<bool>());
-    let parts = (flags, option::of(0..3), option::of(policy));
-    parts.prop_map(|(flag, number, policy)| SubscriptionGroupConfig {
-        consume_enable: flag,
-        consume_broadcast_enable: flag,
-        consume_message_orderly: flag,
-        retry_queue_nums: number,
-        retry_max_times: number,
-        group_retry_policy: policy,
-    })
+    let attributes = btree_map("[ab]", "[xy]", 0..3);
+    let parts = (flags, option::of(0..3), option::of(policy), attributes);
+    parts.prop_map(
+        |(flag, number, policy, attributes)| SubscriptionGroupConfig {
+            consume_enable: flag,
+            consume_broadcast_enable: flag,
+            consume_message_orderly: flag,
+            retry_queue_nums: number,
+            retry_max_times: number,
+            group_retry_policy: policy,
+            attributes,
+        },
+    )
 }
 
 /// Checks that after the changes of a plan every broker name has the specified values, all other values are unchanged,

@@ -1,6 +1,7 @@
 //! Configurations of topics and consumer groups in which any field may be unset, with operations to compare and merge
 //! them. Pure.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use crate::brokers::topics::{SubscriptionGroupConfig, TopicConfig};
@@ -25,19 +26,12 @@ pub trait Settings: Clone + Debug + Default + PartialEq {
 
 impl Settings for TopicConfig {
     fn unlike(&self, present: &Self) -> Self {
-        let attributes = self.attributes.iter();
-        let attributes = attributes.filter(|(key, value)| {
-            let present = present.attributes.get(*key);
-            present != Some(*value)
-        });
         Self {
             read_queue_nums: unlike(&self.read_queue_nums, &present.read_queue_nums),
             write_queue_nums: unlike(&self.write_queue_nums, &present.write_queue_nums),
             perm: unlike(&self.perm, &present.perm),
             order: unlike(&self.order, &present.order),
-            attributes: attributes
-                .map(|(key, value)| (key.clone(), value.clone()))
-                .collect(),
+            attributes: unlike_attributes(&self.attributes, &present.attributes),
         }
     }
 
@@ -81,11 +75,14 @@ impl Settings for SubscriptionGroupConfig {
             retry_queue_nums: unlike(&self.retry_queue_nums, &present.retry_queue_nums),
             retry_max_times: unlike(&self.retry_max_times, &present.retry_max_times),
             group_retry_policy: unlike(&self.group_retry_policy, &present.group_retry_policy),
+            attributes: unlike_attributes(&self.attributes, &present.attributes),
         }
     }
 
     fn or(self, model: Self) -> Self {
         let broadcast = self.consume_broadcast_enable;
+        let mut attributes = model.attributes;
+        attributes.extend(self.attributes);
         Self {
             consume_enable: self.consume_enable.or(model.consume_enable),
             consume_broadcast_enable: broadcast.or(model.consume_broadcast_enable),
@@ -95,6 +92,7 @@ impl Settings for SubscriptionGroupConfig {
             retry_queue_nums: self.retry_queue_nums.or(model.retry_queue_nums),
             retry_max_times: self.retry_max_times.or(model.retry_max_times),
             group_retry_policy: self.group_retry_policy.or(model.group_retry_policy),
+            attributes,
         }
     }
 
@@ -119,7 +117,8 @@ impl Settings for SubscriptionGroupConfig {
             named("retryMaxTimes", &self.retry_max_times),
             named("groupRetryPolicy", &policy),
         ];
-        fields.into_iter().flatten().collect()
+        let attributes = self.attributes.clone();
+        fields.into_iter().flatten().chain(attributes).collect()
     }
 }
 
@@ -127,6 +126,15 @@ fn unlike<T: Clone + PartialEq>(wanted: &Option<T>, present: &Option<T>) -> Opti
     wanted
         .clone()
         .filter(|wanted| Some(wanted) != present.as_ref())
+}
+
+fn unlike_attributes(
+    wanted: &BTreeMap<String, String>,
+    present: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    let mut unlike = wanted.clone();
+    unlike.retain(|key, value| present.get(key) != Some(&*value));
+    unlike
 }
 
 fn named<T: ToString>(name: &str, value: &Option<T>) -> Option<(String, String)> {

@@ -152,6 +152,7 @@ impl Declared for RaftGroup {
             retry_queue_nums: spec.retry_queue_nums,
             retry_max_times: spec.retry_max_times,
             group_retry_policy: spec.group_retry_policy.as_ref().map(retry_policy),
+            attributes: spec.attributes.clone(),
         }
     }
 

@@ -1,6 +1,8 @@
 //! Topics and subscription groups in the admin service. It calls the same service as RocketMQ's requests, so that
 //! both ports accept and refuse the same changes.
 
+use std::collections::BTreeMap;
+
 use raftmq_api::admin;
 use raftmq_auth::{Action, Permission};
 use raftmq_remoting::body::{
@@ -76,6 +78,7 @@ pub(super) async fn get_group(
             retry_queue_nums: Some(config.retry_queue_nums),
             retry_max_times: Some(config.retry_max_times),
             group_retry_policy: Some(to_policy_message(config.group_retry_policy)),
+            attributes: config.attributes,
         }),
     })
 }
@@ -131,15 +134,12 @@ async fn remove_topic(ops: &dyn AdminOps, topic: &str) -> Result<(), super::Admi
 
 /// Applies `change` to `present`. Its attributes are marked as changes, as the service requires.
 fn changed_topic(present: TopicConfig, change: admin::TopicConfig) -> TopicConfig {
-    let attributes = change.attributes.into_iter();
     TopicConfig {
         read_queue_nums: change.read_queue_nums.unwrap_or(present.read_queue_nums),
         write_queue_nums: change.write_queue_nums.unwrap_or(present.write_queue_nums),
         perm: change.perm.unwrap_or(present.perm),
         order: change.order.unwrap_or(present.order),
-        attributes: attributes
-            .map(|(key, value)| (format!("+{key}"), value))
-            .collect(),
+        attributes: as_changes(change.attributes),
         ..present
     }
 }
@@ -160,8 +160,14 @@ fn changed_group(
         retry_queue_nums: change.retry_queue_nums.unwrap_or(present.retry_queue_nums),
         retry_max_times: change.retry_max_times.unwrap_or(present.retry_max_times),
         group_retry_policy: policy.unwrap_or(present.group_retry_policy),
+        attributes: as_changes(change.attributes),
         ..present
     }
+}
+
+fn as_changes(attributes: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let marked = |(key, value)| (format!("+{key}"), value);
+    attributes.into_iter().map(marked).collect()
 }
 
 fn to_policy_message(policy: GroupRetryPolicy) -> admin::GroupRetryPolicy {
@@ -201,8 +207,6 @@ fn from_policy_message(policy: admin::GroupRetryPolicy) -> GroupRetryPolicy {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     #[test]
