@@ -28,6 +28,8 @@ QUEUES = 4
 RATE = 10
 # How long a client may take to start or to resume before the test gives up. Unit: seconds.
 PATIENCE = 150
+# Remoting clients ask for routes at this fixed rate, from their start. Unit: seconds.
+REFRESH = 30
 
 
 def go_program():
@@ -161,6 +163,13 @@ class Fleet:
             if time.time() > since + PATIENCE or not any(None in times for times in found.values()):
                 return found
             time.sleep(1)
+
+    def await_refresh(self, name, offset):
+        """Waits until `offset` seconds after a refresh of the routes of a producer, if the fleet has that client."""
+        for pair in self.pairs:
+            if pair.name == name:
+                started = min(send.begin for send in pair.acks() + pair.failures()) / 1e6 - 1 / RATE
+                time.sleep((started + offset - time.time()) % REFRESH)
 
     def await_working(self):
         found = self.resumed(time.time())

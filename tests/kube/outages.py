@@ -1,5 +1,6 @@
 """Scenarios of nodes.py in which a machine loses its power or its network."""
 
+import itertools
 import json
 import time
 
@@ -15,11 +16,21 @@ NOT_READY_GOAL = 5
 # Messages that begin this soon after a cut may still have passed. Unit: seconds.
 CUTTING = 0.5
 
+# The worst moments for a cut, from a client's refresh of its routes. Just after it, the client is still connected to a
+# name server. Just before it, there is no new leader yet, and Services still lead to the dead node. Unit: seconds.
+WORST_MOMENTS = [(name, offset) for name in ("go", "java48") for offset in (0.3, -0.5, -1.5)]
+
 
 def power_off(scene):
     """the leader's node loses power, and stays off until every client has resumed"""
+    moments = itertools.cycle(WORST_MOMENTS)
+
+    def at_a_worst_moment(machine):
+        scene.fleet.await_refresh(*next(moments))
+        return machine.power_off()
+
     for number in range(1, scene.options.rounds + 1):
-        lose_leader(scene, f"power-off {number}", machines.Machine.power_off)
+        lose_leader(scene, f"power-off {number}", at_a_worst_moment)
 
 
 def partition(scene):

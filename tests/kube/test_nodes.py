@@ -22,7 +22,7 @@ RUNS = {
     "power": ("ipv6", "readme power-off --rounds 10"),
     "grpc": ("ipv4", "delete-pods power-off roll --clients java55 java48 go grpc"),
     "partitions": ("ipv4", "partition api-server lost-node"),
-    "outside": ("ipv4", "power-off --outside"),
+    "outside": ("dual6", "readme power-off --outside"),
 }
 
 

@@ -1,5 +1,6 @@
 """Scenarios of nodes.py in which an administrator moves or restarts brokers."""
 
+import socket
 import time
 
 import machines
@@ -39,10 +40,32 @@ def delete_pods(scene):
             mq.kubectl("delete", "pod", "--all", "--namespace", scene.group.namespace)
             running = [await_seen(f"{name} to run", seen, begin, runs_in_place_of(pod)) for name, pod in old.items()]
         print(f"all pods run {max(running):.1f} s after they were deleted at {time.ctime(begin)}")
-        for name, (sent, _) in scene.fleet.resumed(begin + max(running)).items():
+        since = begin + max(running)
+        seconds = await_that("the gRPC Service", lambda: grpc_connects(scene) and time.time(), pause=0.1) - since
+        scene.checks.speed(seconds <= RESUME_GOAL, f"the gRPC Service connects {seconds:.1f} s after the pods run")
+        resumed = scene.fleet.resumed(since)
+        for pair in scene.fleet.pairs:
+            name, (sent, _) = pair.name, resumed[pair.name]
+            goal = RESUME_GOAL + (grpc_backoff(pair, since) if name == "grpc" else 0)
             if scene.checks.check(sent is not None, f"{name} sends again after all pods were deleted"):
-                scene.checks.speed(sent <= RESUME_GOAL, f"{name} sends {sent:.1f} s after the pods run")
+                scene.checks.speed(sent <= goal, f"{name} sends {sent:.1f} s after the pods run; goal {goal:.0f} s")
         scene.settle()
+
+
+def grpc_connects(scene):
+    spec = scene.client.get(scene.group.core("services", f"{scene.cluster.name}-grpc"))["spec"]
+    try:
+        socket.create_connection((spec["clusterIP"], spec["ports"][0]["port"]), timeout=0.2).close()
+    except OSError:
+        return False
+    return True
+
+
+def grpc_backoff(pair, at):
+    """Returns how long a gRPC channel may not even dial at a moment of an outage. Its pauses start at 1 s, grow by
+    60 %, and vary by 20 %. Unit: seconds. Source: `ExponentialBackoffPolicy` of grpc-java."""
+    outage = at - max(ack.end / 1e6 for ack in pair.acks() if ack.end / 1e6 <= at)
+    return 1.2 * (1 + 0.6 * outage)
 
 
 def runs_in_place_of(old):
