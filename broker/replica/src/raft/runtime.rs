@@ -1,6 +1,6 @@
 //! The async runtime handed to openraft: tokio, with changes to very short sleeps, to the timeout of
-//! votes and to random numbers, which a simulation decides. It also observes tasks that hold the
-//! thread.
+//! votes, to watch channels, and to random numbers, which a simulation decides. It also observes tasks
+//! that hold the thread.
 //!
 //! openraft forwards flush completions after a sleep of 1 µs. A tokio timer rounds that up to its
 //! next tick, about a millisecond, during which every acknowledgement of the node would wait.
@@ -9,6 +9,8 @@
 //!
 //! openraft gives up a vote that does not come within an election timeout, as happens on slow disks
 //! (`election_pace.rs`). The transport has its own limits, so openraft only gets a longer one here.
+
+mod watch;
 
 use std::{
     any::type_name,
@@ -197,7 +199,7 @@ impl AsyncRuntime for RaftRuntime {
         <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = SmallRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Watch = watch::RaftWatch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
