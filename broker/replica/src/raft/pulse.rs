@@ -66,7 +66,7 @@ impl Pulse {
     }
 
     /// Returns whether there was a beat at all.
-    fn has_beaten(&self) -> bool {
+    pub(super) fn has_beaten(&self) -> bool {
         self.beat_ms.load(Ordering::Relaxed) > 0
     }
 }

@@ -194,7 +194,10 @@ pub(super) async fn start_raft(
         .await
         .map_err(io::Error::other)?;
     transport.local.members.set(&membership);
-    runtime.spawn(ticks::hold(raft.clone()));
+    runtime.spawn(ticks::control(
+        raft.clone(),
+        transport.patience.heard.clone(),
+    ));
     Ok(raft)
 }
 

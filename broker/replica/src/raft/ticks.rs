@@ -1,39 +1,100 @@
-//! Stops Raft's clock while its core waits for the disk or for the state machine.
+//! Runs Raft's clock only while an election may be due.
 //!
-//! The clock puts a tick into the queue of the core every 15 ms. The core itself also sends messages there, for
-//! example that a vote is saved, and so does the state machine. Once the queue is full, each of them waits until the
-//! core takes something out of it, and the core waits too: a deadlock. A disk that stalls for a minute is enough.
+//! The clock puts a tick into the queue of the core every 15 ms, which would be most of the work of an idle broker. A
+//! leader needs ticks only for its heartbeats, which are triggered from here instead. A follower needs none while the
+//! lease of its leader lasts: the election timeout comes after that.
+//!
+//! The clock also stops while the core waits for the disk or for the state machine. Both send messages to that queue
+//! too, for example that a vote is saved. Once the queue is full, each of them waits until the core takes something
+//! out of it, and the core waits too: a deadlock. A disk that stalls for a minute is enough.
 
 use std::{pin::pin, time::Duration};
 
-use openraft::Raft;
-use tokio::time::{sleep, timeout};
+use openraft::{
+    Raft, ServerState, async_runtime::watch::WatchReceiver, errors::Fatal,
+    metrics::RaftServerMetrics,
+};
+use tokio::time::timeout;
 
-use super::{machine::RaftMachine, types::TypeConfig};
+use super::{machine::RaftMachine, pulse::Pulse, types::TypeConfig};
 
 /// Silence of the core after which its clock is stopped. That is 5,000 ticks at most.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Pause between two checks that the core answers.
+/// Pause between two checks that the core answers, while the clock runs.
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Stops the clock whenever the core is silent, until Raft stops.
-pub(super) async fn hold(raft: Raft<TypeConfig, RaftMachine>) {
+/// What a node needs time for.
+#[derive(Debug, PartialEq, Eq)]
+enum Need {
+    Heartbeats,
+    NothingFor(Duration),
+    Ticks,
+}
+
+/// Starts and stops the clock until Raft stops. `heard` beats with the heartbeats of another leader.
+pub(super) async fn control(
+    raft: Raft<TypeConfig, RaftMachine>,
+    heard: Pulse,
+) -> Result<(), Fatal<TypeConfig>> {
+    let heartbeat = Duration::from_millis(raft.config().heartbeat_interval);
+    let lease = Duration::from_millis(raft.config().election_timeout_max);
+    let (mut server, mut runs) = (raft.server_metrics(), true);
     loop {
-        let mut answer = pin!(raft.with_raft_state(|_| ()));
-        let in_time = timeout(SILENCE_MAX, answer.as_mut()).await;
-        let answered = if let Ok(answered) = in_time {
-            answered
-        } else {
-            raft.runtime_config().tick(false);
-            let answered = answer.await;
-            raft.runtime_config().tick(true);
-            answered
-        };
-        if answered.is_err() {
-            return;
+        let lease_left = lease
+            .checked_sub(heard.age())
+            .filter(|_| heard.has_beaten());
+        let need = need_of(&server.borrow_and_update(), lease_left);
+        if runs != (need == Need::Ticks) {
+            runs = !runs;
+            raft.runtime_config().tick(runs);
         }
-        sleep(CHECK_PAUSE).await;
+        let pause = match need {
+            Need::Heartbeats => {
+                raft.trigger().heartbeat().await?;
+                // Triggers must not gather in front of a core that waits.
+                raft.with_raft_state(|_| ()).await?;
+                heartbeat
+            }
+            Need::NothingFor(pause) => pause,
+            Need::Ticks => {
+                hold_while_silent(&raft).await?;
+                CHECK_PAUSE
+            }
+        };
+        if let Ok(Err(_)) = timeout(pause, server.changed()).await {
+            return Ok(());
+        }
     }
+}
+
+fn need_of(server: &RaftServerMetrics<TypeConfig>, lease_left: Option<Duration>) -> Need {
+    if server.state == ServerState::Leader {
+        return Need::Heartbeats;
+    }
+    // The only voter stands for election at the next tick, whatever it has heard.
+    let follows = server
+        .current_leader
+        .is_some_and(|leader| leader != server.id)
+        && server
+            .membership_config
+            .voter_ids()
+            .any(|voter| voter != server.id);
+    match lease_left {
+        Some(left) if follows && !left.is_zero() => Need::NothingFor(left),
+        _ => Need::Ticks,
+    }
+}
+
+/// Waits until the core answers, and stops the running clock meanwhile if that takes long.
+async fn hold_while_silent(raft: &Raft<TypeConfig, RaftMachine>) -> Result<(), Fatal<TypeConfig>> {
+    let mut answer = pin!(raft.with_raft_state(|_| ()));
+    if let Ok(answered) = timeout(SILENCE_MAX, answer.as_mut()).await {
+        return answered;
+    }
+    raft.runtime_config().tick(false);
+    let answered = answer.await;
+    raft.runtime_config().tick(true);
+    answered
 }
 
 #[cfg(test)]
@@ -41,12 +102,13 @@ mod tests {
     use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
     use openraft::{
-        Config, LogState, OptionalSend, ServerState, SnapshotPolicy,
+        Config, LogState, OptionalSend, SnapshotPolicy,
         storage::{IOFlushed, RaftLogStorage},
     };
     use raftmq_simulated_disk::disk::SimDisk;
     use raftmq_state::State;
     use raftmq_store::{CommitLog, Disk, LogConfig, index::QueueIndex};
+    use tokio::time::sleep;
 
     use super::*;
     use crate::{
@@ -60,7 +122,7 @@ mod tests {
             machine::{RaftMachineParts, SnapshotTarget},
             peer::Local,
             transport::Transport,
-            types::{Entry, LogId, PeerNode, Vote},
+            types::{Entry, LogId, Membership, PeerNode, StoredMembership, Vote},
         },
     };
 
@@ -166,9 +228,30 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn the_clock_rests_only_while_no_election_can_be_due() {
+        let mut server = start().await.server_metrics().borrow_watched().clone();
+        let left = Duration::from_millis(300);
+        for (leader, voters, lease_left, need) in [
+            (Some(2), 3, Some(left), Need::NothingFor(left)),
+            (Some(2), 3, Some(Duration::ZERO), Need::Ticks),
+            (Some(2), 3, None, Need::Ticks),
+            (Some(2), 1, Some(left), Need::Ticks),
+            (Some(1), 3, Some(left), Need::Ticks),
+            (None, 3, Some(left), Need::Ticks),
+        ] {
+            let members = Membership::new_with_defaults(vec![(1..=voters).collect()], 1..=3);
+            server.membership_config = Arc::new(StoredMembership::new(None, members));
+            server.current_leader = leader;
+            assert_eq!(need_of(&server, lease_left), need, "{leader:?} of {voters}");
+        }
+        server.state = ServerState::Leader;
+        assert_eq!(need_of(&server, Some(left)), Need::Heartbeats);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn raft_goes_on_after_its_disk_has_stood_still_for_minutes() {
         let raft = start().await;
-        tokio::spawn(hold(raft.clone()));
+        tokio::spawn(control(raft.clone(), Pulse::new()));
         let node = PeerNode {
             address: "here:1".into(),
             ..PeerNode::default()
