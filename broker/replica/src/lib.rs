@@ -1,6 +1,7 @@
 //! One replica of the log: consensus over the commit log, the state machine that applies it, its
 //! checkpoints, and the proposer that feeds it. The only crate that depends on openraft.
 
+mod alarm;
 pub mod checkpoint;
 pub mod disk_guard;
 #[doc(hidden)]

@@ -1,298 +1,274 @@
 //! The append stream to a peer: writes requests and reads answers concurrently on one connection.
+//!
+//! It works while openraft waits for the next answer, so an entry passes no other task and starts no timer.
 
-use std::{
-    io,
-    sync::{Mutex, PoisonError},
-    time::Duration,
+use std::{io, pin::Pin, sync::PoisonError, time::Duration};
+
+use futures::{
+    FutureExt, Stream, StreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream, FusedStream, Peekable},
 };
-
-use bytes::BytesMut;
-use futures::{FutureExt, Stream, StreamExt};
 use openraft::{
     errors::RPCError,
     raft::{AppendEntriesRequest, StreamAppendResult},
 };
 use tokio::{
-    sync::{Notify, mpsc},
-    time::{Instant, sleep, sleep_until, timeout_at},
+    sync::{OwnedSemaphorePermit, oneshot},
+    time::{Instant, sleep},
 };
 
 use super::{
-    peer::{PeerConnection, PeerReader, PeerWriter},
-    purge::PurgePoint,
+    peer::PeerConnection,
     transport::{Dialer, Slot, broken, unreachable},
     types::TypeConfig,
-    wire::{self, Channel, Kind},
+    wire::{self, Channel, Kind, Outgoing},
 };
+use crate::alarm::Alarm;
 
-/// Longest wait for the answer to an append before the connection counts as dead. A healthy
+/// Longest wait for a write, and then for its answer, before the connection counts as dead. A healthy
 /// follower answers within a disk sync.
 pub(super) const APPEND_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes of append requests after which no more join a write; a write buffer that grew beyond it is
-/// freed.
-const APPEND_WRITE_BYTES: usize = 512 << 10;
 /// How long a request waits that carries only a commit index: the next entries carry it too. Otherwise each
 /// entry of a busy group would cost two requests.
 pub(super) const COMMIT_PAUSE: Duration = Duration::from_millis(1);
+/// The same while the group is busy: longer than the proposer takes for the next entry.
+pub(super) const BUSY_COMMIT_PAUSE: Duration = Duration::from_millis(5);
+/// A group is busy once entries have followed a commit within [`BUSY_COMMIT_PAUSE`] this often in a row.
+pub(super) const BUSY_STREAK: u32 = 16;
 /// How long a heartbeat goes on after openraft has given it up. Each has a connection, and a follower accepts only a
 /// limited number. A new connection and the answer take a few round trips.
 pub(super) const LATE_HEARTBEAT_MAX: Duration = Duration::from_secs(2);
 
-pub(super) type ResponseSender =
-    mpsc::Sender<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type Request = AppendEntriesRequest<TypeConfig>;
+type Answers = BoxStream<'static, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
-/// Moves requests and responses of one append stream until either side ends. The connection returns
-/// to `slot` only when every request was answered; otherwise stray answers would follow.
+/// Sends `requests` and yields their answers, until either side ends. The connection returns to `slot` only when
+/// every request was answered; otherwise stray answers would follow.
+pub(super) fn answers<S>(dialer: Dialer, channel: Channel, requests: S, slot: Slot) -> Answers
+where
+    S: Stream<Item = Request> + Send + 'static,
+{
+    let mut requests = requests.boxed().peekable();
+    let open = async move {
+        // Waits for the first request before it connects: openraft sleeps in this stream when it backs
+        // off from a peer that does not answer. Dialing first would skip the pause.
+        if Pin::new(&mut requests).peek().await.is_none() {
+            return stream::empty().boxed();
+        }
+        let connection = match dialer.take(&slot) {
+            Some(connection) => connection,
+            None => match dialer.connect(channel).boxed().await {
+                Ok(connection) => connection,
+                Err(error) => return stream::iter([Err(unreachable(&error))]).boxed(),
+            },
+        };
+        Exchange::new(dialer, channel, connection, requests).into_answers(slot)
+    };
+    open.flatten_stream().boxed()
+}
+
+/// Moves a heartbeat to a task of its own, which holds `turn`.
 ///
 /// openraft gives up a heartbeat after its interval. It goes on for a while all the same: otherwise each would
 /// begin with a new connection, and none would complete where peers are far away.
-pub(super) async fn pump<S>(
-    dialer: Dialer,
-    channel: Channel,
-    input: S,
-    responses: ResponseSender,
-    slot: Slot,
-) where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-{
-    let given_up = async {
-        responses.closed().await;
-        if channel == Channel::Heartbeat {
+pub(super) fn detached(answers: Answers, turn: Option<OwnedSemaphorePermit>) -> Answers {
+    let (mut sender, receiver) = oneshot::channel();
+    tokio::spawn(async move {
+        let given_up = async {
+            sender.closed().await;
             sleep(LATE_HEARTBEAT_MAX).await;
-        }
-    };
-    let result = tokio::select! {
-        biased;
-        () = given_up => return,
-        result = run_stream(&dialer, channel, input, &responses, &slot) => result,
-    };
-    if let Err(error) = result {
-        // openraft may have dropped the stream meanwhile; then the error is not needed.
-        let _ = responses.send(Err(error)).await;
-    }
-}
-
-async fn run_stream<S>(
-    dialer: &Dialer,
-    channel: Channel,
-    input: S,
-    responses: &ResponseSender,
-    slot: &Slot,
-) -> Result<(), RPCError<TypeConfig>>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-{
-    // Waits for the first request before it connects: openraft sleeps in this stream when it backs
-    // off from a peer that does not answer. Dialing first would skip the pause.
-    let mut input = Box::pin(input.peekable());
-    if input.as_mut().peek().await.is_none() {
-        return Ok(());
-    }
-    let PeerConnection {
-        mut reader,
-        mut writer,
-        incarnation,
-    } = match dialer.take(slot) {
-        Some(connection) => connection,
-        None => dialer
-            .connect(channel)
-            .await
-            .map_err(|error| unreachable(&error))?,
-    };
-    let purge_point = dialer.purge_point();
-    let retired = writer.retirement.clone().due();
-    let reusable = tokio::select! {
-        biased;
-        reusable = exchange(&mut reader, &mut writer, input, responses, purge_point) => reusable,
-        // Unlike a heartbeat, this stream does not end by itself. Raft sends what is unanswered again.
-        () = retired, if channel == Channel::Append => Err(io::Error::other("the connection is replaced")),
-    };
-    let reusable = reusable.map_err(|error| broken(&error))?;
-    if reusable {
-        let connection = PeerConnection {
-            reader,
-            writer,
-            incarnation,
         };
-        *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(connection);
-    }
-    Ok(())
-}
-
-/// Returns whether the connection can be used again. Writes requests and reads answers concurrently:
-/// if answers were left unread during a write, both ends could wait for each other.
-async fn exchange<S>(
-    reader: &mut PeerReader,
-    writer: &mut PeerWriter,
-    input: S,
-    responses: &ResponseSender,
-    purge_point: &PurgePoint,
-) -> Result<bool, io::Error>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-{
-    let under_way = UnderWay::default();
-    tokio::select! {
-        biased;
-        reusable = read_answers(reader, responses, &under_way) => reusable,
-        // When all requests are written, answers are still outstanding.
-        Err(error) = write_requests(writer, input, &under_way, purge_point) => Err(error),
-    }
-}
-
-async fn write_requests<S>(
-    writer: &mut PeerWriter,
-    input: S,
-    under_way: &UnderWay,
-    purge_point: &PurgePoint,
-) -> Result<(), io::Error>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-{
-    // Fused: the look-ahead below may reach the end before the outer loop does.
-    let mut input = input.fuse();
-    let mut frames = BytesMut::new();
-    while let Some(request) = input.next().await {
-        let request = with_entries(request, &mut input).await;
-        let mut count = 1;
-        purge_point.check(&request)?;
-        wire::put_append(&mut frames, &request)?;
-        drop(request);
-        // Requests that are ready together leave in one write.
-        while frames.len() < APPEND_WRITE_BYTES
-            && let Some(Some(request)) = input.next().now_or_never()
-        {
-            purge_point.check(&request)?;
-            wire::put_append(&mut frames, &request)?;
-            count += 1;
-        }
-        under_way.begin(count);
-        writer.send(&frames).await?;
-        under_way.written();
-        if frames.capacity() > APPEND_WRITE_BYTES {
-            frames = BytesMut::new();
-        }
-        frames.clear();
-    }
-    under_way.end();
-    Ok(())
-}
-
-/// Returns the request, or a later one in its place if it has no entries. Later requests carry the same commit index
-/// or a higher one, and openraft takes the answer to one as the answer to all before it.
-async fn with_entries<S>(
-    mut request: AppendEntriesRequest<TypeConfig>,
-    input: &mut S,
-) -> AppendEntriesRequest<TypeConfig>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-{
-    let end = Instant::now() + COMMIT_PAUSE;
-    while request.entries.is_empty()
-        && let Ok(Some(next)) = timeout_at(end, input.next()).await
-    {
-        request = next;
-    }
-    request
-}
-
-async fn read_answers(
-    reader: &mut PeerReader,
-    responses: &ResponseSender,
-    under_way: &UnderWay,
-) -> Result<bool, io::Error> {
-    loop {
-        let Progress {
-            waiting,
-            since,
-            ended,
-            ..
-        } = under_way.look();
-        if ended && waiting == 0 {
-            return Ok(true);
-        }
-        tokio::select! {
+        let answers = tokio::select! {
             biased;
-            frame = reader.expect(Kind::AppendResult), if waiting > 0 => {
-                let result = wire::decode_append_result(frame?)?;
-                under_way.answered();
-                let failed = result.is_err();
-                // The receiver may be gone; then the result is not needed.
-                let _ = responses.send(Ok(result)).await;
-                if failed {
-                    return Ok(false);
+            answers = answers.collect::<Vec<_>>() => answers,
+            () = given_up => return,
+        };
+        drop(turn);
+        // Nobody needs a late answer.
+        let _ = sender.send(answers);
+    });
+    let answers = receiver.map(|answers| stream::iter(answers.unwrap_or_default()));
+    answers.flatten_stream().boxed()
+}
+
+/// A connection with the requests that are under way on it.
+struct Exchange {
+    dialer: Dialer,
+    connection: PeerConnection,
+    /// Resolves when the connection is to be replaced.
+    retired: BoxFuture<'static, ()>,
+    requests: Requests,
+    frames: Outgoing,
+    /// Requests without an answer, including one that is being written.
+    unanswered: usize,
+    is_writing: bool,
+    /// When the next answer is overdue. Later writes do not change it: otherwise a peer that was cut off would
+    /// never time out while there is something to write.
+    deadline: Option<Instant>,
+    overdue: Alarm,
+}
+
+impl Exchange {
+    fn new(
+        dialer: Dialer,
+        channel: Channel,
+        connection: PeerConnection,
+        input: Input,
+    ) -> Box<Self> {
+        // Unlike a heartbeat, the stream of entries does not end by itself. Raft sends what is unanswered again.
+        let retired = match channel {
+            Channel::Append => connection.writer.retirement.clone().due().boxed(),
+            _ => std::future::pending().boxed(),
+        };
+        Box::new(Self {
+            dialer,
+            connection,
+            retired,
+            requests: Requests::new(input),
+            frames: Outgoing::default(),
+            unanswered: 0,
+            is_writing: false,
+            deadline: None,
+            overdue: Alarm::default(),
+        })
+    }
+
+    fn into_answers(self: Box<Self>, slot: Slot) -> Answers {
+        let answers = stream::unfold(Some((self, slot)), |state| async move {
+            let (mut exchange, slot) = state?;
+            match exchange.next_answer().await {
+                Ok(Some(answer)) => {
+                    let state = answer.is_ok().then_some((exchange, slot));
+                    Some((Ok(answer), state))
+                }
+                Ok(None) => {
+                    *slot.lock().unwrap_or_else(PoisonError::into_inner) =
+                        Some(exchange.connection);
+                    None
+                }
+                Err(error) => Some((Err(broken(&error)), None)),
+            }
+        });
+        answers.boxed()
+    }
+
+    /// Writes requests until an answer arrives; `None` when all are answered. If answers were left unread during a
+    /// write, both ends could wait for each other.
+    async fn next_answer(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, io::Error> {
+        loop {
+            let (is_writing, has_ended) = (self.is_writing, self.requests.have_ended());
+            if !is_writing && self.unanswered == 0 {
+                if has_ended {
+                    return Ok(None);
+                }
+                self.deadline = None;
+            }
+            tokio::select! {
+                biased;
+                written = self.connection.writer.drain(&mut self.frames), if is_writing => {
+                    written?;
+                    self.is_writing = false;
+                    if self.unanswered == 1 {
+                        self.restart_deadline();
+                    }
+                }
+                frame = self.connection.reader.expect(Kind::AppendResult), if self.unanswered > 0 => {
+                    self.unanswered -= 1;
+                    self.restart_deadline();
+                    return wire::decode_append_result(frame?).map(Some);
+                }
+                () = &mut self.retired => return Err(io::Error::other("the connection is replaced")),
+                () = self.overdue.at(self.deadline) => return Err(io::ErrorKind::TimedOut.into()),
+                request = self.requests.next(), if !is_writing && !has_ended => {
+                    if let Some(request) = request {
+                        self.begin_write(&request)?;
+                    }
                 }
             }
-            () = under_way.changed.notified() => {}
-            () = no_answer(since) => return Err(io::ErrorKind::TimedOut.into()),
         }
     }
-}
 
-/// Resolves when an answer expected since `since` is overdue.
-async fn no_answer(since: Option<Instant>) {
-    match since {
-        Some(since) => sleep_until(since + APPEND_ANSWER_TIMEOUT).await,
-        None => std::future::pending().await,
+    /// One request at a time is enough: openraft puts all entries that are ready into it.
+    fn begin_write(&mut self, request: &Request) -> Result<(), io::Error> {
+        self.dialer.purge_point().check(request)?;
+        wire::put_append(&mut self.frames, request)?;
+        self.is_writing = true;
+        self.unanswered += 1;
+        if self.unanswered == 1 {
+            self.restart_deadline();
+        }
+        Ok(())
+    }
+
+    fn restart_deadline(&mut self) {
+        self.deadline = Some(Instant::now() + APPEND_ANSWER_TIMEOUT);
     }
 }
 
-/// The unanswered requests of an append stream.
-#[derive(Debug, Default)]
-struct UnderWay {
-    progress: Mutex<Progress>,
-    changed: Notify,
+type Input = Peekable<BoxStream<'static, Request>>;
+
+/// openraft's requests, without those that have no entries and are soon followed by another. Later requests carry the
+/// same commit index or a higher one, and openraft takes the answer to one as the answer to all before it.
+struct Requests {
+    input: Input,
+    /// A request without entries, and when it leaves.
+    held: Option<(Request, Instant)>,
+    due: Alarm,
+    /// When the first such request came after the last entries.
+    committed_at: Option<Instant>,
+    /// See [`BUSY_STREAK`].
+    streak: u32,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Progress {
-    waiting: usize,
-    /// How many of the waiting ones are still being written.
-    unwritten: usize,
-    /// When the wait for the next answer began. Later writes do not change it: otherwise a peer that
-    /// was cut off would never time out while there is something to write.
-    since: Option<Instant>,
-    /// Whether all requests are written.
-    ended: bool,
-}
-
-impl UnderWay {
-    fn look(&self) -> Progress {
-        *self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+impl Requests {
+    fn new(input: Input) -> Self {
+        Self {
+            input,
+            held: None,
+            due: Alarm::default(),
+            committed_at: None,
+            streak: 0,
+        }
     }
 
-    fn change(&self, change: impl FnOnce(&mut Progress)) {
-        change(&mut self.progress.lock().unwrap_or_else(PoisonError::into_inner));
+    fn have_ended(&self) -> bool {
+        self.input.is_terminated()
     }
 
-    /// Called before a write, since answers may arrive during it.
-    fn begin(&self, count: usize) {
-        self.change(|progress| {
-            progress.waiting += count;
-            progress.unwritten = count;
-        });
-        self.changed.notify_one();
-    }
-
-    fn written(&self) {
-        self.change(|progress| {
-            progress.unwritten = 0;
-            if progress.waiting > 0 {
-                progress.since.get_or_insert_with(Instant::now);
+    /// This method is cancel safe.
+    async fn next(&mut self) -> Option<Request> {
+        loop {
+            let due = self.held.as_ref().map(|(_, due)| *due);
+            let request = tokio::select! {
+                biased;
+                request = self.input.next() => request,
+                () = self.due.at(due) => None,
+            };
+            let held = self.held.take();
+            let Some(request) = request else {
+                return held.map(|(request, _)| request);
+            };
+            if !request.entries.is_empty() {
+                match self
+                    .committed_at
+                    .take()
+                    .map(|at| at.elapsed() < BUSY_COMMIT_PAUSE)
+                {
+                    Some(true) => self.streak = BUSY_STREAK.min(self.streak + 1),
+                    Some(false) => self.streak = 0,
+                    None => {}
+                }
+                return Some(request);
             }
-        });
-        self.changed.notify_one();
-    }
-
-    fn answered(&self) {
-        self.change(|progress| {
-            progress.waiting -= 1;
-            progress.since = (progress.waiting > progress.unwritten).then(Instant::now);
-        });
-    }
-
-    fn end(&self) {
-        self.change(|progress| progress.ended = true);
-        self.changed.notify_one();
+            let now = Instant::now();
+            self.committed_at.get_or_insert(now);
+            let pause = if self.streak < BUSY_STREAK {
+                COMMIT_PAUSE
+            } else {
+                BUSY_COMMIT_PAUSE
+            };
+            self.held = Some((request, due.unwrap_or(now + pause)));
+        }
     }
 }

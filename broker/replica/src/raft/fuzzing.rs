@@ -41,7 +41,9 @@ pub fn raft_frame(bytes: &[u8]) -> Option<Vec<u8>> {
     let (kind, body) = wire::take_frame(&mut BytesMut::from(bytes)).ok()??;
     let mut out = BytesMut::new();
     match kind {
-        Kind::Append => wire::put_append(&mut out, &wire::decode_append(body).ok()?).ok()?,
+        Kind::Append => {
+            out.extend_from_slice(&wire::encode_append(&wire::decode_append(body).ok()?).ok()?)
+        }
         Kind::AppendResult => {
             wire::put_append_result(&mut out, &wire::decode_append_result(body).ok()?);
         }
@@ -155,9 +157,7 @@ pub fn raft_frame_examples() -> Vec<Vec<u8>> {
         frames.push(out.split().freeze());
     }
     // If this frame could not be encoded, the test that counts the kinds would fail.
-    if wire::put_append(&mut out, &append_example(vote, id)).is_ok() {
-        frames.push(out.split().freeze());
-    }
+    frames.extend(wire::encode_append(&append_example(vote, id)).ok());
     let command = RemotingCommand::request(RequestCode::SEND_MESSAGE_V2.0).with_ext("b", "topic");
     let mut inner = BytesMut::new();
     frame::encode(&command, &mut inner);

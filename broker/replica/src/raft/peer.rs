@@ -9,7 +9,7 @@ mod refusal;
 
 use std::{io, sync::Arc, time::Duration};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use raftmq_state::level::LEVEL_MAX;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf},
@@ -48,6 +48,8 @@ const READ_BYTES_MIN: usize = 4 << 10;
 /// Maximum growth of the read buffer ahead of the received bytes, whatever length a frame
 /// announces. The usual append request (1 MiB of entries) still gets its space at once.
 const READ_AHEAD_BYTES_MAX: usize = (1 << 20) + (64 << 10);
+/// How many append frames like the last ones a new block of the read buffer has room for.
+const BLOCK_FRAMES: usize = 4;
 
 /// Identity of this node, as sent in every hello.
 #[derive(Clone, Debug)]
@@ -117,6 +119,8 @@ impl Local {
 pub(crate) struct PeerReader {
     half: ReadHalf<Stream>,
     buffer: BytesMut,
+    /// Likely size of the next append frame. It gets its room beforehand: a frame that outgrows its block is copied.
+    expected: usize,
     /// When the wait for the rest of the frame in `buffer` began.
     begun: Option<Instant>,
     /// Whether the hello is complete. Until then, only a hello or its answer is read.
@@ -168,6 +172,10 @@ impl PeerReader {
                 wire::check_introduction(&self.buffer)?;
             }
             if let Some(frame) = wire::take_frame(&mut self.buffer)? {
+                if let (Kind::Append, body) = &frame {
+                    let expected = (body.len() * 9 / 8).max(self.expected * 7 / 8);
+                    self.expected = expected.min(READ_AHEAD_BYTES_MAX / BLOCK_FRAMES);
+                }
                 self.begun = None;
                 self.count()?;
                 return Ok(Some(frame));
@@ -210,10 +218,13 @@ impl PeerReader {
     /// Makes room for the next read. Allocates a new block only when the current one is nearly used
     /// up: payloads in the log's tail keep their block alive.
     fn make_room(&mut self) {
-        let ahead = wire::missing_bytes(&self.buffer).min(READ_AHEAD_BYTES_MAX);
-        if self.buffer.capacity() - self.buffer.len() < ahead.max(READ_BYTES_MIN) {
+        let ahead = match wire::missing_bytes(&self.buffer) {
+            0 => self.expected.max(READ_BYTES_MIN),
+            missing => missing.min(READ_AHEAD_BYTES_MAX),
+        };
+        if self.buffer.capacity() - self.buffer.len() < ahead {
             let usual = if self.introduced {
-                READ_BYTES
+                READ_BYTES.max(BLOCK_FRAMES * self.expected)
             } else {
                 READ_BYTES_MIN
             };
@@ -232,6 +243,28 @@ impl PeerReader {
 }
 
 impl PeerWriter {
+    /// Writes what is left of `frames`. There is no timeout; the caller sets one. When this future was dropped before
+    /// its end, the only way to go on is another call with the same `frames`.
+    pub(super) async fn drain(&mut self, frames: &mut impl Buf) -> Result<(), io::Error> {
+        self.is_cut = true;
+        while frames.has_remaining() {
+            // The system call that gathers is the slower one.
+            let written = if frames.chunk().len() < frames.remaining() {
+                self.half.write_buf(frames).await?
+            } else {
+                let written = self.half.write(frames.chunk()).await?;
+                frames.advance(written);
+                written
+            };
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+        }
+        self.half.flush().await?;
+        self.is_cut = false;
+        Ok(())
+    }
+
     /// Writes whole frames, within [`WRITE_TIMEOUT`].
     pub(crate) async fn send(&mut self, frames: &[u8]) -> Result<(), io::Error> {
         self.send_within(WRITE_TIMEOUT, frames).await
@@ -242,22 +275,15 @@ impl PeerWriter {
     pub(crate) async fn send_within(
         &mut self,
         limit: Duration,
-        frames: &[u8],
+        mut frames: &[u8],
     ) -> Result<(), io::Error> {
         if self.is_cut {
             let reason = "an earlier frame to this peer was cut off";
             return Err(io::Error::new(io::ErrorKind::BrokenPipe, reason));
         }
-        self.is_cut = true;
-        let write = async {
-            self.half.write_all(frames).await?;
-            self.half.flush().await
-        };
-        timeout(limit, write)
+        timeout(limit, self.drain(&mut frames))
             .await
-            .map_err(|_| timed_out("the peer does not read what is sent"))??;
-        self.is_cut = false;
-        Ok(())
+            .map_err(|_| timed_out("the peer does not read what is sent"))?
     }
 }
 
@@ -268,6 +294,7 @@ impl PeerConnection {
             reader: PeerReader {
                 half: read,
                 buffer: BytesMut::new(),
+                expected: 0,
                 begun: None,
                 introduced: false,
                 held: None,

@@ -26,13 +26,12 @@ use openraft::{
     },
 };
 use tokio::{
-    sync::{Semaphore, mpsc},
+    sync::Semaphore,
     time::{Instant, sleep, timeout},
 };
 
 use super::{
-    append_stream::pump,
-    candidate,
+    append_stream, candidate,
     election_pace::VOTE_MAX,
     handshakes::{HEARTBEATS_MAX, Spares},
     machine::SnapshotData,
@@ -44,8 +43,6 @@ use super::{
 };
 use crate::{host::simulated, net::Net};
 
-/// Maximum number of responses that wait for openraft.
-const RESPONSES_MAX: usize = 128;
 /// Pause before a peer that did not answer is tried again. Short: a restarted follower should be
 /// back in the quorum at once, and a refused connect on a LAN costs next to nothing.
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -114,9 +111,9 @@ impl Transport {
         let is_limited = channel == Channel::Heartbeat && self.spares.is_some();
         PeerClient {
             dialer: Dialer {
-                transport: self.clone(),
+                transport: Arc::new(self.clone()),
                 target,
-                address: node.address.clone(),
+                address: node.address.as_str().into(),
             },
             channel,
             stream: Slot::default(),
@@ -165,9 +162,9 @@ pub(super) fn broken(error: &io::Error) -> RPCError<TypeConfig> {
 /// Opens connections to one peer.
 #[derive(Clone, Debug)]
 pub(super) struct Dialer {
-    transport: Transport,
+    transport: Arc<Transport>,
     target: u64,
-    address: String,
+    address: Arc<str>,
 }
 
 impl Dialer {
@@ -180,7 +177,7 @@ impl Dialer {
     }
 
     pub(super) fn peer(&self) -> (u64, String) {
-        (self.target, self.address.clone())
+        (self.target, self.address.to_string())
     }
 
     pub(super) fn purge_point(&self) -> &PurgePoint {
@@ -188,7 +185,7 @@ impl Dialer {
     }
 
     pub(super) async fn connect(&self, channel: Channel) -> Result<PeerConnection, io::Error> {
-        let Transport { net, local, .. } = &self.transport;
+        let Transport { net, local, .. } = &*self.transport;
         let connected = peer::connect(net, local, self.target, &self.address, channel).await;
         match &connected {
             Ok(_) => local.reach.reached(self.target),
@@ -276,8 +273,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut responses = self.stream_append(stream::iter([request]), option).await?;
-        match responses.next().await {
+        let responses = self.stream_append(stream::iter([request]), option).await?;
+        match responses.collect::<Vec<_>>().await.pop() {
             Some(result) => result.map(AppendEntriesResponse::from),
             None => Err(broken(&io::ErrorKind::UnexpectedEof.into())),
         }
@@ -302,19 +299,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 Some(turns) => turns.acquire_owned().await.ok(),
                 None => None,
             };
-            let (sender, receiver) = mpsc::channel(RESPONSES_MAX);
-            let work = pump(
-                self.dialer.clone(),
-                self.channel,
-                input,
-                sender,
-                Arc::clone(&self.stream),
-            );
-            tokio::spawn(work.map(move |()| drop(turn)));
-            let responses = stream::unfold(receiver, |mut receiver| async move {
-                receiver.recv().await.map(|item| (item, receiver))
-            });
-            Ok(responses.boxed())
+            let (dialer, slot) = (self.dialer.clone(), Arc::clone(&self.stream));
+            let answers = append_stream::answers(dialer, self.channel, input, slot);
+            Ok(match self.channel {
+                Channel::Heartbeat => append_stream::detached(answers, turn),
+                _ => answers,
+            })
         }
         .boxed()
     }

@@ -3,7 +3,9 @@
 use bytes::BytesMut;
 
 use super::{
-    super::append_stream::{APPEND_ANSWER_TIMEOUT, COMMIT_PAUSE, LATE_HEARTBEAT_MAX},
+    super::append_stream::{
+        APPEND_ANSWER_TIMEOUT, BUSY_COMMIT_PAUSE, BUSY_STREAK, COMMIT_PAUSE, LATE_HEARTBEAT_MAX,
+    },
     super::handshakes::SPARE_MAX,
     *,
 };
@@ -121,6 +123,26 @@ async fn what_is_committed_is_told_with_the_next_entries_or_alone_after_a_moment
     let answer = answers.await.unwrap().next().await.unwrap();
     assert_eq!(answer.unwrap().unwrap().map(|id| id.index()), Some(8));
     assert!((COMMIT_PAUSE..10 * COMMIT_PAUSE).contains(&begin.elapsed()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_group_sends_one_request_for_each_entry() {
+    let net = MemoryNet::default();
+    follow(&net, Duration::ZERO).await;
+    let mut client = client(&net);
+    for (pause, commits) in [(3 * COMMIT_PAUSE, BUSY_STREAK), (2 * BUSY_COMMIT_PAUSE, 99)] {
+        let rounds = stream::iter(0..100).then(move |index| async move {
+            sleep(pause).await;
+            stream::iter([request(index, 10), committed(index)])
+        });
+        let option = RPCOption::new(Duration::from_secs(1));
+        let answers = client.stream_append(Box::pin(rounds.flatten()), option);
+        // The last commit is told in any case.
+        assert_eq!(
+            answers.await.unwrap().count().await,
+            100 + commits as usize + 1
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

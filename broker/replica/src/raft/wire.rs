@@ -9,9 +9,10 @@
 //! The first frame of a connection is a hello (JSON) that names cluster, group, node and channel;
 //! the acceptor answers with a hello result, and closes the connection when they do not match.
 
+mod outgoing;
 mod requests;
 
-use std::io;
+use std::{borrow::Cow, io};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::{
@@ -22,6 +23,7 @@ use openraft::{
 use raftmq_remoting::limits::FRAME_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::outgoing::Outgoing;
 pub(crate) use self::requests::{
     decode_snapshot_begin, decode_transfer, decode_vote, decode_vote_only, decode_vote_result,
     encode_snapshot_begin, encode_transfer, encode_vote, encode_vote_only, encode_vote_result,
@@ -312,18 +314,31 @@ const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-fn put_entry(out: &mut BytesMut, entry: &Entry) -> Result<(), io::Error> {
+/// Size of an append frame without its length field and entries: kind, vote, two log ids, count.
+const APPEND_HEAD_BYTES: usize = 1 + 3 * 17 + 4;
+/// Size of an entry without its payload: term, index, kind, count, length.
+const ENTRY_HEAD_BYTES: usize = 8 + 8 + 1 + 4 + 4;
+
+/// Returns the kind of an entry, its number of commands, and its payload.
+fn content(entry: &Entry) -> Result<(u8, u32, Cow<'_, Bytes>), io::Error> {
+    Ok(match &entry.payload {
+        EntryPayload::Blank => (BLANK, 0, Cow::Owned(Bytes::new())),
+        EntryPayload::Normal(batch) => (NORMAL, batch.count, Cow::Borrowed(&batch.payload)),
+        EntryPayload::Membership(members) => {
+            (MEMBERSHIP, 1, Cow::Owned(encode_membership(members)?))
+        }
+    })
+}
+
+fn put_entry(frames: &mut Outgoing, entry: &Entry) -> Result<(), io::Error> {
+    let (kind, count, payload) = content(entry)?;
+    let out = &mut frames.end;
     out.put_u64_le(entry.log_id.committed_leader_id().term);
     out.put_u64_le(entry.log_id.index());
-    let (kind, count, payload) = match &entry.payload {
-        EntryPayload::Blank => (BLANK, 0, Bytes::new()),
-        EntryPayload::Normal(batch) => (NORMAL, batch.count, batch.payload.clone()),
-        EntryPayload::Membership(membership) => (MEMBERSHIP, 1, encode_membership(membership)?),
-    };
     out.put_u8(kind);
     out.put_u32_le(count);
     out.put_u32_le(u32::try_from(payload.len()).map_err(io::Error::other)?);
-    out.extend_from_slice(&payload);
+    frames.put_payload(&payload);
     Ok(())
 }
 
@@ -355,30 +370,32 @@ fn get_entry(body: &mut Bytes) -> Option<Entry> {
 
 /// Appends the frame of an append request or heartbeat.
 pub(crate) fn put_append(
-    out: &mut BytesMut,
+    frames: &mut Outgoing,
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> Result<(), io::Error> {
-    let payload: usize = request
-        .entries
-        .iter()
-        .map(|entry| match &entry.payload {
-            EntryPayload::Normal(batch) => 32 + batch.payload.len(),
-            EntryPayload::Blank | EntryPayload::Membership(_) => 512,
-        })
-        .sum();
-    out.reserve(128 + payload);
-    let mut result = Ok(());
-    put_frame(out, Kind::Append, |out| {
-        put_vote(out, &request.vote);
-        put_log_id(out, request.prev_log_id.as_ref());
-        put_log_id(out, request.leader_commit.as_ref());
-        out.put_u32_le(u32::try_from(request.entries.len()).unwrap_or(u32::MAX));
-        result = request
-            .entries
-            .iter()
-            .try_for_each(|entry| put_entry(out, entry));
-    });
-    result
+    let mut length = APPEND_HEAD_BYTES;
+    for entry in &request.entries {
+        length += ENTRY_HEAD_BYTES + content(entry)?.2.len();
+    }
+    let out = &mut frames.end;
+    out.reserve(4 + APPEND_HEAD_BYTES);
+    out.put_u32(u32::try_from(length).map_err(io::Error::other)?);
+    out.put_u8(Kind::Append as u8);
+    put_vote(out, &request.vote);
+    put_log_id(out, request.prev_log_id.as_ref());
+    put_log_id(out, request.leader_commit.as_ref());
+    out.put_u32_le(u32::try_from(request.entries.len()).unwrap_or(u32::MAX));
+    let mut entries = request.entries.iter();
+    entries.try_for_each(|entry| put_entry(frames, entry))
+}
+
+/// Encodes the frame of an append request in one piece.
+pub(crate) fn encode_append(
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> Result<Bytes, io::Error> {
+    let mut frame = Outgoing::default();
+    put_append(&mut frame, request)?;
+    Ok(frame.copy_to_bytes(frame.remaining()))
 }
 
 /// Decodes an append request from the body of its frame; payloads are slices of `body`.

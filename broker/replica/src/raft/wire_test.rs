@@ -42,8 +42,7 @@ fn an_append_request_survives_the_wire() {
             },
         ],
     };
-    let mut frame = BytesMut::new();
-    put_append(&mut frame, &request).unwrap();
+    let frame = encode_append(&request).unwrap();
     let body = body_of(&frame, Kind::Append);
     let decoded = decode_append(body.clone()).unwrap();
     assert_eq!(decoded.entries, request.entries);

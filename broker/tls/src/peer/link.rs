@@ -139,6 +139,20 @@ impl AsyncWrite for LinkStream {
         self.0.poll(|stream| stream.poll_write(context, bytes))
     }
 
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.0.writer.register(context.waker());
+        self.0
+            .poll(|stream| stream.poll_write_vectored(context, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.writer.register(context.waker());
         self.0.poll(|stream| stream.poll_flush(context))
