@@ -1,0 +1,349 @@
+//! The commands that wait for an entry, and the entries that wait for their outcome. Times are arguments.
+
+use std::{collections::VecDeque, mem, time::Duration};
+
+use raftmq_state::{EncodedCommand, PAYLOAD_HEADER_BYTES};
+use raftmq_store::PAYLOAD_BYTES_MAX;
+use tokio::time::Instant;
+
+use super::{
+    Done, ENTRY_BYTES, SubmitError,
+    linger::{COMMANDS_LARGE, Linger},
+};
+
+/// Maximum number of commands in one entry; bounds how long one apply holds the state lock.
+const ENTRY_COMMANDS_MAX: usize = 4096;
+/// Number of entries in flight from which only full ones may follow.
+const IN_FLIGHT_MAX: usize = 4;
+/// The same for full entries. Where a sync takes milliseconds, it must cover megabytes to use the disk's bandwidth.
+const FULL_IN_FLIGHT_MAX: usize = 16;
+/// Maximum size of all commands without an outcome. Beyond it, clients are told that the broker is busy. A single
+/// command may be this large, and an entry that the log rejects would end Raft.
+const BYTES_MAX: usize = PAYLOAD_BYTES_MAX - PAYLOAD_HEADER_BYTES;
+/// How long a command may wait for its outcome. RocketMQ clients time out after 3 s.
+const OUTCOME_TIMEOUT: Duration = Duration::from_millis(2_900);
+
+pub(super) struct Waiting {
+    pub command: EncodedCommand,
+    /// The only term in which it may be proposed; `None` = any.
+    pub term: Option<u64>,
+    pub done: Done,
+    pub since: Instant,
+}
+
+/// The commands of one entry.
+pub(super) struct Batch {
+    /// Names it in [`Queue::finish`].
+    pub number: u64,
+    pub commands: Vec<EncodedCommand>,
+    pub bytes: usize,
+    pub term: Option<u64>,
+}
+
+struct InFlight {
+    number: u64,
+    commands: usize,
+    bytes: usize,
+    /// Empty once the entry was given up. It still counts until Raft reports its outcome.
+    dones: Vec<Done>,
+    since: Instant,
+}
+
+/// What the proposer's task does next.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Step {
+    #[default]
+    AwaitCommand,
+    AwaitOutcome,
+    LingerUntil(Instant),
+    Propose,
+    Stop,
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    waiting: VecDeque<Waiting>,
+    in_flight: VecDeque<InFlight>,
+    /// Size of the commands in both.
+    bytes: usize,
+    batches: u64,
+    linger: Linger,
+    closed: bool,
+    /// The step that the task knows of.
+    planned: Step,
+}
+
+impl Queue {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds a command, or returns its callback with the reason why not.
+    pub(super) fn push(&mut self, waiting: Waiting) -> Result<(), (Done, SubmitError)> {
+        let bytes = waiting.command.len();
+        if self.bytes + bytes > BYTES_MAX {
+            return Err((waiting.done, SubmitError::Busy));
+        }
+        if self.closed {
+            return Err((waiting.done, SubmitError::Stopped));
+        }
+        self.bytes += bytes;
+        self.linger.arrived(bytes);
+        self.waiting.push_back(waiting);
+        Ok(())
+    }
+
+    /// Returns the task's next step.
+    pub(super) fn plan(&mut self, now: Instant) -> Step {
+        self.planned = self.step(now);
+        self.planned
+    }
+
+    /// Returns whether the task must be woken after a change, because it has to act sooner than planned.
+    pub(super) fn replan(&mut self, now: Instant) -> bool {
+        let step = self.step(now);
+        let is_sooner = match (self.planned, step) {
+            (Step::LingerUntil(planned), Step::LingerUntil(until)) => until < planned,
+            (_, Step::AwaitCommand) => false,
+            (planned, step) => planned != step,
+        };
+        if is_sooner {
+            self.planned = step;
+        }
+        is_sooner
+    }
+
+    fn step(&self, now: Instant) -> Step {
+        if self.closed {
+            Step::Stop
+        } else if let Some(until) = self.linger.until(now) {
+            // Even with no command yet, so that the first one need not wake the task.
+            Step::LingerUntil(until)
+        } else if self.waiting.is_empty() {
+            Step::AwaitCommand
+        } else if self.has_room() {
+            Step::Propose
+        } else {
+            Step::AwaitOutcome
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        let entries = self.in_flight.len();
+        let bytes = || {
+            self.in_flight
+                .iter()
+                .map(|entry| entry.bytes)
+                .sum::<usize>()
+        };
+        entries < IN_FLIGHT_MAX
+            || (entries < FULL_IN_FLIGHT_MAX
+                && self.linger.is_full()
+                && bytes() < FULL_IN_FLIGHT_MAX * ENTRY_BYTES)
+    }
+
+    /// Takes the oldest commands that fit into an entry, which is in flight from now on.
+    pub(super) fn take(&mut self, now: Instant) -> Option<Batch> {
+        let since = self.waiting.front()?.since;
+        let (mut count, mut bytes, mut term) = (0, 0, None::<u64>);
+        for next in self.waiting.iter().take(ENTRY_COMMANDS_MAX) {
+            let fits =
+                count == 0 || PAYLOAD_HEADER_BYTES + bytes + next.command.len() <= ENTRY_BYTES;
+            if !fits || (term.is_some() && next.term.is_some() && term != next.term) {
+                break;
+            }
+            term = term.or(next.term);
+            count += 1;
+            bytes += next.command.len();
+        }
+        let taken = self.waiting.drain(..count);
+        let (commands, dones) = taken.map(|taken| (taken.command, taken.done)).unzip();
+        if self.waiting.is_empty() {
+            self.waiting.shrink_to(ENTRY_COMMANDS_MAX);
+        }
+        self.linger.left(count, bytes, now);
+        self.batches += 1;
+        let number = self.batches;
+        self.in_flight.push_back(InFlight {
+            number,
+            commands: count,
+            bytes,
+            dones,
+            since,
+        });
+        Some(Batch {
+            number,
+            commands,
+            bytes,
+            term,
+        })
+    }
+
+    /// Records that an entry has its outcome. Returns the callbacks of its commands, unless it was given up.
+    pub(super) fn finish(&mut self, number: u64, now: Instant) -> Vec<Done> {
+        let position = self
+            .in_flight
+            .iter()
+            .position(|entry| entry.number == number);
+        let Some(entry) = position.and_then(|position| self.in_flight.remove(position)) else {
+            return Vec::new();
+        };
+        self.bytes -= entry.bytes;
+        self.linger.answered(entry.commands, now);
+        if entry.dones.len() >= COMMANDS_LARGE {
+            self.linger.worker_began(entry.dones.len());
+        }
+        entry.dones
+    }
+
+    /// Records that the worker has caught up which ran these callbacks, at least [`COMMANDS_LARGE`].
+    pub(super) fn worker_caught_up(&mut self, callbacks: usize) {
+        self.linger.worker_caught_up(callbacks);
+    }
+
+    /// Returns when the oldest unanswered command expires.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let since = match self.in_flight.iter().find(|entry| !entry.dones.is_empty()) {
+            Some(entry) => entry.since,
+            None => self.waiting.front()?.since,
+        };
+        Some(since + OUTCOME_TIMEOUT)
+    }
+
+    /// Gives up the commands that took too long, and returns their callbacks.
+    pub(super) fn expire(&mut self, now: Instant) -> Vec<(Done, SubmitError)> {
+        self.give_up(
+            |since| since + OUTCOME_TIMEOUT <= now,
+            &SubmitError::NotLeader,
+        )
+    }
+
+    /// Gives up all commands, returns their callbacks, and refuses further ones.
+    pub(super) fn close(&mut self) -> Vec<(Done, SubmitError)> {
+        self.closed = true;
+        self.give_up(|_| true, &SubmitError::Stopped)
+    }
+
+    /// Commands that never left were certainly not written, and fail with `unwritten`.
+    fn give_up(
+        &mut self,
+        is_late: impl Fn(Instant) -> bool,
+        unwritten: &SubmitError,
+    ) -> Vec<(Done, SubmitError)> {
+        let late = self
+            .in_flight
+            .iter_mut()
+            .filter(|entry| is_late(entry.since));
+        let dones = late.flat_map(|entry| mem::take(&mut entry.dones));
+        let mut failed: Vec<_> = dones.map(|done| (done, SubmitError::Unknown)).collect();
+        let late = self
+            .waiting
+            .iter()
+            .take_while(|waiting| is_late(waiting.since))
+            .count();
+        for waiting in self.waiting.drain(..late) {
+            self.bytes -= waiting.command.len();
+            self.linger.withdrawn(waiting.command.len());
+            failed.push((waiting.done, unwritten.clone()));
+        }
+        failed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmq_state::Command;
+
+    use super::*;
+
+    fn push(
+        queue: &mut Queue,
+        bytes: usize,
+        term: Option<u64>,
+        since: Instant,
+    ) -> Option<SubmitError> {
+        let command = Command::PutKv {
+            namespace: "n".into(),
+            key: "k".into(),
+            value: "v".repeat(bytes),
+        };
+        let waiting = Waiting {
+            command: command.encode(),
+            term,
+            done: Box::new(|_| {}),
+            since,
+        };
+        queue.push(waiting).err().map(|(_, error)| error)
+    }
+
+    fn errors(failed: Vec<(Done, SubmitError)>) -> Vec<SubmitError> {
+        failed.into_iter().map(|(_, error)| error).collect()
+    }
+
+    #[test]
+    fn a_lone_command_wakes_the_task_once() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        push(&mut queue, 1, None, now);
+        assert_eq!([queue.replan(now), queue.replan(now)], [true, false]);
+        let number = queue.take(now).unwrap().number;
+        assert_eq!(queue.plan(now), Step::AwaitCommand);
+        assert_eq!(queue.finish(number, now).len(), 1);
+        assert!(!queue.replan(now));
+        assert_eq!((queue.bytes(), queue.deadline()), (0, None));
+    }
+
+    #[test]
+    fn commands_for_different_terms_share_no_entry() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        for term in [None, Some(3), None, Some(4)] {
+            push(&mut queue, 1, term, now);
+        }
+        let batches = std::iter::from_fn(|| queue.take(now));
+        let batches: Vec<_> = batches
+            .map(|batch| (batch.commands.len(), batch.term))
+            .collect();
+        assert_eq!(batches, [(3, Some(3)), (1, Some(4))]);
+    }
+
+    #[test]
+    fn more_full_entries_are_in_flight_than_small_ones() {
+        for (commands, most) in [(1, IN_FLIGHT_MAX), (64, FULL_IN_FLIGHT_MAX)] {
+            let (mut queue, mut now) = (Queue::default(), Instant::now());
+            for _ in 0..20 {
+                now += Duration::from_millis(10);
+                for _ in 0..commands {
+                    push(&mut queue, 4 << 10, None, now);
+                }
+                if queue.plan(now) == Step::Propose {
+                    assert!(queue.take(now).unwrap().bytes < ENTRY_BYTES);
+                }
+            }
+            assert_eq!(
+                (queue.in_flight.len(), queue.planned),
+                (most, Step::AwaitOutcome)
+            );
+            queue.finish(1, now);
+            assert!(queue.replan(now));
+        }
+    }
+
+    #[test]
+    fn a_command_that_is_given_up_is_answered_once_and_told_whether_it_may_be_written() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        let late = now + OUTCOME_TIMEOUT;
+        push(&mut queue, 1, None, now);
+        let number = queue.take(now).unwrap().number;
+        push(&mut queue, 1, None, now);
+        push(&mut queue, 1, None, late);
+        assert_eq!(queue.deadline(), Some(late));
+        assert_eq!(
+            errors(queue.expire(late)),
+            [SubmitError::Unknown, SubmitError::NotLeader]
+        );
+        assert_eq!(queue.deadline(), Some(late + OUTCOME_TIMEOUT));
+        assert_eq!(errors(queue.close()), [SubmitError::Stopped]);
+        assert_eq!(push(&mut queue, 1, None, late), Some(SubmitError::Stopped));
+        assert!(queue.finish(number, late).is_empty());
+        assert_eq!(queue.bytes(), 0);
+    }
+}
