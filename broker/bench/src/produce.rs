@@ -26,6 +26,9 @@ use super::{BenchError, skim, stamp};
 /// kernel sends this one.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
+/// The same for batches, of which a few must fit: encoding resumes only with the next answer.
+const BATCH_OUTPUT_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
+
 /// The producer group of the generator.
 pub(crate) const PRODUCER_GROUP: &str = "raftmq_bench_producer";
 
@@ -225,8 +228,12 @@ impl Producer {
         sending.paused_until = None;
         let born_ms = self.run.wall_us(sent_ns) / 1000;
         let share = self.load.share(self.index);
+        let output_max = match self.load.batch {
+            1 => OUTPUT_BYTES_MAX,
+            _ => BATCH_OUTPUT_BYTES_MAX,
+        };
         while sending.sent < share
-            && connection.output.len() < OUTPUT_BYTES_MAX
+            && connection.output.len() < output_max
             && !self.run.is_over(sent_ns)
         {
             let tag = sending.sent;
