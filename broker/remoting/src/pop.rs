@@ -131,8 +131,8 @@ impl OffsetInfo {
         let _ = write!(self.starts, "{end}{mark} {queue_id} {start}");
         let _ = write!(self.messages, "{end}{mark} {queue_id} ");
         for (at, offset) in queue_offsets.iter().enumerate() {
-            let comma = if at == 0 { "" } else { "," };
-            let _ = write!(self.messages, "{comma}{offset}");
+            if at > 0 { self.messages.push(','); }
+            self.messages.push_str(itoa::Buffer::new().format(*offset));
         }
     }
 }

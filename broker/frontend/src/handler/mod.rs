@@ -25,6 +25,8 @@ mod transaction;
 mod user;
 
 pub(crate) use offset::update_one_way;
+pub(crate) use pop::receipt::submit_ack;
+pub(crate) use transaction::prepare_end;
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! Decides which requests are handled here, which are forwarded to the leader, and which wait for one.
 //!
 //! A replica forwards requests that only the leader can answer. While there is no leader, such requests wait,
-//! so that a failover costs clients a pause instead of an error. Sends on the leader take a fast path without
-//! a task of their own: the task that completes a log entry answers all of its sends.
+//! so that a failover costs clients a pause instead of an error. On the leader, sends, acknowledgements and the
+//! ends of transactions need no task of their own: one task answers all that complete together.
 
 use std::{
     borrow::Cow,
@@ -95,20 +95,18 @@ pub(super) fn dispatcher(
         let is_commit = code == RequestCode::UPDATE_CONSUMER_OFFSET && command.is_oneway();
         if code.is_send() && broker.is_serving() {
             start_send(&broker, connection, &caller, command, in_flight);
+        } else if code == RequestCode::ACK_MESSAGE && broker.is_serving() {
+            start_ack(&broker, &caller, command, in_flight);
+        } else if code == RequestCode::END_TRANSACTION && broker.is_serving() {
+            start_end(&broker, connection, &caller, command, in_flight);
         } else if is_commit && (broker.is_serving() || broker.node.has_lost_master()) {
             let handled = handler::update_one_way(&broker, &caller, &command);
             let response = handled.unwrap_or_else(|refusal| refusal.response(&command));
             respond(&broker, connection, &command, &response);
             drop(in_flight);
         } else {
-            spawn(
-                &broker,
-                connection,
-                caller.into_owned(),
-                command,
-                in_flight,
-                Instant::now(),
-            );
+            let (caller, now) = (caller.into_owned(), Instant::now());
+            spawn(&broker, connection, caller, command, in_flight, now);
         }
     }
 }
@@ -277,6 +275,51 @@ fn start_send(
     });
 }
 
+/// Starts the acknowledgement of a popped message on the leader.
+fn start_ack(broker: &Arc<Broker>, caller: &Caller, command: RemotingCommand, in_flight: InFlight) {
+    let (started, command) = (Instant::now(), Arc::new(command));
+    let (owner, kept) = (Arc::clone(broker), Arc::clone(&command));
+    handler::submit_ack(broker, caller, &command.ext_fields, move |result| {
+        finish(&owner, &kept, in_flight, started, result);
+    });
+}
+
+/// Starts the end of a transaction on the leader.
+fn start_end(broker: &Arc<Broker>, connection: &Arc<Connection>, caller: &Caller, command: RemotingCommand, in_flight: InFlight) {
+    let started = Instant::now();
+    match handler::prepare_end(broker, caller, &command) {
+        Ok(Some(prepared)) => {
+            let (owner, transactions) = (Arc::clone(broker), &broker.services.transactions);
+            transactions.submit_end(prepared, started, move |result| {
+                let result = result.map_err(Refusal::from);
+                finish(&owner, &command, in_flight, started, result);
+            });
+        }
+        Ok(None) => spawn(broker, connection, caller.clone(), command, in_flight, started),
+        Err(refusal) => finish(broker, &command, in_flight, started, Err(refusal)),
+    }
+}
+
+/// Answers a request that has no task and no data in its response, or leaves it to the next leader.
+fn finish(broker: &Arc<Broker>, command: &RemotingCommand, in_flight: InFlight, started: Instant, result: Result<(), Refusal>) {
+    let response = match result {
+        Ok(()) => RemotingCommand::response_to(command, ResponseCode::SUCCESS),
+        Err(refusal) => refusal.response(command),
+    };
+    if is_final(broker, &response) {
+        respond(broker, in_flight.connection(), command, &response);
+    } else {
+        // This may be a Raft thread, as for a send.
+        let _guard = broker.proposer().answering().enter();
+        restart(broker, command.clone(), in_flight, started);
+    }
+}
+
+/// Whether a response stands. Handlers answer 14 if their proposal was refused, so another leader can take over.
+fn is_final(broker: &Broker, response: &RemotingCommand) -> bool {
+    response.code != ResponseCode::SERVICE_NOT_AVAILABLE.0 || broker.is_serving()
+}
+
 /// Handles a request that arrived at `since`, on whichever node has to. Returns `None` if no response is
 /// wanted.
 async fn handle(
@@ -412,9 +455,7 @@ pub(super) async fn serve(broker: &Arc<Broker>, request: &Request) -> Option<Rem
     } else {
         handler::handle(broker, request).await
     };
-    // Handlers answer 14 if their proposal was refused, so nothing was done.
-    (response.code != ResponseCode::SERVICE_NOT_AVAILABLE.0 || broker.is_serving())
-        .then_some(response)
+    is_final(broker, &response).then_some(response)
 }
 
 enum Forwarded {

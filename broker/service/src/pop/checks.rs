@@ -140,7 +140,7 @@ pub(super) fn check_topic(node: &Node, caller: &Caller, queues: Queues<'_>) -> R
 
 /// Checks that the group may consume, creating it if it is missing and auto-creation is allowed.
 pub(super) async fn check_group(node: &Node, group: &str) -> Result<(), Error> {
-    let config = find_or_create_group(node, group).await?;
+    let config = Box::pin(find_or_create_group(node, group)).await?;
     if config.consume_enable {
         return Ok(());
     }

@@ -43,23 +43,23 @@ impl PopService {
         context: &Context,
     ) -> Result<Polled<Popped>, Error> {
         let pop = check_pop(&self.parts, request.caller(), &request, context).await?;
-        self.poll(pop, context).await
+        self.poll(&pop, context).await
     }
 
     pub(super) async fn poll(
         &self,
-        pop: Pop<'_>,
+        pop: &Pop<'_>,
         context: &Context,
     ) -> Result<Polled<Popped>, Error> {
         let node = &self.parts.node;
         let deadline = Instant::now() + pop.wait;
-        if let Some(popped) = self.take_in_turn(context, &pop, None, pop.wait).await? {
+        if let Some(popped) = self.take_in_turn(context, pop, None, pop.wait).await? {
             return Ok(Polled::Found(popped));
         }
         if pop.wait.is_zero() {
             return Ok(Polled::Nothing);
         }
-        let Some(waiter) = self.wait(&pop) else {
+        let Some(waiter) = self.wait(pop) else {
             return Ok(Polled::TooManyWaiting);
         };
         let _parked = self.parts.reader.parked();
@@ -75,7 +75,7 @@ impl PopService {
             let left = deadline.saturating_duration_since(Instant::now());
             let looked_ms = node.clock.now_ms();
             match self
-                .take_in_turn(context, &pop, Some(&waiter.wake), left)
+                .take_in_turn(context, pop, Some(&waiter.wake), left)
                 .await
             {
                 Ok(Some(popped)) => return Ok(Polled::Found(popped)),
@@ -92,7 +92,7 @@ impl PopService {
                 // An error means that Raft has ended, and the role stays as it was.
                 changed = role.changed() => if changed.is_err() { break },
                 () = context.leaving() => {}
-                () = sleep(left.min(look_again(node, &pop, looked_ms))) => {}
+                () = sleep(left.min(look_again(node, pop, looked_ms))) => {}
             }
         }
         Ok(Polled::Nothing)
@@ -108,12 +108,11 @@ impl PopService {
     ) -> Result<Option<Popped>, Error> {
         let mut allowance = self.parts.quotas.allowance(pop.caller, pop.queues.topic);
         if let Some(allowance) = &mut allowance
-            && self.has_message(pop).await?
+            && Box::pin(self.has_message(pop)).await?
         {
             let expected = Amount::new(pop.messages_max, pop.bytes_max);
             let (deadline, long_poll) = (Instant::now() + left, &self.parts.long_poll);
-            allowance
-                .await_turn(expected, deadline, context, long_poll)
+            Box::pin(allowance.await_turn(expected, deadline, context, long_poll))
                 .await?;
         }
         // Boxed, so that a parked pop does not keep its memory.

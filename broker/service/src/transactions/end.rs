@@ -1,5 +1,8 @@
 //! A producer commits or rolls back its transaction.
 
+use std::sync::Arc;
+
+use raftmq_replica::proposer::Outcome;
 use raftmq_remoting::{
     message::MessageRecord,
     name::TRANSACTION_HALF_TOPIC,
@@ -9,7 +12,7 @@ use raftmq_remoting::{
     sys_flag::{self, TRANSACTION_COMMIT},
     tags::tags_code,
 };
-use raftmq_state::{Reject, Reply};
+use raftmq_state::{EncodedCommand, Reject, Reply};
 use tokio::time::Instant;
 
 use super::{
@@ -59,6 +62,17 @@ impl Operation for EndTransaction<'_> {
     }
 }
 
+/// The end of a transaction, checked and encoded.
+#[derive(Debug)]
+pub struct PreparedEnd {
+    command: EncodedCommand,
+    /// Topic and size of the committed message.
+    stored: (String, usize),
+    /// Brokers that must have it before its producer is answered. It is committed even if they lag, and RocketMQ does
+    /// not tell the producer either.
+    replicas: Option<usize>,
+}
+
 impl TransactionService {
     /// Commits or rolls back a transaction. Succeeds also if it has been ended before.
     pub async fn end(&self, end: Authorized<'_, EndTransaction<'_>>) -> Result<(), Error> {
@@ -76,9 +90,46 @@ impl TransactionService {
             let text = "Find prepared transaction message failed";
             return Err(Error::new(Cause::MessageNotFound, text));
         };
+        let prepared = self.check_and_encode(&end, half)?;
+        let outcome = node.proposer.propose_entry(prepared.command).await;
+        let wanted = Wanted::of(prepared.replicas, &outcome, started);
+        self.complete(prepared.stored, outcome)?;
+        if let Some(wanted) = wanted {
+            self.in_sync.held(node, wanted).await;
+        }
+        Ok(())
+    }
+
+    /// Prepares the commit or rollback of a recent transaction for [`Self::submit_end`]. `None` means that the request
+    /// needs [`Self::end`].
+    pub fn prepare_end(&self, end: Authorized<'_, EndTransaction<'_>>) -> Result<Option<PreparedEnd>, Error> {
+        let half = find_pending(&self.node, &end).filter(|_| end.resolution != Resolution::Unknown);
+        half.map(|half| self.check_and_encode(&end, half)).transpose()
+    }
+
+    /// Ends a transaction without a task. `done` must not block. It may run before this returns, or on a Raft thread.
+    pub fn submit_end(
+        self: &Arc<Self>,
+        prepared: PreparedEnd,
+        started: Instant,
+        done: impl FnOnce(Result<(), Error>) + Send + 'static,
+    ) {
+        let PreparedEnd { command, stored, replicas } = prepared;
+        let this = Arc::clone(self);
+        self.node.proposer.submit(command, move |outcome| {
+            let wanted = Wanted::of(replicas, &outcome, started);
+            match (this.complete(stored, outcome), wanted) {
+                (Ok(()), Some(wanted)) => this.in_sync.hold(&this.node, wanted, move |_| done(Ok(()))),
+                (result, _) => done(result),
+            }
+        });
+    }
+
+    fn check_and_encode(&self, end: &Authorized<'_, EndTransaction<'_>>, half: MessageRecord) -> Result<PreparedEnd, Error> {
+        let node = &self.node;
         let to_publish = Permission::topic(Action::Publish, real_topic(&half));
         end.caller().require(to_publish)?;
-        check(node, &end, &half)?;
+        check(node, end, &half)?;
         let (Ok(half_offset), Ok(physical_offset)) = (
             u64::try_from(end.half_offset),
             u64::try_from(end.physical_offset),
@@ -101,14 +152,20 @@ impl TransactionService {
                 None
             }
         };
-        let (topic, bytes) = match &whole {
+        let stored = match &whole {
             Some((_, record)) => (record.topic.clone(), record.encoded_bytes()),
             None => (String::new(), 0),
         };
-        let command = end_command(half_offset, physical_offset, whole)?;
-        let results = &node.metrics.transactions.ended_total;
-        let outcome = node.proposer.propose_entry(command).await;
-        let wanted = Wanted::of(replicas, &outcome, started);
+        Ok(PreparedEnd {
+            command: end_command(half_offset, physical_offset, whole)?,
+            stored,
+            replicas: replicas.filter(|_| end.waits_for_slaves),
+        })
+    }
+
+    /// Turns the outcome of a proposal into a result, and counts it.
+    fn complete(&self, (topic, bytes): (String, usize), outcome: Outcome) -> Result<(), Error> {
+        let results = &self.node.metrics.transactions.ended_total;
         match outcome?.reply {
             Reply::Appended { .. } => {
                 self.stats.message_stored(&topic, 1, bytes);
@@ -120,10 +177,6 @@ impl TransactionService {
             } => results.with_label_values(&["again"]).inc(),
             Reply::Rejected { reason } => return Err(Error::rejected(reason, &topic)),
             _ => results.with_label_values(&["rolled_back"]).inc(),
-        }
-        if let Some(wanted) = wanted.filter(|_| end.waits_for_slaves) {
-            // It is committed, even if slaves lag: RocketMQ does not tell its producer either.
-            self.in_sync.held(node, wanted).await;
         }
         Ok(())
     }

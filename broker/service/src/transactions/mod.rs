@@ -12,7 +12,7 @@ mod resume;
 use std::sync::Arc;
 
 pub use self::{
-    end::{EndTransaction, Resolution},
+    end::{EndTransaction, PreparedEnd, Resolution},
     resume::ResumeCheck,
 };
 use crate::{clients::session::Sessions, node::Node, replication::InSync, stats::Stats};

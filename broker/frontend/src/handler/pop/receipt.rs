@@ -7,7 +7,7 @@ use raftmq_remoting::{
     body::{BatchAck, BatchAckRequest},
     pop::{ORDERED_REVIVE_QUEUE_ID, PopSource},
 };
-use raftmq_service::{
+use raftmq_service::{access::Caller,
     error::{Cause, Error},
     pop::{AckMessage, AckMessages, ChangeInvisibleTime, OffsetSet, QueueAck, Receipt},
 };
@@ -26,6 +26,15 @@ pub(in crate::handler) async fn ack(broker: &Broker, request: &Request) -> Handl
     let ack = request.authorize(AckMessage(receipt_of(&request.command.ext_fields)?))?;
     broker.services.pop.ack(ack).await.map_err(refusal)?;
     Ok(success(request))
+}
+
+/// Like [`ack`], without a task. Calls `done` with the result, possibly before it returns.
+pub(crate) fn submit_ack(broker: &Broker, caller: &Caller, fields: &ExtFields, done: impl FnOnce(Result<(), Refusal>) + Send + 'static) {
+    let ack = receipt_of(fields).and_then(|receipt| caller.authorize(AckMessage(receipt)).map_err(Refusal::from));
+    match ack {
+        Ok(ack) => broker.services.pop.submit_ack(ack, move |result| done(result.map_err(refusal))),
+        Err(refused) => done(Err(refused)),
+    }
 }
 
 pub(in crate::handler) async fn ack_batch(broker: &Broker, request: &Request) -> Handled {
