@@ -343,7 +343,7 @@ impl LeaderCall for AckMessageRequest {
         }
         let response = ack_response(entries);
         if response.status.as_ref().map(Status::code) != Some(Code::Ok) {
-            gateway.confirm().await?;
+            gateway.confirm(call).await?;
         }
         Ok(response)
     }

@@ -122,14 +122,14 @@ impl Gateway {
         request: &R,
     ) -> Result<R::Response, Failure> {
         match request.serve(self, call).await {
-            Err(failure) => Err(self.confirmed(failure).await),
+            Err(failure) => Err(self.confirmed(call, failure).await),
             served => served,
         }
     }
 
     /// A leader that was replaced without noticing must not say that something does not exist: clients would give it
     /// up. Successes need no such check, as they pass through the log.
-    pub(crate) async fn confirmed(&self, failure: Failure) -> Failure {
+    pub(crate) async fn confirmed(&self, call: &Call, failure: Failure) -> Failure {
         let is_absence = matches!(
             failure.code,
             Code::TopicNotFound
@@ -138,16 +138,18 @@ impl Gateway {
                 | Code::InvalidTransactionId
         );
         match is_absence {
-            true => self.confirm().await.err().unwrap_or(failure),
+            true => self.confirm(call).await.err().unwrap_or(failure),
             false => failure,
         }
     }
 
-    /// Fails unless a quorum confirms that this member leads.
-    pub(crate) async fn confirm(&self) -> Result<(), Failure> {
-        match Box::pin(self.broker.node.is_confirmed_leader()).await {
-            true => Ok(()),
-            false => Err(self.broker.node.why_no_leader().into()),
+    /// Fails unless a quorum confirms that this member leads, while the client still waits.
+    pub(crate) async fn confirm(&self, call: &Call) -> Result<(), Failure> {
+        let left = call.deadline.saturating_duration_since(Instant::now());
+        let limit = left - ANSWER_TIME.min(left / 2);
+        match Box::pin(timeout(limit, self.broker.node.is_confirmed_leader())).await {
+            Ok(true) => Ok(()),
+            Ok(false) | Err(_) => Err(self.broker.node.why_no_leader().into()),
         }
     }
 

@@ -105,6 +105,7 @@ impl Session {
             let is_changed = result.is_ok() && profile != *state.profile;
             if is_changed {
                 profile.revision += 1;
+                profile.topics.shrink_to_fit();
                 state.profile = Arc::new(profile);
             }
             is_changed
