@@ -5,12 +5,12 @@ use std::{
     future::poll_fn,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use h2::server::{self, Builder};
-use raftmq_host::net::Stream;
+use raftmq_host::{net::Stream, when_woken::WhenWoken};
 
 use super::{
     connection::{Connection, Unsent},
@@ -64,19 +64,13 @@ impl Driver {
     }
 
     /// Serves calls until `end`. Returns `None` if the connection closes first.
-    pub(super) async fn serve_until<F: Future>(
-        &mut self,
-        mut end: Pin<&mut F>,
-    ) -> Option<F::Output> {
-        let end_signal = Signal::new();
+    pub(super) async fn serve_until<F: Future>(&mut self, end: Pin<&mut F>) -> Option<F::Output> {
+        let mut end = WhenWoken::new(end);
         self.http_signal.wake();
         poll_fn(|task| {
-            if let Some(mut context) = end_signal.take()
-                && let Poll::Ready(output) = end.as_mut().poll(&mut context)
-            {
+            if let Poll::Ready(output) = Pin::new(&mut end).poll(task) {
                 return Poll::Ready(Some(output));
             }
-            end_signal.pass_to(task.waker());
             self.poll_closed(task).map(|ended| {
                 tracing::debug!(peer = %self.connection.peer, ?ended, "gRPC connection closed");
                 None
@@ -108,7 +102,7 @@ impl Driver {
         };
         for _ in 0..CALLS_A_TURN {
             let Some((request, respond)) =
-                std::task::ready!(self.http.poll_accept(&mut context)).transpose()?
+                ready!(self.http.poll_accept(&mut context)).transpose()?
             else {
                 return Poll::Ready(Ok(()));
             };
