@@ -10,6 +10,9 @@ standard error.
 With --beside BINARY another RaftMQ program, such as that of an earlier commit, takes its turns too. Its ratio shows
 what has become faster or slower since, and plain sends or reads that are clearly slower count as a failure.
 --without-rocketmq then leaves RocketMQ out, and needs no Java.
+
+With --systems it compares RaftMQ with NATS, Kafka or that program instead, and judges the targets of speed; see
+../docs/speed.md.
 """
 
 import argparse
@@ -28,6 +31,9 @@ import java
 import measure
 import remoting
 from comparison import EARLIER, OURS, THEIRS
+
+sys.path.append(str(e2e.REPOSITORY / "tests"))
+from speed import command as speed  # noqa: E402
 
 PARTS = ("idle", "generator", "producer", "old", "transactions", "timers", "pops")
 
@@ -261,15 +267,24 @@ def progress(line):
     print(line, file=sys.stderr, flush=True)
 
 
-def header(options):
-    """Returns the versions, settings and machine of the comparison."""
-    version = subprocess.run([e2e.binary(), "--version"], capture_output=True, text=True, check=True).stdout.strip()
+def machine():
+    """Describes this machine."""
     models = [
         line.split(":", 1)[1].strip()
         for line in pathlib.Path("/proc/cpuinfo").read_text().splitlines()
         if line.startswith("model name")
     ]
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
+    return (
+        f"{len(os.sched_getaffinity(0))} cores ({models[0] if models else platform.machine()}), "
+        f"{memory:.0f} GiB, Linux {platform.release()}; brokers and generators share it, everything on one disk; "
+        f"load average {os.getloadavg()[0]:.1f} before the start"
+    )
+
+
+def header(options):
+    """Returns the versions, settings and machine of the comparison."""
+    version = subprocess.run([e2e.binary(), "--version"], capture_output=True, text=True, check=True).stdout.strip()
     systems = [f"{OURS}: {version}, three brokers of `raftmq local`; acknowledges after a quorum has synced."]
     if options.beside:
         systems.append(f"{EARLIER}: the same with {options.beside}.")
@@ -280,9 +295,7 @@ def header(options):
         )
     return [
         *systems,
-        f"Machine: {len(os.sched_getaffinity(0))} cores ({models[0] if models else platform.machine()}), "
-        f"{memory:.0f} GiB, Linux {platform.release()}; brokers and generators share it, everything on one disk; "
-        f"load average {os.getloadavg()[0]:.1f} before the start.",
+        f"Machine: {machine()}.",
         f"{options.rounds} rounds of {options.seconds} s a case, in turn; figures are medians over the rounds, failed "
         f"sends their sum, the peak their highest; ratio: {OURS}'s rate divided by that of the row, median "
         "(lowest-highest round).",
@@ -376,7 +389,9 @@ def arguments():
     add("--heap", "1g", "heap of each Java broker")
     add("--parts", ",".join(PARTS), "what is measured, a comma list")
     parser.add_argument("--markdown", action="store_true", help="tables for the documentation")
+    speed.add_arguments(parser)
     options = parser.parse_args()
+    speed.complete(parser, options)
     options.parts = options.parts.split(",")
     if options.beside:
         options.beside = options.beside.resolve()
@@ -395,6 +410,9 @@ def arguments():
 
 def run(checks):
     options = arguments()
+    if options.systems:
+        speed.run(checks, options, machine())
+        return
     top = header(options)
     with e2e.temporary_folder() as folder:
         systems = [Ours(folder)]

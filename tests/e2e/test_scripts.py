@@ -100,6 +100,8 @@ BENCH = [
     "restart_time.py 1",
     "java_failover.py 1 --through-followers 3 --spread 0",
     "compare.py",
+    "compare.py --systems raftmq,nats,nats-synced,kafka,kafka-synced --seconds 2 --warm-up 150",
+    "compare.py --systems raftmq,nats-synced --profile cloud --cases one,senders,many --seconds 2",
 ]
 
 

@@ -42,7 +42,7 @@ compile() { # NAME SOURCE-FOLDER...
   if [ "$(cat "$dst/.sum" 2>/dev/null)" = "$want" ]; then return; fi
   rm -rf "$dst.new"
   mkdir -p "$dst.new"
-  javac -nowarn -Xlint:none --release 8 -cp "$(cat "$out/$name.cp")" -d "$dst.new" "${files[@]}" 2> >(grep -v '^Note:\|^warning: \[options\]' >&2)
+  javac -nowarn -Xlint:none --release "${release:-8}" -cp "$(cat "$out/$name.cp")" -d "$dst.new" "${files[@]}" 2> >(grep -v '^Note:\|^warning: \[options\]' >&2)
   echo "$want" >"$dst.new/.sum"
   rm -rf "$dst"
   mv "$dst.new" "$dst"
@@ -64,8 +64,9 @@ compile server "$here/srcadmin"
 compile client53 "$here/src" "$here/src55"
 compile client49 "$here/src" "$here/src49"
 compile client42 "$here/src42"
-# The gRPC clients are fetched only when they are named.
+# The gRPC clients and Kafka are fetched only when they are named.
 case ${1:-} in
+  kafka) resolve "$1"; release=17 compile "$1" "$here/srckafka" ;;
   sdk50) resolve "$1"; compile "$1" "$here/srcsdk" ;;
   sdk52 | spring) resolve "$1"; compile "$1" "$here/srcsdk" "$here/src$1" ;;
 esac
@@ -75,7 +76,7 @@ case ${1:-} in
   proxy) cat "$out/proxy.cp" ;;
   "") echo "$out" ;;
   server | client55 | client53 | client49 | client42) echo "$out/classes-$1:$(cat "$out/$1.cp")" ;;
-  sdk52 | sdk50 | spring) echo "$out/classes-$1:$(cat "$out/$1.cp")" ;;
+  sdk52 | sdk50 | spring | kafka) echo "$out/classes-$1:$(cat "$out/$1.cp")" ;;
   client48) echo "$out/classes-client49:$(cat "$out/$1.cp")" ;;
   *) echo "no such class path: $1" >&2; exit 2 ;;
 esac

@@ -1,0 +1,60 @@
+"""The loads, and the systems that take them."""
+
+import dataclasses
+
+OURS, EARLIER = "raftmq", "earlier"
+SYSTEMS = (OURS, EARLIER, "nats", "nats-synced", "kafka", "kafka-synced")
+
+# A load ends early once a replica has stored this much, so that a run with its warm-up stays below 12 GB. Unit: bytes.
+STORED_MAX = 1_700_000_000
+# What a stored message takes beside its body, at most. Unit: bytes.
+OVERHEAD = 200
+
+
+@dataclasses.dataclass(frozen=True)
+class Case:
+    """One load. `in_flight` counts the requests of a connection, and each request has `batch` messages."""
+
+    title: str
+    connections: int
+    in_flight: int = 1
+    size: int = 1024
+    batch: int = 1
+    # Messages a second. With a rate, a consumer reads along, and latency is from end to end.
+    rate: int = 0
+    queues: int = 8
+    # Unread messages in the topic at the start.
+    backlog: int = 0
+    pops: bool = False
+
+    @property
+    def window(self) -> int:
+        """Messages in flight over all connections."""
+        return self.connections * self.in_flight * self.batch
+
+    @property
+    def messages_max(self) -> int:
+        return STORED_MAX // (self.size + OVERHEAD)
+
+    def suits(self, system: str) -> bool:
+        return system in (OURS, EARLIER) or not self.backlog
+
+
+_BASE = Case("32 queues, 64 connections, 100,000 unread", 64, 8, size=128, queues=32, backlog=100_000)
+
+CASES = {
+    "one": Case("1 sender, 1 KiB", 1),
+    "senders": Case("64 senders, 1 KiB", 64),
+    "many": Case("many in flight, 1 KiB", 64, 8),
+    "small": Case("many in flight, 128 B", 64, 8, size=128),
+    "batches": Case("batches, 1 KiB", 8, 4, batch=256),
+    "pop": Case("pop and acknowledge, 1 KiB", 8, backlog=120_000, pops=True),
+    "latency": Case("end to end at 2,000/s, 1 KiB", 1, 1024, rate=2000),
+    "base": _BASE,
+    "queues": dataclasses.replace(_BASE, title="ten times the queues", queues=320),
+    "connections": dataclasses.replace(_BASE, title="ten times the connections", connections=640),
+    "backlog": dataclasses.replace(_BASE, title="ten times the backlog", backlog=1_000_000),
+}
+
+# These run once, and only at RaftMQ.
+STEADY, IDLE = "steady", "idle"

@@ -1,0 +1,30 @@
+"""Verdicts must follow from the figures, also when runs have failed."""
+
+import pytest
+
+from speed import targets
+from speed.results import Results
+
+pytestmark = pytest.mark.e2e
+
+
+def test_a_failed_run_costs_only_its_own_round(tmp_path):
+    results = Results("local")
+    for ours, theirs in [({"rate": 10}, {}), ({"rate": 50}, {"rate": 20}), ({"rate": 100}, {"rate": 40})]:
+        for case in ("senders", "many"):
+            results.add(case, "raftmq", ours)
+            results.add(case, "nats", theirs)
+    results.save(tmp_path / "results.json")
+    found = targets.verdicts(Results.load(tmp_path / "results.json"), "rates")
+    assert [(each.values, each.bound, each.reached) for each in found] == [([2.5] * 2, 3, False), ([2.5] * 2, 2, True)]
+    assert targets.verdicts(results, "cpu") == []
+
+
+@pytest.mark.parametrize(
+    ("change", "reached"), [({}, True), ({"p99.9": 31}, False), ({"purges": 0}, False), ({"rate": 90}, False)]
+)
+def test_a_steady_run_needs_its_latency_its_rate_and_its_events(change, reached):
+    results = Results("local")
+    load = {"rolls": 3, "checkpoints": 5, "purges": 2, "rate": 100, "offered": 100}
+    results.add("steady", "raftmq", {**load, "p50": 2, "p99.9": 30, "bare_p99.9": 20, **change})
+    assert all(each.reached for each in targets.verdicts(results, "stalls")) == reached
