@@ -119,6 +119,28 @@ def test_an_orderly_pop_repeats_everything_from_the_first_open_message(client):
     assert remoting.committed_offset(client.address(), pops.GROUP, "T", 0) == 3
 
 
+@pytest.mark.parametrize("order", ["false", "true"])
+def test_acknowledgements_that_arrive_together_have_their_own_answers(client, order):
+    for key in range(6):
+        send(client, key)
+    popped = pops.pop(client, "T", order=order, invisibleTime=60_000)
+    last = popped[5].fields()
+    cases = [(popped[key].fields(), 0) for key in (4, 0, 2, 2, 3, 1)]
+    cases[2:2] = [
+        ({**last, "offset": 99}, pops.NO_MESSAGE),
+        ({**last, "offset": -1}, pops.NO_MESSAGE),
+        ({**last, "extraInfo": "none"}, 1),
+        ({**last, "topic": "missing"}, 17),
+        ({**last, "consumerGroup": "other"}, 0),
+    ]
+    with remoting.Connection(client.address()) as connection:
+        frames = (remoting.encode(pops.ACK_MESSAGE, fields, opaque=at) for at, (fields, _) in enumerate(cases))
+        connection.socket.sendall(b"".join(frames))
+        answers = sorted((connection.read()[0] for _ in cases), key=lambda header: header["opaque"])
+    assert [header["code"] for header in answers] == [code for _, code in cases]
+    assert [message.key for message in popped if pops.change(client, message, 60_000)] == [5]
+
+
 def test_a_popped_dead_letter_counts_its_attempts_as_behind_the_proxy(client):
     client.call(UPDATE_GROUP, {}, json.dumps({"groupName": pops.GROUP, "retryMaxTimes": 2}).encode())
     send(client, 1)
