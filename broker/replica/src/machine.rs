@@ -313,7 +313,8 @@ impl Machine {
             self.long_poll.wake(&output.appended);
         }
         // Last: the same entry may contain messages sent before their topic was deleted. A queue number is
-        // never reused (state:Q3).
+        // never reused (state:Q3). Many are removed faster in the order of the index.
+        output.removed_queues.sort_unstable();
         for queue in &output.removed_queues {
             self.index.remove_queue(*queue);
             self.long_poll.wake_queue(*queue);

@@ -10,6 +10,8 @@ mod settings;
 mod subscriptions;
 mod topics;
 
+use std::{borrow::Borrow, collections::BTreeMap, ops::Bound};
+
 pub use self::{
     command::{Lite, SubscriptionChange},
     settings::{EXPIRATION, GroupSettings, LITE, expiration_minutes, is_parent},
@@ -44,4 +46,17 @@ pub fn is_legal(lite_topic: &str) -> bool {
 
 fn is_child(name: &str, parent: &str) -> bool {
     split(name).is_some_and(|(own, _)| own == parent)
+}
+
+/// Cuts the lite topics of a parent out of a map by [`queue_name`], where they are neighbours.
+pub(crate) fn take_children<K: Borrow<str> + Ord, V>(map: &mut BTreeMap<K, V>, parent: &str) -> BTreeMap<K, V> {
+    // `%` is the character after `$`.
+    let (first, end) = (queue_name(parent, WILDCARD), [PREFIX, parent, "%"].concat());
+    let names = (Bound::Included(first.as_str()), Bound::Excluded(end.as_str()));
+    if map.range::<str, _>(names).next().is_none() {
+        return BTreeMap::new();
+    }
+    let mut children = map.split_off::<str>(&first);
+    map.append(&mut children.split_off::<str>(&end));
+    children
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::lite::{PREFIX, PREFIX_END};
+use crate::lite::{PREFIX, PREFIX_END, take_children};
 
 /// Values by group, then topic, then queue_id. Inner maps are never empty, so that equal contents have equal encodings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,10 +106,10 @@ impl<V> PerQueue<V> {
         });
     }
 
-    pub(crate) fn remove_topics(&mut self, is_meant: impl Fn(&str) -> bool) {
+    pub(crate) fn remove_lite_topics(&mut self, parent: &str) {
         self.groups.retain(|_, topics| {
-            let removed = topics.extract_if(.., |topic, _| is_meant(topic));
-            self.len -= removed.map(|(_, queues)| queues.len()).sum::<usize>();
+            let removed = take_children(topics, parent);
+            self.len -= removed.values().map(BTreeMap::len).sum::<usize>();
             !topics.is_empty()
         });
     }

@@ -6,7 +6,7 @@ use raftmq_remoting::{message::MessageView, properties::PROPERTY_LITE_TOPIC};
 
 use super::{
     GroupSettings, Lite, LiteTopic, Subscriber, SubscriberId, SubscriptionChange, WILDCARD,
-    is_child, is_legal, queue_name, split,
+    is_legal, queue_name, split, take_children,
 };
 use crate::{
     State,
@@ -169,17 +169,11 @@ impl State {
         self.lite_subscriptions.remove_parent(parent);
         let lite = &mut self.topics.lite;
         lite.parents.remove(parent);
-        if lite.of_parent(parent).next().is_some() {
-            let removed = lite.topics.extract_if(.., |name, _| is_child(name, parent));
-            out.removed_queues
-                .extend(removed.map(|(_, topic)| topic.queue.number));
-            self.offsets
-                .next
-                .remove_topics(|name| is_child(name, parent));
-            self.offsets
-                .ordered
-                .0
-                .remove_topics(|name| is_child(name, parent));
+        let removed = take_children(&mut lite.topics, parent);
+        if !removed.is_empty() {
+            out.removed_queues.extend(removed.into_values().map(|topic| topic.queue.number));
+            self.offsets.next.remove_lite_topics(parent);
+            self.offsets.ordered.0.remove_lite_topics(parent);
         }
     }
 

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::BufMut;
 
-use super::{LiteTopics, WILDCARD, is_child, queue_name, split};
+use super::{LiteTopics, WILDCARD, queue_name, split, take_children};
 use crate::{
     checkpoint::parts::{read_map, read_non_empty},
     codec::{DecodeError, Reader, put_length, put_text},
@@ -161,11 +161,10 @@ impl Subscriptions {
     /// Removes the subscribers of a parent, whole: looking up each subscription would take many times as long.
     pub(super) fn remove_parent(&mut self, parent: &str) {
         let removed = self.subscribers.extract_if(.., |id, _| id.parent == parent);
-        let count: usize = removed.map(|(_, gone)| gone.topics.len() + gone.evicted.len()).sum();
-        if count > 0 {
-            self.count -= count;
-            self.by_name.retain(|name, _| !is_child(name, parent));
+        for (_, gone) in removed {
+            self.count -= gone.topics.len() + gone.evicted.len();
         }
+        take_children(&mut self.by_name, parent);
     }
 
     pub(crate) fn remove_all(&mut self, is_meant: impl Fn(&SubscriberId) -> bool) {
