@@ -7,7 +7,10 @@
 mod linger;
 mod queue;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{
+    Arc, Mutex, MutexGuard, PoisonError,
+    atomic::{AtomicUsize, Ordering},
+};
 
 use raftmq_state::{EncodedCommand, PayloadBuilder, Reply};
 use tokio::{
@@ -78,6 +81,8 @@ type Done = Box<dyn FnOnce(Outcome) + Send>;
 /// Handle to the proposer task. Owns the lock of the queue, under which no payload is copied and no callback runs.
 pub struct Proposer {
     queue: Mutex<Queue>,
+    /// [`Queue::bytes`], for readers without the lock.
+    bytes: AtomicUsize,
     /// Wakes the task.
     replanned: Notify,
     metrics: Arc<Metrics>,
@@ -103,6 +108,7 @@ impl Proposer {
     ) -> Arc<Self> {
         let proposer = Arc::new(Self {
             queue: Mutex::default(),
+            bytes: AtomicUsize::new(0),
             replanned: Notify::new(),
             metrics,
             answering: Handle::current(),
@@ -139,6 +145,7 @@ impl Proposer {
         let (now, mut queue) = (Instant::now(), self.queue());
         let result = change(&mut queue, now);
         let wakes = queue.replan(now);
+        self.bytes.store(queue.bytes(), Ordering::Relaxed);
         drop(queue);
         if wakes {
             self.replanned.notify_one();
@@ -148,7 +155,7 @@ impl Proposer {
 
     /// Returns the size of the commands that wait for an entry or an outcome. Unit: bytes.
     pub fn waiting_bytes(&self) -> usize {
-        self.queue().bytes()
+        self.bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the runtime on which outcomes are reported.
@@ -198,7 +205,7 @@ impl Proposer {
 
     /// Returns whether no command waits for an entry or an outcome.
     pub fn is_idle(&self) -> bool {
-        self.queue().bytes() == 0
+        self.bytes.load(Ordering::Relaxed) == 0
     }
 
     /// Refuses all further commands, and answers those that wait.
