@@ -1,6 +1,7 @@
 //! The places in an open log that are known to be damaged: recorded by the reads that find them, taken by the repair.
 
 use std::collections::BTreeSet;
+use std::task::{Context, Poll, Waker};
 
 use crate::error::StoreError;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,6 +14,8 @@ const PLACES_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub struct NotedDamage {
     places: Mutex<BTreeSet<u64>>,
+    /// The repair, while it waits for a place.
+    waiter: Mutex<Option<Waker>>,
     repairable: AtomicBool,
     gone_until: AtomicU64,
 }
@@ -23,6 +26,19 @@ impl NotedDamage {
         let mut places = self.places();
         if places.len() < PLACES_MAX {
             places.insert(physical);
+        }
+        drop(places);
+        if let Some(waiter) = self.waiter().take() {
+            waiter.wake();
+        }
+    }
+
+    /// Ready once a place is recorded. Only the task that asked last is woken.
+    pub fn poll_noted(&self, context: &Context<'_>) -> Poll<()> {
+        *self.waiter() = Some(context.waker().clone());
+        match self.count() {
+            0 => Poll::Pending,
+            _ => Poll::Ready(()),
         }
     }
 
@@ -68,6 +84,10 @@ impl NotedDamage {
     /// Damage before this address remains until the log is purged up to there; 0 = there is none.
     pub fn gone_until(&self) -> u64 {
         self.gone_until.load(Ordering::Relaxed)
+    }
+
+    fn waiter(&self) -> MutexGuard<'_, Option<Waker>> {
+        self.waiter.lock().expect("a panic ends the process")
     }
 
     fn places(&self) -> MutexGuard<'_, BTreeSet<u64>> {

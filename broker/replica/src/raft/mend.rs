@@ -2,7 +2,7 @@
 //! peers and repaired in place. A leader does not step down for it: damaged entries are never
 //! handed out, and Raft waits when it needs one of them (`log_store.rs`).
 
-use std::{sync::Arc, time::Duration};
+use std::{future::poll_fn, sync::Arc, time::Duration};
 
 use raftmq_store::{CommitLog, LiveDamage, Mender, StoreError};
 use tokio::{runtime::Handle, time::sleep};
@@ -13,7 +13,7 @@ use super::{
     transport::Transport,
 };
 
-/// Pause between checks for noted damage.
+/// Shortest pause between checks for noted damage.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Pace of the checks while something is left damaged.
 const ROUNDS: Rounds = Rounds::new(Duration::from_millis(500), Duration::from_secs(10));
@@ -56,6 +56,7 @@ async fn run(log: Arc<CommitLog>, peers: RepairPeers) {
         } else {
             rounds = ROUNDS;
             sleep(CHECK_INTERVAL).await;
+            poll_fn(|context| log.damage().poll_noted(context)).await;
         }
     }
 }
