@@ -131,7 +131,9 @@ impl OffsetInfo {
         let _ = write!(self.starts, "{end}{mark} {queue_id} {start}");
         let _ = write!(self.messages, "{end}{mark} {queue_id} ");
         for (at, offset) in queue_offsets.iter().enumerate() {
-            if at > 0 { self.messages.push(','); }
+            if at > 0 {
+                self.messages.push(',');
+            }
             self.messages.push_str(itoa::Buffer::new().format(*offset));
         }
     }

@@ -218,8 +218,8 @@ impl LongPoll {
             let _ = wake.send(());
         }
         for wake in pops {
- wake.notify_one();
- }
+            wake.notify_one();
+        }
     }
 
     /// Wakes one pop of each watch on these numbers, which stand for subscribers of lite topics.

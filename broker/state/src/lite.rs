@@ -49,10 +49,16 @@ fn is_child(name: &str, parent: &str) -> bool {
 }
 
 /// Cuts the lite topics of a parent out of a map by [`queue_name`], where they are neighbours.
-pub(crate) fn take_children<K: Borrow<str> + Ord, V>(map: &mut BTreeMap<K, V>, parent: &str) -> BTreeMap<K, V> {
+pub(crate) fn take_children<K: Borrow<str> + Ord, V>(
+    map: &mut BTreeMap<K, V>,
+    parent: &str,
+) -> BTreeMap<K, V> {
     // `%` is the character after `$`.
     let (first, end) = (queue_name(parent, WILDCARD), [PREFIX, parent, "%"].concat());
-    let names = (Bound::Included(first.as_str()), Bound::Excluded(end.as_str()));
+    let names = (
+        Bound::Included(first.as_str()),
+        Bound::Excluded(end.as_str()),
+    );
     if map.range::<str, _>(names).next().is_none() {
         return BTreeMap::new();
     }

@@ -66,9 +66,18 @@ impl<V> PerQueue<V> {
     }
 
     pub(crate) fn insert(&mut self, group: &str, topic: &str, queue_id: u32, value: V) {
-        let queues = match self.groups.get_mut(group).and_then(|topics| topics.get_mut(topic)) {
+        let queues = match self
+            .groups
+            .get_mut(group)
+            .and_then(|topics| topics.get_mut(topic))
+        {
             Some(queues) => queues,
-            None => self.groups.entry(group.to_owned()).or_default().entry(topic.to_owned()).or_default(),
+            None => self
+                .groups
+                .entry(group.to_owned())
+                .or_default()
+                .entry(topic.to_owned())
+                .or_default(),
         };
         if queues.insert(queue_id, value).is_none() {
             self.len += 1;

@@ -7,8 +7,8 @@ use raftmq_remoting::message::{MessageError, MessageRecord};
 use crate::codec::{DecodeError, Reader, put_length, put_text};
 use crate::command::{EncodedCommand, RawCommand, Tag};
 use crate::command_body::{
-    DeliverTimersBody, EndBody, PrepareBody, RECORD_HEAD_BYTES, put_checks, put_place, put_records, read_append,
-    read_checks, read_texts, records_bytes,
+    DeliverTimersBody, EndBody, PrepareBody, RECORD_HEAD_BYTES, put_checks, put_place, put_records,
+    read_append, read_checks, read_texts, records_bytes,
 };
 use crate::output::{Output, Reject};
 use crate::timer::{TimerPlace, Timers};
@@ -93,16 +93,25 @@ impl EncodedCommand {
     }
 
     /// Encodes what a half message becomes directly into an `EndTransaction` command.
-    pub fn commit(half_offset: u64, physical_offset: u64, tags_code: i64, record: &MessageRecord) -> Result<Self, MessageError> {
+    pub fn commit(
+        half_offset: u64,
+        physical_offset: u64,
+        tags_code: i64,
+        record: &MessageRecord,
+    ) -> Result<Self, MessageError> {
         let (mut encoded, record_bytes) = (Ok(()), record.encoded_bytes());
-        let command = Self::build(Tag::EndTransaction, 20 + RECORD_HEAD_BYTES + record_bytes, |out| {
-            out.put_u64_le(half_offset);
-            out.put_u64_le(physical_offset);
-            put_length(out, 1);
-            out.put_i64_le(tags_code);
-            put_length(out, record_bytes);
-            encoded = record.encode(out);
-        });
+        let command = Self::build(
+            Tag::EndTransaction,
+            20 + RECORD_HEAD_BYTES + record_bytes,
+            |out| {
+                out.put_u64_le(half_offset);
+                out.put_u64_le(physical_offset);
+                put_length(out, 1);
+                out.put_i64_le(tags_code);
+                put_length(out, record_bytes);
+                encoded = record.encode(out);
+            },
+        );
         encoded.map(|()| command)
     }
 

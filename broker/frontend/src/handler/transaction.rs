@@ -4,7 +4,10 @@ use raftmq_remoting::{
     RemotingCommand, ResponseCode, message_id,
     sys_flag::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK},
 };
-use raftmq_service::{access::Caller, transactions::{EndTransaction, PreparedEnd, Resolution, ResumeCheck}};
+use raftmq_service::{
+    access::Caller,
+    transactions::{EndTransaction, PreparedEnd, Resolution, ResumeCheck},
+};
 
 use super::{Handled, Refusal, Request, success};
 use crate::broker::Broker;
@@ -16,7 +19,11 @@ pub(super) async fn end(broker: &Broker, request: &Request) -> Handled {
 }
 
 /// Returns `None` if the request needs a task.
-pub(crate) fn prepare_end(broker: &Broker, caller: &Caller, command: &RemotingCommand) -> Result<Option<PreparedEnd>, Refusal> {
+pub(crate) fn prepare_end(
+    broker: &Broker,
+    caller: &Caller,
+    command: &RemotingCommand,
+) -> Result<Option<PreparedEnd>, Refusal> {
     let end = caller.authorize(end_of(command)?)?;
     Ok(broker.services.transactions.prepare_end(end)?)
 }
@@ -39,8 +46,8 @@ fn end_of(command: &RemotingCommand) -> Result<EndTransaction<'_>, Refusal> {
             _ => return Err(malformed("commitOrRollback field wrong")),
         },
         from_check: from_check.unwrap_or(false),
-waits_for_slaves: !command.is_oneway(),
-})
+        waits_for_slaves: !command.is_oneway(),
+    })
 }
 
 pub(super) async fn resume_check(broker: &Broker, request: &Request) -> Handled {

@@ -285,7 +285,13 @@ fn start_ack(broker: &Arc<Broker>, caller: &Caller, command: RemotingCommand, in
 }
 
 /// Starts the end of a transaction on the leader.
-fn start_end(broker: &Arc<Broker>, connection: &Arc<Connection>, caller: &Caller, command: RemotingCommand, in_flight: InFlight) {
+fn start_end(
+    broker: &Arc<Broker>,
+    connection: &Arc<Connection>,
+    caller: &Caller,
+    command: RemotingCommand,
+    in_flight: InFlight,
+) {
     let started = Instant::now();
     match handler::prepare_end(broker, caller, &command) {
         Ok(Some(prepared)) => {
@@ -295,13 +301,26 @@ fn start_end(broker: &Arc<Broker>, connection: &Arc<Connection>, caller: &Caller
                 finish(&owner, &command, in_flight, started, result);
             });
         }
-        Ok(None) => spawn(broker, connection, caller.clone(), command, in_flight, started),
+        Ok(None) => spawn(
+            broker,
+            connection,
+            caller.clone(),
+            command,
+            in_flight,
+            started,
+        ),
         Err(refusal) => finish(broker, &command, in_flight, started, Err(refusal)),
     }
 }
 
 /// Answers a request that has no task and no data in its response, or leaves it to the next leader.
-fn finish(broker: &Arc<Broker>, command: &RemotingCommand, in_flight: InFlight, started: Instant, result: Result<(), Refusal>) {
+fn finish(
+    broker: &Arc<Broker>,
+    command: &RemotingCommand,
+    in_flight: InFlight,
+    started: Instant,
+    result: Result<(), Refusal>,
+) {
     let response = match result {
         Ok(()) => RemotingCommand::response_to(command, ResponseCode::SUCCESS),
         Err(refusal) => refusal.response(command),

@@ -193,7 +193,11 @@ pub(super) async fn run(keeper: Arc<DrainKeeper>, backlog: Backlog) {
             *shown = status;
             is_news
         });
-        sleep(node.until_tick(CHECK_INTERVAL).max(begun.elapsed() * CHECK_INTERVAL_FACTOR)).await;
+        sleep(
+            node.until_tick(CHECK_INTERVAL)
+                .max(begun.elapsed() * CHECK_INTERVAL_FACTOR),
+        )
+        .await;
     }
 }
 

@@ -11,10 +11,7 @@ mod sampler;
 
 use std::sync::Arc;
 
-use tokio::{
-    sync::Semaphore,
-    time::sleep,
-};
+use tokio::{sync::Semaphore, time::sleep};
 
 use self::history::History;
 pub use self::{
@@ -101,6 +98,6 @@ async fn sample_stats(node: &Node, stats: &Stats) {
     loop {
         let local_ms = node.clock.now_ms() + node.clock.local_offset_ms();
         stats.sample(node.uptime_ms(), local_ms / MS_PER_DAY);
- sleep(node.until_tick(SAMPLE_INTERVAL)).await;
+        sleep(node.until_tick(SAMPLE_INTERVAL)).await;
     }
 }

@@ -93,10 +93,16 @@ impl Acks {
         };
         let (node, origin) = (&self.node, origin.borrowed());
         let bounds = origin.bounds(node).await;
-        let (mut offsets, mut dones) = (Vec::with_capacity(acks.len()), Vec::with_capacity(acks.len()));
+        let (mut offsets, mut dones) = (
+            Vec::with_capacity(acks.len()),
+            Vec::with_capacity(acks.len()),
+        );
         let mut last = None;
         for (queue_offset, done) in acks {
-            match bounds.clone().and_then(|bounds| origin.check(node, bounds, queue_offset)) {
+            match bounds
+                .clone()
+                .and_then(|bounds| origin.check(node, bounds, queue_offset))
+            {
                 Ok(receipt) => {
                     offsets.push(receipt.queue_offset);
                     dones.push(done);
@@ -138,7 +144,8 @@ mod tests {
     };
 
     fn begins_burst(open: &mut Open, receipt: Receipt<'_>) -> bool {
-        open.add(&Origin::of(receipt), receipt.queue_offset, Box::new(drop)).is_some()
+        open.add(&Origin::of(receipt), receipt.queue_offset, Box::new(drop))
+            .is_some()
     }
 
     #[test]
@@ -147,16 +154,28 @@ mod tests {
         let with_handle = |handle| Receipt { handle, ..FIRST };
         for receipt in [
             FIRST,
-            Receipt { group: "h", ..FIRST },
-            Receipt { topic: "u", ..FIRST },
-            Receipt { queue_id: 2, ..FIRST },
+            Receipt {
+                group: "h",
+                ..FIRST
+            },
+            Receipt {
+                topic: "u",
+                ..FIRST
+            },
+            Receipt {
+                queue_id: 2,
+                ..FIRST
+            },
             with_handle("5 1001 60000 0 0 b 1 5"),
             with_handle("5 1000 60000 999 0 b 1 5"),
             with_handle("5 1000"),
         ] {
             assert!(begins_burst(&mut open, receipt), "{receipt:?}");
         }
-        let next = Receipt { queue_offset: 6, ..with_handle("5 1000 60000 0 0 b 1 6") };
+        let next = Receipt {
+            queue_offset: 6,
+            ..with_handle("5 1000 60000 0 0 b 1 6")
+        };
         assert!(!begins_burst(&mut open, next));
         let offsets = open.bursts[&1].acks.iter().map(|(offset, _)| *offset);
         assert_eq!(Vec::from_iter(offsets), [5, 6]);

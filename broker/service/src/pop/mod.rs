@@ -26,6 +26,7 @@ use std::sync::{Arc, atomic::AtomicU64};
 
 use raftmq_replica::long_poll::LongPoll;
 
+use self::{acks::Acks, leases::Leases, waits::PopWaits};
 pub use self::{
     assignment::{Assignment, QueryAssignment},
     leases::{LeaseMessages, ReturnMessages},
@@ -40,7 +41,6 @@ pub use self::{
         AwaitMessages, CountWaitingPops, Expression, PopMessages, Queues, RollBackPops, Start,
     },
 };
-use self::{acks::Acks, leases::Leases, waits::PopWaits};
 use crate::{
     access::Authorized, catalog::Registry, clients::ClientService, filter::FilterParser,
     node::Node, offsets::resets::Resets, pull::QueueReader, quotas::QuotaService, stats::Stats,

@@ -112,8 +112,7 @@ impl PopService {
         {
             let expected = Amount::new(pop.messages_max, pop.bytes_max);
             let (deadline, long_poll) = (Instant::now() + left, &self.parts.long_poll);
-            Box::pin(allowance.await_turn(expected, deadline, context, long_poll))
-                .await?;
+            Box::pin(allowance.await_turn(expected, deadline, context, long_poll)).await?;
         }
         // Boxed, so that a parked pop does not keep its memory.
         let popped = Box::pin(self.take(context, pop, wake, left.is_zero())).await?;
@@ -173,7 +172,9 @@ impl PopService {
     async fn has_message(&self, pop: &Pop<'_>) -> Result<bool, Error> {
         let node = &self.parts.node;
         for source in pop.sources(node) {
-            if !pop.visits(&self.parts, &source) { continue; }
+            if !pop.visits(&self.parts, &source) {
+                continue;
+            }
             let (_, begin) = begin_of(&self.parts, pop, &source).await?;
             if is_held_up(node, pop, &source) {
                 continue;

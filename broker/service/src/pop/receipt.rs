@@ -10,8 +10,8 @@ use raftmq_remoting::{
     pop::{ORDERED_REVIVE_QUEUE_ID, PopSource, ReceiptHandle},
 };
 use raftmq_replica::proposer::SubmitError;
-use tokio::sync::oneshot;
 use raftmq_state::{Command, Places, Pop as PopCommand, PopAck, PopChange, Reject, Reply, lite};
+use tokio::sync::oneshot;
 
 use super::{
     PopService,
@@ -141,7 +141,9 @@ impl PopService {
             // The caller may have given up; the message is acknowledged all the same.
             let _ = sender.send(result);
         });
-        receiver.await.unwrap_or_else(|_| Err(SubmitError::Unknown.into()))
+        receiver
+            .await
+            .unwrap_or_else(|_| Err(SubmitError::Unknown.into()))
     }
 
     /// Like [`Self::ack`], for a caller without a task. `done` runs later on this runtime, and must not block.
@@ -186,7 +188,11 @@ impl PopService {
     ) -> Result<Renewed, Error> {
         let node = &self.parts.node;
         let origin = Origin::of(request.receipt);
-        let receipt = origin.check(node, origin.bounds(node).await?, request.receipt.queue_offset)?;
+        let receipt = origin.check(
+            node,
+            origin.bounds(node).await?,
+            request.receipt.queue_offset,
+        )?;
         if !node.accepts_metadata() {
             return Err(Error::disk_full());
         }
@@ -293,8 +299,18 @@ impl<'a> Origin<&'a str> {
     }
 
     /// Checks the receipt of one message.
-    pub(super) fn check(&self, node: &Node, (min, max): (i64, i64), queue_offset: i64) -> Result<Checked<'a>, Error> {
-        let Self { queue_id, pop, group, topic } = *self;
+    pub(super) fn check(
+        &self,
+        node: &Node,
+        (min, max): (i64, i64),
+        queue_offset: i64,
+    ) -> Result<Checked<'a>, Error> {
+        let Self {
+            queue_id,
+            pop,
+            group,
+            topic,
+        } = *self;
         // Retention may have deleted a message that its consumer still holds.
         let is_known = || {
             let queue = (group, topic, u32::try_from(queue_id).ok()?);

@@ -97,8 +97,8 @@ pub(super) async fn run(node: &Arc<Node>, waits: &PopWaits) {
             continue;
         }
         let pause = if node.machine.state().pops.count() == 0 {
- node.until_tick(CHECK_INTERVAL)
-} else if due.is_empty() {
+            node.until_tick(CHECK_INTERVAL)
+        } else if due.is_empty() {
             let left_ms = next_ms.map(|next| next.saturating_sub(now_ms).max(1));
             left_ms.map_or(CHECK_INTERVAL, |left| {
                 CHECK_INTERVAL.min(Duration::from_millis(left))

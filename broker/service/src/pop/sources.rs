@@ -60,7 +60,8 @@ pub(super) fn sources(node: &Node, queues: Queues<'_>, is_ordered: bool) -> Vec<
             topic: Arc::clone(&topic),
             queue_id,
             queue: queue.number,
-            is_consumed: offsets.and_then(|offsets| offsets.get(&queue_id)) == Some(&queue.next_offset),
+            is_consumed: offsets.and_then(|offsets| offsets.get(&queue_id))
+                == Some(&queue.next_offset),
         });
         sources.collect::<Vec<_>>()
     };
@@ -109,7 +110,9 @@ impl Pop<'_> {
     /// Whether a queue is worth a look. Drops the notice of a reset, which has already set the offset.
     pub(super) fn visits(&self, parts: &PopParts, source: &Source) -> bool {
         let term = || parts.node.serving_term();
-        parts.resets.take(term, self.queues.group, &source.topic, source.queue_id);
+        parts
+            .resets
+            .take(term, self.queues.group, &source.topic, source.queue_id);
         !source.is_consumed
     }
 

@@ -85,7 +85,9 @@ impl PopService {
                 if batch.messages >= pop.messages_max {
                     break;
                 }
-                if !pop.visits(parts, &source) { continue; }
+                if !pop.visits(parts, &source) {
+                    continue;
+                }
                 let Some(guard) = self.waits.enter(pop.queues.group, source.queue, wake) else {
                     continue;
                 };

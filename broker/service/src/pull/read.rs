@@ -189,7 +189,7 @@ impl Wanted {
             chosen: Vec::new(),
             queue: self.range.queue,
             messages: 0,
- offsets: Vec::new(),
+            offsets: Vec::new(),
             body: Bytes::new(),
             last_physical_offset: 0,
         };
@@ -379,7 +379,7 @@ impl Found {
             chosen: Vec::new(),
             queue,
             messages: 0,
- offsets: Vec::new(),
+            offsets: Vec::new(),
             body: Bytes::new(),
             last_physical_offset: 0,
         }
@@ -404,7 +404,10 @@ impl Found {
         let mut body = BytesMut::with_capacity(self.bytes());
         let chosen = std::mem::take(&mut self.chosen);
         self.messages = chosen.len();
- self.offsets = chosen.iter().map(|(queue_offset, _)| *queue_offset).collect();
+        self.offsets = chosen
+            .iter()
+            .map(|(queue_offset, _)| *queue_offset)
+            .collect();
         self.last_physical_offset = chosen.last().map_or(0, |(_, unit)| unit.physical_offset);
         let from = chosen.first().map_or(0, |(queue_offset, _)| *queue_offset);
         let cold_reads = &node.cold_reads;
@@ -436,7 +439,7 @@ impl Found {
                 self.status = Status::MessageWasRemoving;
                 self.next = bounds.await?.0.max(from);
                 self.messages = 0;
- self.offsets.clear();
+                self.offsets.clear();
                 self.last_physical_offset = 0;
             }
             Err(error) => return Err(error.into()),
@@ -453,7 +456,7 @@ impl Found {
     pub fn keep(&mut self, is_wanted: impl Fn(&MessageView<'_>) -> bool, most: usize) {
         let mut body = BytesMut::new();
         let (mut kept, mut at) = (0, 0);
- self.offsets.clear();
+        self.offsets.clear();
         self.last_physical_offset = 0;
         for view in views(&self.body) {
             let Ok(view) = view else {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use raftmq_replica::proposer::Outcome;
 use raftmq_remoting::{
     message::MessageRecord,
     name::TRANSACTION_HALF_TOPIC,
@@ -12,6 +11,7 @@ use raftmq_remoting::{
     sys_flag::{self, TRANSACTION_COMMIT},
     tags::tags_code,
 };
+use raftmq_replica::proposer::Outcome;
 use raftmq_state::{EncodedCommand, Reject, Reply};
 use tokio::time::Instant;
 
@@ -102,9 +102,13 @@ impl TransactionService {
 
     /// Prepares the commit or rollback of a recent transaction for [`Self::submit_end`]. `None` means that the request
     /// needs [`Self::end`].
-    pub fn prepare_end(&self, end: Authorized<'_, EndTransaction<'_>>) -> Result<Option<PreparedEnd>, Error> {
+    pub fn prepare_end(
+        &self,
+        end: Authorized<'_, EndTransaction<'_>>,
+    ) -> Result<Option<PreparedEnd>, Error> {
         let half = find_pending(&self.node, &end).filter(|_| end.resolution != Resolution::Unknown);
-        half.map(|half| self.check_and_encode(&end, half)).transpose()
+        half.map(|half| self.check_and_encode(&end, half))
+            .transpose()
     }
 
     /// Ends a transaction without a task. `done` must not block. It may run before this returns, or on a Raft thread.
@@ -114,18 +118,28 @@ impl TransactionService {
         started: Instant,
         done: impl FnOnce(Result<(), Error>) + Send + 'static,
     ) {
-        let PreparedEnd { command, stored, replicas } = prepared;
+        let PreparedEnd {
+            command,
+            stored,
+            replicas,
+        } = prepared;
         let this = Arc::clone(self);
         self.node.proposer.submit(command, move |outcome| {
             let wanted = Wanted::of(replicas, &outcome, started);
             match (this.complete(stored, outcome), wanted) {
-                (Ok(()), Some(wanted)) => this.in_sync.hold(&this.node, wanted, move |_| done(Ok(()))),
+                (Ok(()), Some(wanted)) => {
+                    this.in_sync.hold(&this.node, wanted, move |_| done(Ok(())))
+                }
                 (result, _) => done(result),
             }
         });
     }
 
-    fn check_and_encode(&self, end: &Authorized<'_, EndTransaction<'_>>, half: MessageRecord) -> Result<PreparedEnd, Error> {
+    fn check_and_encode(
+        &self,
+        end: &Authorized<'_, EndTransaction<'_>>,
+        half: MessageRecord,
+    ) -> Result<PreparedEnd, Error> {
         let node = &self.node;
         let to_publish = Permission::topic(Action::Publish, real_topic(&half));
         end.caller().require(to_publish)?;

@@ -52,7 +52,8 @@ pub(super) fn end_command(
     becomes: Option<(i64, MessageRecord)>,
 ) -> Result<EncodedCommand, Error> {
     if let Some((tags_code, record)) = becomes {
-        return EncodedCommand::commit(half_offset, physical_offset, tags_code, &record).map_err(illegal);
+        return EncodedCommand::commit(half_offset, physical_offset, tags_code, &record)
+            .map_err(illegal);
     }
     let command = Command::Waiting(Waiting::EndTransaction {
         half_offset,

@@ -171,7 +171,8 @@ impl State {
         lite.parents.remove(parent);
         let removed = take_children(&mut lite.topics, parent);
         if !removed.is_empty() {
-            out.removed_queues.extend(removed.into_values().map(|topic| topic.queue.number));
+            out.removed_queues
+                .extend(removed.into_values().map(|topic| topic.queue.number));
             self.offsets.next.remove_lite_topics(parent);
             self.offsets.ordered.0.remove_lite_topics(parent);
         }

@@ -294,7 +294,10 @@ fn the_lite_topics_of_a_parent_are_told_from_those_of_similar_names() {
     let all: BTreeMap<String, u32> = lite.into_iter().flatten().chain(others).zip(0..).collect();
     for parent in parents.into_iter().chain(["absent"]) {
         let is_child = |name: &str| crate::lite::split(name).is_some_and(|(own, _)| own == parent);
-        let expected: (BTreeMap<_, _>, _) = all.clone().into_iter().partition(|(name, _)| is_child(name));
+        let expected: (BTreeMap<_, _>, _) = all
+            .clone()
+            .into_iter()
+            .partition(|(name, _)| is_child(name));
         let mut left = all.clone();
         let taken = crate::lite::take_children(&mut left, parent);
         assert_eq!((taken, left), expected);

@@ -38,7 +38,10 @@ fn a_commit_is_encoded_in_place_as_from_its_record() {
     for (host, body) in [("10.0.0.1:1", ""), ("[::1]:1", "body")] {
         let message = message(host, "T", 1, body);
         let in_place = crate::EncodedCommand::commit(3, 4_096, -9, &message).unwrap();
-        assert_eq!(in_place, end(3, 4_096, Some((-9, encoded(&message)))).encode());
+        assert_eq!(
+            in_place,
+            end(3, 4_096, Some((-9, encoded(&message)))).encode()
+        );
     }
 }
 

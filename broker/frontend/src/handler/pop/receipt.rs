@@ -7,7 +7,8 @@ use raftmq_remoting::{
     body::{BatchAck, BatchAckRequest},
     pop::{ORDERED_REVIVE_QUEUE_ID, PopSource},
 };
-use raftmq_service::{access::Caller,
+use raftmq_service::{
+    access::Caller,
     error::{Cause, Error},
     pop::{AckMessage, AckMessages, ChangeInvisibleTime, OffsetSet, QueueAck, Receipt},
 };
@@ -29,10 +30,19 @@ pub(in crate::handler) async fn ack(broker: &Broker, request: &Request) -> Handl
 }
 
 /// Like [`ack`], without a task. Calls `done` with the result, possibly before it returns.
-pub(crate) fn submit_ack(broker: &Broker, caller: &Caller, fields: &ExtFields, done: impl FnOnce(Result<(), Refusal>) + Send + 'static) {
-    let ack = receipt_of(fields).and_then(|receipt| caller.authorize(AckMessage(receipt)).map_err(Refusal::from));
+pub(crate) fn submit_ack(
+    broker: &Broker,
+    caller: &Caller,
+    fields: &ExtFields,
+    done: impl FnOnce(Result<(), Refusal>) + Send + 'static,
+) {
+    let ack = receipt_of(fields)
+        .and_then(|receipt| caller.authorize(AckMessage(receipt)).map_err(Refusal::from));
     match ack {
-        Ok(ack) => broker.services.pop.submit_ack(ack, move |result| done(result.map_err(refusal))),
+        Ok(ack) => broker
+            .services
+            .pop
+            .submit_ack(ack, move |result| done(result.map_err(refusal))),
         Err(refused) => done(Err(refused)),
     }
 }

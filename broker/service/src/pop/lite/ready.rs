@@ -1,6 +1,9 @@
 //! Which lite topics a pop reads.
 
-use std::{ops::Bound::{Excluded, Included, Unbounded}, sync::Arc};
+use std::{
+    ops::Bound::{Excluded, Included, Unbounded},
+    sync::Arc,
+};
 
 use raftmq_remoting::pop::PopSource;
 use raftmq_state::lite::SubscriberId;
@@ -58,7 +61,7 @@ impl Reader<'_> {
                 topic: Arc::clone(name),
                 queue_id: 0,
                 queue,
- is_consumed: false,
+                is_consumed: false,
             })
         });
         sources.collect()
