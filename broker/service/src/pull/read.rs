@@ -454,32 +454,29 @@ impl Found {
 
     /// Keeps up to `most` records for which `is_wanted` returns true.
     pub fn keep(&mut self, is_wanted: impl Fn(&MessageView<'_>) -> bool, most: usize) {
-        let mut body = BytesMut::new();
-        let (mut kept, mut at) = (0, 0);
+        let (mut kept, mut at) = (Vec::<&[u8]>::new(), 0);
         self.offsets.clear();
         self.last_physical_offset = 0;
         for view in views(&self.body) {
             let Ok(view) = view else {
                 // The log was verified when it was read. A record that cannot be decoded is kept.
-                body.extend_from_slice(self.body.get(at..).unwrap_or_default());
-                kept += 1;
+                kept.push(self.body.get(at..).unwrap_or_default());
                 break;
             };
             at += view.record().len();
-            if kept == most {
+            if kept.len() == most {
                 self.next = view.queue_offset();
                 break;
             }
             if is_wanted(&view) {
-                body.extend_from_slice(view.record());
+                kept.push(view.record());
                 self.offsets.push(view.queue_offset());
                 self.last_physical_offset = view.physical_offset();
-                kept += 1;
             }
         }
-        self.messages = kept;
-        self.body = body.freeze();
-        if kept == 0 {
+        self.messages = kept.len();
+        self.body = Bytes::from(kept.concat());
+        if self.messages == 0 {
             self.status = Status::NoMatchedMessage;
         }
     }

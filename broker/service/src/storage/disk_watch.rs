@@ -37,6 +37,10 @@ pub(super) async fn run(node: Arc<Node>) {
             // A stall that begins now cannot exceed the limit any sooner.
             stall.seen = node.until_tick(STALL_MAX);
             sleep(stall.seen).await;
+            let is_late = begin.elapsed() + INTERVAL > stall.seen + LOOK_MAX;
+            if is_late {
+                stall.seen = LOOK_MAX;
+            }
             stall.look(log.waits_for_disk_since(), Duration::ZERO)
         };
         if node.is_serving() && stalled > stall_max(consensus.stalls().in_a_row()) {
