@@ -12,7 +12,8 @@ import api
 import capsule
 from addresses import host
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
+# Ahead of the installed packages, which have another `grpc`.
+sys.path.insert(1, str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
 import cluster as e2e  # noqa: E402  pylint: disable=wrong-import-position
 
 # Timeouts. Unit: seconds.
