@@ -30,7 +30,21 @@ impl RateQuotas {
     /// Whether anyone may have a limit.
     #[must_use]
     pub fn is_set(&self) -> bool {
-        *self != Self::default()
+        let Self {
+            messages_per_user,
+            bytes_per_user,
+            messages_per_topic,
+            bytes_per_topic,
+        } = self;
+        let quotas = [
+            messages_per_user,
+            bytes_per_user,
+            messages_per_topic,
+            bytes_per_topic,
+        ];
+        quotas
+            .iter()
+            .any(|quota| quota.default.is_some() || !quota.overrides.is_empty())
     }
 }
 

@@ -44,6 +44,8 @@ const PUNCTUATION_BYTES: usize = QUOTES + 2;
 struct Span {
     /// Of the key. A look-up compares these, and at most a few texts.
     fingerprint: u32,
+    /// The [`key_bit`] of this key and of all before it, so that most new keys need no search.
+    keys_so_far: u32,
     key_start: u32,
     key_end: u32,
     value_start: u32,
@@ -80,18 +82,28 @@ impl ExtFields {
     /// Sets a field whose key and value are in the text already.
     #[inline]
     pub(crate) fn define(&mut self, key: Range<usize>, value: Range<usize>) {
-        let narrow = |at: usize| u32::try_from(at).expect("a header is far below 4 GiB");
+        // Every range is inside the text.
+        assert!(
+            u32::try_from(self.text.len()).is_ok(),
+            "a header is far below 4 GiB"
+        );
         let name = &self.text.as_bytes()[key.start..key.end];
+        let (fingerprint, bit) = (fingerprint(name), key_bit(name));
+        let present = self.spans.last().map_or(0, |last| last.keys_so_far);
         let span = Span {
-            fingerprint: fingerprint(name),
-            key_start: narrow(key.start),
-            key_end: narrow(key.end),
-            value_start: narrow(value.start),
-            value_end: narrow(value.end),
+            fingerprint,
+            keys_so_far: present | bit,
+            key_start: key.start as u32,
+            key_end: key.end as u32,
+            value_start: value.start as u32,
+            value_end: value.end as u32,
         };
-        match self.position(name) {
-            Some(at) => self.spans[at] = span,
-            None => self.spans.push(span),
+        if present & bit != 0
+            && let Some(at) = self.position(name)
+        {
+            self.spans[at] = span;
+        } else {
+            self.spans.push(span);
         }
     }
 
@@ -114,6 +126,7 @@ impl ExtFields {
 
     /// Returns the value of `key`.
     #[must_use]
+    #[inline]
     pub fn get(&self, key: &str) -> Option<&str> {
         self.position(key.as_bytes())
             .map(|at| self.value(self.spans[at]))
@@ -324,6 +337,13 @@ impl ExtFields {
     fn value(&self, span: Span) -> &str {
         &self.text[span.value_start as usize..span.value_end as usize]
     }
+}
+
+/// Hashes a key to one bit, a different one for each single letter.
+#[inline]
+fn key_bit(key: &[u8]) -> u32 {
+    let first = key.first().map_or(0, |first| usize::from(*first));
+    1 << (first.wrapping_add(key.len().wrapping_mul(5)) % 32)
 }
 
 fn required<T>(key: &str, value: Result<Option<T>, HeaderError>) -> Result<T, HeaderError> {

@@ -20,6 +20,9 @@ use crate::{
 
 /// Most room that is reserved for the unescaped form of strings, such as the properties of a send. Unit: bytes.
 const UNESCAPED_BYTES: usize = 1024;
+/// Of a longer header only the fields are kept. With their unescaped form, its copy could take twice the memory that
+/// a request is charged for it. Unit: bytes.
+const COPY_KEPT_BYTES_MAX: usize = 4 * 1024;
 
 /// Why a header cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,6 +75,10 @@ pub(crate) fn decode_json(header: &[u8]) -> Result<RemotingCommand, HeaderDecode
         }
     }
     scanner.expect_end()?;
+    if header.len() > COPY_KEPT_BYTES_MAX {
+        command.ext_fields = command.ext_fields.iter().collect();
+        command.ext_fields.text_mut().shrink_to_fit();
+    }
     Ok(command)
 }
 

@@ -130,6 +130,13 @@ impl<'a> Scanner<'a> {
     /// Consumes a string without escapes if one comes next, and returns where its content is.
     #[inline(always)]
     pub(crate) fn plain_string(&mut self) -> Option<Range<usize>> {
+        // Most keys of a send, and half of its values.
+        if let Some([b'"', only, b'"', ..]) = self.text.as_bytes().get(self.position..)
+            && !matches!(only, b'"' | b'\\')
+        {
+            self.position += 3;
+            return Some(self.position - 2..self.position - 1);
+        }
         if self.peek() != Some(b'"') {
             return None;
         }

@@ -185,6 +185,7 @@ impl Properties {
 
     /// Sets `name`, which moves to the end. The two separators cannot be part of a name or value;
     /// each one there is replaced by a space.
+    #[inline]
     pub fn set(&mut self, name: &str, value: &str) {
         if self.get(name).is_some() {
             self.delete(name);
@@ -247,7 +248,7 @@ fn any_separator(word: u64) -> u64 {
     scan::equal(word, NAME_VALUE_SEPARATOR as u8) | property_separator(word)
 }
 
-#[inline]
+#[inline(always)]
 fn push_clean(mut text: &str, out: &mut String) {
     while let Some(at) = scan::find(text.as_bytes(), any_separator) {
         out.push_str(&text[..at]);
@@ -308,7 +309,9 @@ pub fn retain_properties<'a>(
 /// readers that need only one property of a stored record.
 #[must_use]
 pub fn find_property<'a>(encoded: &'a str, name: &str) -> Option<&'a str> {
-    let named = iter_properties(encoded).filter(|(own, _)| *own == name);
+    let first = name.bytes().next();
+    let named =
+        iter_properties(encoded).filter(|(own, _)| own.bytes().next() == first && *own == name);
     named.last().map(|(_, value)| value)
 }
 

@@ -40,6 +40,15 @@ fn encoded_fields(command: &RemotingCommand) -> Value {
     serde_json::from_slice::<Value>(&out).unwrap()["extFields"].take()
 }
 
+#[test]
+fn a_long_header_is_kept_only_once() {
+    let value = "v".repeat(100_000) + "\n";
+    let text = json!({ "extFields": { "i": value } }).to_string();
+    let mut fields = header::decode_json(text.as_bytes()).unwrap().ext_fields;
+    assert_eq!(fields.get("i"), Some(value.as_str()));
+    assert!(fields.text_mut().capacity() < text.len());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, rng_seed: RngSeed::Fixed(37), ..ProptestConfig::default() })]
 

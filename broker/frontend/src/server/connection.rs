@@ -88,9 +88,21 @@ pub struct Connection {
 pub struct InFlight {
     connection: Arc<Connection>,
     permit: Permit,
+    /// `None` at a broker without authentication.
+    signer: Option<Box<Caller>>,
 }
 
 impl InFlight {
+    /// Keeps the result of authentication, for a request that may have to begin again.
+    pub(super) fn signed_by(&mut self, signer: Caller) {
+        self.signer = Some(Box::new(signer));
+    }
+
+    /// Returns the caller of the request.
+    pub(super) fn caller(&self) -> &Caller {
+        self.signer.as_deref().unwrap_or(&self.connection.caller)
+    }
+
     /// Returns the connection that waits for the answer.
     pub(super) fn connection(&self) -> &Arc<Connection> {
         &self.connection
@@ -264,6 +276,7 @@ impl Connection {
         InFlight {
             connection: Arc::clone(self),
             permit,
+            signer: None,
         }
     }
 

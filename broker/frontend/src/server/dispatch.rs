@@ -52,7 +52,7 @@ pub(super) fn dispatcher(
     broker: Arc<Broker>,
 ) -> impl FnMut(&Arc<Connection>, RemotingCommand, InFlight) {
     let relayed = Arc::<Waits>::default();
-    move |connection, command, in_flight| {
+    move |connection, command, mut in_flight| {
         let code = RequestCode(command.code);
         let caller = match sign_in(&broker, connection, &command) {
             Ok(caller) => caller,
@@ -91,6 +91,9 @@ pub(super) fn dispatcher(
             && let Some(pause) = send::pause_after(&broker, &caller, &command)
         {
             connection.throttle.pause(pause);
+        }
+        if let Cow::Owned(signer) = &caller {
+            in_flight.signed_by(signer.clone());
         }
         let is_commit = code == RequestCode::UPDATE_CONSUMER_OFFSET && command.is_oneway();
         if code.is_send() && broker.is_serving() {
@@ -167,23 +170,17 @@ async fn when_ready(
         }
         sleep(RETRY_PAUSE).await;
     }
-    restart(&broker, command, in_flight, since);
+    match sign_in(&broker, &connection, &command).map(Cow::into_owned) {
+        Ok(caller) => spawn(&broker, &connection, caller, command, in_flight, since),
+        Err(error) => refuse(&broker, &connection, &command, error),
+    }
 }
 
 /// Begins again with a request that arrived at `since` and has had no effect, now in a task of its own.
 fn restart(broker: &Arc<Broker>, command: RemotingCommand, in_flight: InFlight, since: Instant) {
     let connection = Arc::clone(in_flight.connection());
-    match sign_in(broker, &connection, &command) {
-        Ok(caller) => spawn(
-            broker,
-            &connection,
-            caller.into_owned(),
-            command,
-            in_flight,
-            since,
-        ),
-        Err(error) => refuse(broker, &connection, &command, error),
-    }
+    let caller = in_flight.caller().clone();
+    spawn(broker, &connection, caller, command, in_flight, since);
 }
 
 fn refuse(broker: &Broker, connection: &Connection, command: &RemotingCommand, error: Error) {
