@@ -49,7 +49,13 @@ impl Gateway {
 
     /// Waits until clients are to leave this broker.
     pub(crate) async fn stopped(&self) {
-        drop(self.stopping.clone().wait_for(|stop| *stop).await);
+        // Each idle consumer has three of these, and `wait_for` is larger.
+        let mut stopping = self.stopping.clone();
+        while !*stopping.borrow_and_update() {
+            if stopping.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Returns the queues of a topic on at least one broker name, sorted by that name.

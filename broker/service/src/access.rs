@@ -274,8 +274,9 @@ impl Caller {
 
     /// Waits until a condition on the rules holds. Never ends at a broker without access control.
     pub async fn until_rules(&self, condition: impl Fn() -> bool) {
+        // Boxed, so that waiting calls carry its size only where there are rules.
         if let Some(mut changes) = self.authorizer.changes()
-            && changes.wait_for(|()| condition()).await.is_ok()
+            && Box::pin(changes.wait_for(|()| condition())).await.is_ok()
         {
             return;
         }

@@ -4,7 +4,7 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 
 use futures::{
     Stream as _, StreamExt as _,
-    future::poll_fn,
+    future::{OptionFuture, poll_fn},
     stream::{self, BoxStream},
 };
 use prost::Message as _;
@@ -92,7 +92,10 @@ impl Telemetry {
             if let Some(command) = session.outbox.take() {
                 return Ok(Some(command));
             }
-            let repeat = self.repeats.first().copied().map(Duration::from_millis);
+            let repeat = self
+                .repeats
+                .first()
+                .map(|ms| Box::pin(sleep(Duration::from_millis(*ms))));
             let incoming = poll_fn(|context| {
                 Pin::new(&mut self.incoming)
                     .poll_next(context)
@@ -104,7 +107,7 @@ impl Telemetry {
                 command = incoming => command,
                 _ = changes.changed() => continue,
                 () = session.outbox.until_filled() => continue,
-                () = sleep(repeat.unwrap_or_default()), if repeat.is_some() => {
+                Some(()) = OptionFuture::from(repeat) => {
                     self.repeats = &self.repeats[1..];
                     return Ok(self.completed());
                 }
