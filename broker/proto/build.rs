@@ -9,8 +9,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         // Ordered maps, so that equal messages are stored as equal bytes.
         .btree_map(".")
         .bytes(".")
-        .build_client(false)
-        .build_server(false)
+        .codec_path("crate::codec::Codec")
         .compile_fds(descriptors)?;
     Ok(())
 }

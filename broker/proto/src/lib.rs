@@ -1,8 +1,10 @@
 //! The gRPC protocol of RocketMQ 5's clients, generated from `proto/` at build time. This crate holds no logic.
 
+mod codec;
+
 pub use prost_types::{Duration, Timestamp};
 
-/// The messages of `apache.rocketmq.v2`.
+/// The messages, client and server of `apache.rocketmq.v2`.
 #[allow(
     unreachable_pub,
     unused_qualifications,
