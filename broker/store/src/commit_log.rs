@@ -21,7 +21,6 @@ use crate::identity::lock_folder;
 use crate::log_state::LogState;
 use crate::noted_damage::NotedDamage;
 use crate::open_segments::OpenSegments;
-use crate::page_cache::PageCache;
 use crate::position::LogPosition;
 use crate::prealloc::{PreallocState, Preallocator};
 use crate::record::LogId;
@@ -48,7 +47,6 @@ pub struct CommitLog {
     vote: Mutex<VoteFile>,
     pub(crate) prealloc: PreallocState,
     space: Space,
-    page_cache: PageCache,
     damage: NotedDamage,
     _lock: Box<dyn DiskLock>,
 }
@@ -96,7 +94,6 @@ impl CommitLog {
             queue: FlushQueue::default(),
             vote: Mutex::new(vote),
             space: Space::default(),
-            page_cache: PageCache::default(),
             damage: NotedDamage::default(),
             _lock: lock,
         }
@@ -219,11 +216,6 @@ impl CommitLog {
     /// The space that is left for the log.
     pub fn space(&self) -> &Space {
         &self.space
-    }
-
-    /// How much of the log stays in the page cache.
-    pub fn page_cache(&self) -> &PageCache {
-        &self.page_cache
     }
 
     /// The damage found so far.

@@ -4,7 +4,6 @@
 use std::fmt::Debug;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
-use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, fchown, lchown};
 use std::path::Path;
 use std::sync::Arc;
@@ -115,9 +114,6 @@ pub trait DiskFile: Send + Sync + Debug {
     fn allocate(&self, _offset: u64, _len: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-
-    /// Advises the system to drop the bytes at these offsets from the page cache. The content stays as it is.
-    fn evict(&self, _offsets: Range<u64>) {}
 
     /// Whether the file is known to have no name left, in any folder.
     fn is_unlinked(&self) -> bool {
@@ -427,16 +423,6 @@ impl DiskFile for RealFile {
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
         use rustix::fs::{FallocateFlags, fallocate};
         Ok(fallocate(&self.0, FallocateFlags::empty(), offset, len)?)
-    }
-
-    #[cfg(target_os = "linux")]
-    fn evict(&self, offsets: Range<u64>) {
-        use rustix::fs::{Advice, fadvise};
-        // Without a length, the advice would apply to the rest of the file.
-        if let Ok(len) = offsets.end.saturating_sub(offsets.start).try_into() {
-            // If it is refused, the pages stay until the system needs them.
-            let _ = fadvise(&self.0, offsets.start, Some(len), Advice::DontNeed);
-        }
     }
 
     fn is_unlinked(&self) -> bool {

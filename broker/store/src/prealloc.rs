@@ -1,6 +1,6 @@
 //! Preallocation: takes disk space ahead of the log, in the active segment and in a spare file for the next one. Where
 //! that needs zeros to be written, it pauses while appends come faster, as it would only compete for the disk. Also
-//! writes the sidecars of sealed segments, and trims the page cache.
+//! writes the sidecars of sealed segments.
 //!
 //! Nothing here is needed for correctness, and a full disk does no harm. The space preallocated before is then all that
 //! the log has left, so it is kept across restarts.
@@ -124,7 +124,6 @@ impl Preallocator {
             let _ = self.log.space().measure(self.log.disk(), self.log.dir());
         }
         self.log.count_preallocated(&self.log.state());
-        self.log.page_cache().trim(&self.log);
         match sidecars.and(filled) {
             Ok(bytes) => PreallocOutcome::Filled(bytes),
             Err(error) => PreallocOutcome::Failed(error),

@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -40,7 +39,6 @@ struct Faults {
     write: AtomicBool,
     allocate: AtomicBool,
     written_bytes: AtomicU64,
-    evicted: Mutex<Vec<Range<u64>>>,
     syncs: AtomicU64,
     reads: AtomicU64,
     page_cache: AtomicBool,
@@ -56,7 +54,6 @@ impl Default for Faults {
             write: AtomicBool::new(false),
             allocate: AtomicBool::new(false),
             written_bytes: AtomicU64::new(0),
-            evicted: Mutex::default(),
             syncs: AtomicU64::new(0),
             reads: AtomicU64::new(0),
             page_cache: AtomicBool::new(true),
@@ -134,11 +131,6 @@ impl MemoryDisk {
     /// Bytes written so far.
     pub(crate) fn written_bytes(&self) -> u64 {
         self.faults.written_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Offsets evicted from the page cache so far, of any file.
-    pub(crate) fn evicted(&self) -> Vec<Range<u64>> {
-        self.faults.evicted.lock().unwrap().clone()
     }
 
     /// Number of file syncs so far.
@@ -364,10 +356,6 @@ impl DiskFile for MemoryFile {
         self.faults.resize(content.now.len(), end)?;
         content.now.resize(end, 0);
         Ok(())
-    }
-
-    fn evict(&self, offsets: Range<u64>) {
-        self.faults.evicted.lock().unwrap().push(offsets);
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -1,5 +1,4 @@
-//! Measures the free space of the file systems for the disk guard, and limits the page cache of a log that has no
-//! consumers.
+//! Measures the free space of the file systems for the disk guard.
 
 use std::{sync::Arc, time::Duration};
 
@@ -60,8 +59,6 @@ pub(super) async fn run(node: Arc<Node>) {
             consensus.stand_for_election(may_lead);
             told = Some(may_lead);
         }
-        let has_consumers = node.is_serving() || node.config().slave_read_enable;
-        node.machine.log().page_cache().set_limited(!has_consumers);
         let plenty = node.machine.log().space().available_bytes() >= PLENTY;
         sleep(if plenty {
             node.until_tick(CHECK_INTERVAL_PLENTY)
