@@ -8,11 +8,11 @@ use std::sync::Arc;
 use crate::commit_log::CommitLog;
 use crate::disk::Disk;
 use crate::error::StoreError;
-use crate::extend::shrink_unlinked;
 use crate::flush::Writer;
 use crate::log_state::End;
 use crate::record::LogId;
 use crate::segment::{Segment, base_of};
+use crate::shrink::shrink_unlinked;
 use crate::sync::MutexGuard;
 use crate::vote::Marks;
 
@@ -76,7 +76,7 @@ impl PurgedSegments {
         // Each is closed before the next is opened, because there may be thousands. A file that cannot be removed does
         // not keep the others from being removed.
         let removed = self.0.into_iter();
-        let removed = removed.map(|segment| remove_gradually(log.disk(), segment));
+        let removed = removed.map(|segment| remove_gradually(log, segment));
         let removed = removed.fold(Ok(()), Result::and);
         sync_dir(log)?;
         removed
@@ -291,13 +291,13 @@ fn remove_segment(disk: &dyn Disk, segment: &Segment) -> Result<(), StoreError> 
 }
 
 /// Removes a purged segment without holding up the writes of the log.
-fn remove_gradually(disk: &dyn Disk, segment: Arc<Segment>) -> Result<(), StoreError> {
-    remove_segment(disk, &segment)?;
+fn remove_gradually(log: &CommitLog, segment: Arc<Segment>) -> Result<(), StoreError> {
+    remove_segment(log.disk(), &segment)?;
     // A reader that still has the segment or its file needs the content.
     let file = Arc::into_inner(segment).and_then(|segment| segment.handle.if_open());
     if let Some(file) = file.filter(|file| Arc::strong_count(file) == 1) {
         // Closing the file frees whatever this leaves.
-        let _ = shrink_unlinked(file.as_ref());
+        let _ = shrink_unlinked(file.as_ref(), log);
     }
     Ok(())
 }
@@ -315,12 +315,15 @@ pub(crate) fn remove_if_there(disk: &dyn Disk, path: &Path) -> Result<(), StoreE
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::LogConfig;
     use crate::disk::RealDisk;
 
     #[test]
     fn a_purged_segment_stays_whole_for_its_reader() {
         const BYTES: u64 = 20 << 20;
         let dir = tempfile::tempdir().unwrap();
+        let (log, ..) =
+            CommitLog::open(Arc::new(RealDisk), LogConfig::new(dir.path()), None).unwrap();
         let create = || {
             let segment = Arc::new(Segment::new(dir.path(), 0, 0, 0));
             let file = RealDisk.create(segment.path()).unwrap();
@@ -328,14 +331,14 @@ mod tests {
             (segment, file)
         };
         let (segment, observed) = create();
-        remove_gradually(&RealDisk, Arc::clone(&segment)).unwrap();
+        remove_gradually(&log, Arc::clone(&segment)).unwrap();
         assert_eq!(observed.len().unwrap(), BYTES, "it has the segment");
         let (segment, _) = create();
         let read = segment.file(&RealDisk).unwrap();
-        remove_gradually(&RealDisk, segment).unwrap();
+        remove_gradually(&log, segment).unwrap();
         assert_eq!(read.len().unwrap(), BYTES, "it has the file");
         let (segment, observed) = create();
-        remove_gradually(&RealDisk, segment).unwrap();
+        remove_gradually(&log, segment).unwrap();
         assert!(observed.len().unwrap() < BYTES, "there is no reader");
     }
 }

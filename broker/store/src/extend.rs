@@ -1,11 +1,11 @@
-//! Taking disk space for a file in advance, and giving it back. Both go in steps, because a sync of the log waits for
-//! what the file system is doing.
+//! Taking disk space for a file in advance. It goes in steps, because a sync of the log waits for what the file system
+//! is doing.
 
 use std::io;
 
 use crate::disk::DiskFile;
 
-/// Bytes allocated or freed at once.
+/// Bytes allocated at once.
 const SPACE_STEP_BYTES: u64 = 8 * 1024 * 1024;
 /// Bytes that background work writes between two syncs: one large sync at the end would stall the log's own syncs.
 pub(crate) const SYNC_BYTES: u64 = 1024 * 1024;
@@ -30,20 +30,6 @@ pub(crate) fn extend(file: &dyn DiskFile, offset: u64, bytes_max: u64) -> io::Re
     Ok(Extension { bytes, needs_sync })
 }
 
-/// Frees an unlinked file that nobody reads, down to its last step. Closing it would free all at once, and a disk that
-/// discards freed blocks then takes no write for hundreds of milliseconds. A file with another name stays whole.
-pub(crate) fn shrink_unlinked(file: &dyn DiskFile) -> io::Result<()> {
-    if !file.is_unlinked() {
-        return Ok(());
-    }
-    for steps in (1..file.len()?.div_ceil(SPACE_STEP_BYTES)).rev() {
-        file.set_len(steps * SPACE_STEP_BYTES)?;
-        // A journal would otherwise free the steps together.
-        file.sync_data()?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -58,20 +44,5 @@ mod tests {
         let mut content = [1; 10_000];
         assert_eq!(file.read_at(&mut content, 0).unwrap(), 9005);
         assert!(content.starts_with(b"entry") && content[5..9005] == [0; 9000]);
-    }
-
-    #[test]
-    fn a_file_shrinks_only_when_its_last_name_is_gone() {
-        let dir = tempfile::tempdir().unwrap();
-        let (path, backup) = (dir.path().join("file"), dir.path().join("backup"));
-        let file = RealDisk.create(&path).unwrap();
-        let whole = 2 * SPACE_STEP_BYTES + 1;
-        file.set_len(whole).unwrap();
-        std::fs::hard_link(&path, &backup).unwrap();
-        for (name, left) in [(path, whole), (backup, SPACE_STEP_BYTES)] {
-            RealDisk.remove(&name).unwrap();
-            shrink_unlinked(file.as_ref()).unwrap();
-            assert_eq!(file.len().unwrap(), left);
-        }
     }
 }

@@ -50,6 +50,7 @@ mod scrub;
 mod segment;
 mod segment_files;
 mod set_aside;
+mod shrink;
 mod space;
 mod sparse;
 mod survey;

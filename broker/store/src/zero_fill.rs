@@ -42,7 +42,11 @@ impl ZeroFill {
         let mut at = end;
         while at < self.filled.end {
             let bytes = (PAGE_BYTES - at % PAGE_BYTES).min(self.filled.end - at);
-            file.write_all_at(&[0; PAGE_BYTES as usize][..bytes as usize], at)?;
+            match file.write_all_at(&[0; PAGE_BYTES as usize][..bytes as usize], at) {
+                // A copy-on-write file system needs new space for them, and the entries can do without.
+                Err(error) if error.kind() == io::ErrorKind::StorageFull => break,
+                written => written?,
+            }
             at += bytes;
         }
         Ok(())

@@ -463,7 +463,22 @@ impl Consensus {
     /// # Errors
     /// When the checkpoint is damaged, or Raft has stopped or does not take the snapshot.
     pub async fn purge(&self, index: u64) -> Result<(), ChangeError> {
+        self.begin_purge(index).await?;
+        self.await_removals().await;
+        Ok(())
+    }
+
+    /// Like [`Self::purge`], but returns while the files are still being removed.
+    ///
+    /// # Errors
+    /// As for [`Self::purge`].
+    pub async fn begin_purge(&self, index: u64) -> Result<(), ChangeError> {
         self.purger.purge(index).await
+    }
+
+    /// Waits until the files of purged segments are gone.
+    pub async fn await_removals(&self) {
+        self.purger.removals.done().await;
     }
 
     /// Stops Raft's tasks. Sends in progress end with an unknown outcome.

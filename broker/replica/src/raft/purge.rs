@@ -40,7 +40,7 @@ pub(super) struct Purger {
     pub checkpoints: Arc<Checkpoints>,
     snapshot_target: SnapshotTarget,
     purge_point: PurgePoint,
-    removals: Removals,
+    pub removals: Removals,
 }
 
 impl Purger {
@@ -60,7 +60,7 @@ impl Purger {
         }
     }
 
-    /// See [`super::Consensus::purge`].
+    /// See [`super::Consensus::begin_purge`].
     pub(super) async fn purge(&self, index: u64) -> Result<(), ChangeError> {
         let fatal =
             |error: openraft::errors::Fatal<TypeConfig>| ChangeError::Raft(error.to_string());
@@ -86,8 +86,6 @@ impl Purger {
             self.purge_point.raise(index);
             self.await_metrics("purge", STEP_TIMEOUT, is_purged).await?;
         }
-        // Retention checks next how full the disk is.
-        self.removals.done().await;
         Ok(())
     }
 

@@ -210,10 +210,13 @@ async fn clean(node: &Arc<Node>, timers: &Arc<Upcoming>, mut situation: Situatio
             "purging the log"
         );
         let before = log.segment_bases();
-        if let Err(error) = consensus.purge(roll.id.index).await {
+        if let Err(error) = consensus.begin_purge(roll.id.index).await {
             tracing::warn!(%error, "failed to purge the log");
         }
         let begin = log.min_physical();
+        // Consumers learn of it at once, as the files may take minutes. The next decision needs their space counted.
+        node.machine.index().set_min_physical(begin);
+        consensus.await_removals().await;
         let removed = before.iter().filter(|base| **base < begin).count();
         let counter = &node.metrics.log.segments_removed_total;
         counter.inc_by(removed as u64);
