@@ -121,14 +121,15 @@ impl Proposer {
     /// Queues `command`. `done` runs exactly once. It must not block, and may run before this
     /// method returns (when the command is refused).
     pub fn submit(&self, command: EncodedCommand, done: impl FnOnce(Outcome) + Send + 'static) {
-        self.submit_in(None, command, Box::new(done));
+        self.submit_in(None, 1, command, Box::new(done));
     }
 
-    fn submit_in(&self, term: Option<u64>, command: EncodedCommand, done: Done) {
+    fn submit_in(&self, term: Option<u64>, requests: usize, command: EncodedCommand, done: Done) {
         let pushed = self.change(|queue, since| {
             queue.push(Waiting {
                 command,
                 term,
+                requests,
                 done,
                 since,
             })
@@ -177,7 +178,7 @@ impl Proposer {
     /// # Errors
     /// See [`SubmitError`].
     pub async fn propose_entry(&self, command: EncodedCommand) -> Outcome {
-        self.propose_in(None, command).await
+        self.propose_in(None, 1, command).await
     }
 
     /// Like [`propose`](Self::propose), but proposes only while this node leads in `term`.
@@ -189,17 +190,36 @@ impl Proposer {
         command: EncodedCommand,
         term: u64,
     ) -> Result<Reply, SubmitError> {
-        let applied = self.propose_in(Some(term), command).await;
+        let applied = self.propose_in(Some(term), 1, command).await;
         applied.map(|applied| applied.reply)
     }
 
-    async fn propose_in(&self, term: Option<u64>, command: EncodedCommand) -> Outcome {
+    /// Like [`propose`](Self::propose), for a command that answers several `requests` of clients. Entries wait for
+    /// those as if each had its own.
+    ///
+    /// # Errors
+    /// See [`SubmitError`].
+    pub async fn propose_shared(
+        &self,
+        command: EncodedCommand,
+        requests: usize,
+    ) -> Result<Reply, SubmitError> {
+        let applied = self.propose_in(None, requests.max(1), command).await;
+        applied.map(|applied| applied.reply)
+    }
+
+    async fn propose_in(
+        &self,
+        term: Option<u64>,
+        requests: usize,
+        command: EncodedCommand,
+    ) -> Outcome {
         let (sender, receiver) = oneshot::channel();
         let done = move |outcome| {
             // The caller may have given up; the command is applied all the same.
             let _ = sender.send(outcome);
         };
-        self.submit_in(term, command, Box::new(done));
+        self.submit_in(term, requests, command, Box::new(done));
         receiver.await.unwrap_or(Err(SubmitError::Unknown))
     }
 

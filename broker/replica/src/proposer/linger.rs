@@ -116,19 +116,18 @@ impl Clients {
 }
 
 impl Linger {
-    /// Records a new command of this size.
-    pub(super) fn arrived(&mut self, bytes: usize) {
-        self.commands += 1;
+    /// Records new commands of this total size.
+    pub(super) fn arrived(&mut self, commands: usize, bytes: usize) {
+        self.commands += commands;
         self.bytes += bytes;
-        match self.clients.missing {
-            0 => self.clients.unexpected += 1,
-            _ => self.clients.missing -= 1,
-        }
+        let expected = commands.min(self.clients.missing);
+        self.clients.missing -= expected;
+        self.clients.unexpected += commands - expected;
     }
 
-    /// Records that a waiting command of this size was given up.
-    pub(super) fn withdrawn(&mut self, bytes: usize) {
-        self.commands -= 1;
+    /// Records that waiting commands of this total size were given up.
+    pub(super) fn withdrawn(&mut self, commands: usize, bytes: usize) {
+        self.commands -= commands;
         self.bytes -= bytes;
     }
 

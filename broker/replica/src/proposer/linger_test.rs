@@ -41,7 +41,7 @@ fn run(commit: usize, arrivals: impl Iterator<Item = usize>, round_trip: Option<
         }
         if arrivals.front().is_some_and(|due| *due <= time) {
             arrivals.pop_front();
-            linger.arrived(100);
+            linger.arrived(1, 100);
             waiting.push(time);
         }
         if !waiting.is_empty() && linger.until(now).is_none() {
@@ -97,11 +97,11 @@ fn a_burst_after_a_silence_does_not_wait_for_clients() {
 #[test]
 fn a_full_entry_does_not_wait() {
     let (mut linger, now) = (Linger::default(), Instant::now());
-    (0..10).for_each(|_| linger.arrived(100));
+    (0..10).for_each(|_| linger.arrived(1, 100));
     linger.left(9, 900, now);
     assert!(linger.until(now).is_some());
-    linger.arrived(ENTRY_BYTES);
+    linger.arrived(1, ENTRY_BYTES);
     assert_eq!(linger.until(now), None);
-    linger.withdrawn(ENTRY_BYTES);
+    linger.withdrawn(1, ENTRY_BYTES);
     assert!(linger.until(now).is_some());
 }

@@ -27,6 +27,8 @@ pub(super) struct Waiting {
     pub command: EncodedCommand,
     /// The only term in which it may be proposed; `None` = any.
     pub term: Option<u64>,
+    /// Requests of clients that it answers, at least 1. [`Linger`] counts each as a command.
+    pub requests: usize,
     pub done: Done,
     pub since: Instant,
 }
@@ -42,7 +44,7 @@ pub(super) struct Batch {
 
 struct InFlight {
     number: u64,
-    commands: usize,
+    requests: usize,
     bytes: usize,
     /// Empty once the entry was given up. It still counts until Raft reports its outcome.
     dones: Vec<Done>,
@@ -88,7 +90,7 @@ impl Queue {
             return Err((waiting.done, SubmitError::Stopped));
         }
         self.bytes += bytes;
-        self.linger.arrived(bytes);
+        self.linger.arrived(waiting.requests, bytes);
         self.waiting.push_back(waiting);
         Ok(())
     }
@@ -156,17 +158,18 @@ impl Queue {
             count += 1;
             bytes += next.command.len();
         }
+        let requests: usize = self.waiting.range(..count).map(|next| next.requests).sum();
         let taken = self.waiting.drain(..count);
         let (commands, dones) = taken.map(|taken| (taken.command, taken.done)).unzip();
         if self.waiting.is_empty() {
             self.waiting.shrink_to(ENTRY_COMMANDS_MAX);
         }
-        self.linger.left(count, bytes, now);
+        self.linger.left(requests, bytes, now);
         self.batches += 1;
         let number = self.batches;
         self.in_flight.push_back(InFlight {
             number,
-            commands: count,
+            requests,
             bytes,
             dones,
             since,
@@ -189,7 +192,7 @@ impl Queue {
             return Vec::new();
         };
         self.bytes -= entry.bytes;
-        self.linger.answered(entry.commands, now);
+        self.linger.answered(entry.requests, now);
         if entry.dones.len() >= COMMANDS_LARGE {
             self.linger.worker_began(entry.dones.len());
         }
@@ -243,7 +246,8 @@ impl Queue {
             .count();
         for waiting in self.waiting.drain(..late) {
             self.bytes -= waiting.command.len();
-            self.linger.withdrawn(waiting.command.len());
+            self.linger
+                .withdrawn(waiting.requests, waiting.command.len());
             failed.push((waiting.done, unwritten.clone()));
         }
         failed
@@ -270,6 +274,7 @@ mod tests {
         let waiting = Waiting {
             command: command.encode(),
             term,
+            requests: 1,
             done: Box::new(|_| {}),
             since,
         };
@@ -290,6 +295,23 @@ mod tests {
         assert_eq!(queue.finish(number, now).len(), 1);
         assert!(!queue.replan(now));
         assert_eq!((queue.bytes(), queue.deadline()), (0, None));
+    }
+
+    #[test]
+    fn a_shared_command_counts_as_its_requests() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        let shared = Waiting {
+            command: Command::RaiseLevel { level: 2 }.encode(),
+            term: None,
+            requests: 32,
+            done: Box::new(|_| {}),
+            since: now,
+        };
+        assert!(queue.push(shared).is_ok());
+        let number = queue.take(now).unwrap().number;
+        push(&mut queue, 1, None, now);
+        assert!(matches!(queue.plan(now), Step::LingerUntil(_)));
+        assert_eq!(queue.finish(number, now).len(), 1);
     }
 
     #[test]

@@ -120,7 +120,7 @@ impl Acks {
             places,
         };
         let acks = Places::of(offsets).into_iter().map(ack_of).collect();
-        let result = propose_acks(node, receipt.group, acks).await;
+        let result = propose_acks(node, receipt.group, acks, dones.len()).await;
         if result.is_ok() && receipt.is_ordered {
             // The next messages of the queue may be available now.
             self.waits.wake(receipt.group, receipt.topic);

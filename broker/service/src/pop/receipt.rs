@@ -165,11 +165,11 @@ impl PopService {
             for ack in of_group {
                 acks.extend(acks_of(node, ack).await?);
                 if acks.len() >= COMMAND_ACKS_MAX {
-                    propose_acks(node, ack.group, mem::take(&mut acks)).await?;
+                    propose_acks(node, ack.group, mem::take(&mut acks), 1).await?;
                 }
             }
             if let Some(last) = of_group.last().filter(|_| !acks.is_empty()) {
-                propose_acks(node, last.group, acks).await?;
+                propose_acks(node, last.group, acks, 1).await?;
             }
             for ack in of_group {
                 if ack.is_ordered {
@@ -370,15 +370,26 @@ async fn bounds(node: &Node, topic: &str, queue_id: i32) -> Result<(i64, i64), E
     Ok((signed(min), signed(max)))
 }
 
-pub(super) async fn propose_acks(node: &Node, group: &str, acks: Vec<PopAck>) -> Result<(), Error> {
+/// Proposes the acknowledgements of this many `requests` as one command.
+pub(super) async fn propose_acks(
+    node: &Node,
+    group: &str,
+    acks: Vec<PopAck>,
+    requests: usize,
+) -> Result<(), Error> {
+    if !node.accepts_metadata() {
+        return Err(Error::disk_full());
+    }
     let places = acks
         .iter()
         .map(|ack| u64::from(ack.places.mask.count_ones()));
     let acked = &node.metrics.pops.acked_total;
     let count = places.sum();
     let group = group.to_owned();
-    node.propose(Command::Pop(PopCommand::Ack { group, acks }))
-        .await?;
+    let command = PopCommand::Ack { group, acks }.encode();
+    if let Reply::Rejected { reason } = node.proposer.propose_shared(command, requests).await? {
+        return Err(Error::rejected(reason, ""));
+    }
     acked.inc_by(count);
     Ok(())
 }
