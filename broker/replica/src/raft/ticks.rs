@@ -1,8 +1,8 @@
 //! Runs Raft's clock only while an election may be due.
 //!
 //! The clock puts a tick into the queue of the core every 15 ms, which would be most of the work of an idle broker. A
-//! leader needs ticks only for its heartbeats, which are triggered from here instead. A follower needs none while the
-//! lease of its leader lasts: the election timeout comes after that.
+//! leader needs ticks only for its heartbeats, which are triggered from here instead. A follower needs none for the
+//! shortest election timeout after a heartbeat. The leader's lease does not add to that, since a handover ends it.
 //!
 //! The clock also stops while the core waits for the disk or for the state machine. Both send messages to that queue
 //! too, for example that a vote is saved. Once the queue is full, each of them waits until the core takes something
@@ -37,13 +37,11 @@ pub(super) async fn control(
     heard: Pulse,
 ) -> Result<(), Fatal<TypeConfig>> {
     let heartbeat = Duration::from_millis(raft.config().heartbeat_interval);
-    let lease = Duration::from_millis(raft.config().election_timeout_max);
+    let rest = Duration::from_millis(raft.config().election_timeout_min);
     let (mut server, mut runs) = (raft.server_metrics(), true);
     loop {
-        let lease_left = lease
-            .checked_sub(heard.age())
-            .filter(|_| heard.has_beaten());
-        let need = need_of(&server.borrow_and_update(), lease_left);
+        let rest_left = rest.checked_sub(heard.age()).filter(|_| heard.has_beaten());
+        let need = need_of(&server.borrow_and_update(), rest_left);
         if runs != (need == Need::Ticks) {
             runs = !runs;
             raft.runtime_config().tick(runs);
@@ -67,7 +65,7 @@ pub(super) async fn control(
     }
 }
 
-fn need_of(server: &RaftServerMetrics<TypeConfig>, lease_left: Option<Duration>) -> Need {
+fn need_of(server: &RaftServerMetrics<TypeConfig>, rest_left: Option<Duration>) -> Need {
     if server.state == ServerState::Leader {
         return Need::Heartbeats;
     }
@@ -79,7 +77,7 @@ fn need_of(server: &RaftServerMetrics<TypeConfig>, lease_left: Option<Duration>)
             .membership_config
             .voter_ids()
             .any(|voter| voter != server.id);
-    match lease_left {
+    match rest_left {
         Some(left) if follows && !left.is_zero() => Need::NothingFor(left),
         _ => Need::Ticks,
     }
@@ -231,7 +229,7 @@ mod tests {
     async fn the_clock_rests_only_while_no_election_can_be_due() {
         let mut server = start().await.server_metrics().borrow_watched().clone();
         let left = Duration::from_millis(300);
-        for (leader, voters, lease_left, need) in [
+        for (leader, voters, rest_left, need) in [
             (Some(2), 3, Some(left), Need::NothingFor(left)),
             (Some(2), 3, Some(Duration::ZERO), Need::Ticks),
             (Some(2), 3, None, Need::Ticks),
@@ -242,7 +240,7 @@ mod tests {
             let members = Membership::new_with_defaults(vec![(1..=voters).collect()], 1..=3);
             server.membership_config = Arc::new(StoredMembership::new(None, members));
             server.current_leader = leader;
-            assert_eq!(need_of(&server, lease_left), need, "{leader:?} of {voters}");
+            assert_eq!(need_of(&server, rest_left), need, "{leader:?} of {voters}");
         }
         server.state = ServerState::Leader;
         assert_eq!(need_of(&server, Some(left)), Need::Heartbeats);
