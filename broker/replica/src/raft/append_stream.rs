@@ -36,6 +36,8 @@ pub(super) const COMMIT_PAUSE: Duration = Duration::from_millis(1);
 pub(super) const BUSY_COMMIT_PAUSE: Duration = Duration::from_millis(5);
 /// A group is busy once entries have followed a commit within [`BUSY_COMMIT_PAUSE`] this often in a row.
 pub(super) const BUSY_STREAK: u32 = 16;
+/// What a longer gap takes off the streak, which counts up to twice [`BUSY_STREAK`]: a hiccup does not end it.
+const GAP_COST: u32 = BUSY_STREAK / 2;
 /// How long a heartbeat goes on after openraft has given it up. Each has a connection, and a follower accepts only a
 /// limited number. A new connection and the answer take a few round trips.
 pub(super) const LATE_HEARTBEAT_MAX: Duration = Duration::from_secs(2);
@@ -255,8 +257,8 @@ impl Requests {
                     .take()
                     .map(|at| at.elapsed() < BUSY_COMMIT_PAUSE)
                 {
-                    Some(true) => self.streak = BUSY_STREAK.min(self.streak + 1),
-                    Some(false) => self.streak = 0,
+                    Some(true) => self.streak = (2 * BUSY_STREAK).min(self.streak + 1),
+                    Some(false) => self.streak = self.streak.saturating_sub(GAP_COST),
                     None => {}
                 }
                 return Some(request);
