@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::ENTRY_BYTES;
 
 /// How long an entry waits for clients: this much, and [`WAIT_EACH`] for each command. Entries in flight get half
-/// of that. The timer of the runtime may add a millisecond.
+/// of that, or of the time that the last one took. The timer of the runtime may add a millisecond.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 /// Time for one response and the next request on a slow machine.
 const WAIT_EACH: Duration = Duration::from_micros(75);
@@ -53,6 +53,8 @@ pub(super) struct Linger {
     answering: usize,
     /// When the last entry left.
     left_at: Option<Instant>,
+    /// How long the last entry took, from its proposal to its outcome.
+    commit_time: Duration,
     clients: Clients,
 }
 
@@ -147,8 +149,9 @@ impl Linger {
         self.left_at = Some(now);
     }
 
-    /// Records that the commands of an entry are being answered.
-    pub(super) fn answered(&mut self, commands: usize, now: Instant) {
+    /// Records that the commands of an entry are being answered, `commit_time` after it left.
+    pub(super) fn answered(&mut self, commands: usize, commit_time: Duration, now: Instant) {
+        self.commit_time = commit_time;
         self.in_flight -= commands;
         self.clients.missing += commands;
         // The wait of a command that has arrived does not begin again.
@@ -175,7 +178,9 @@ impl Linger {
         let (since, wait) = if self.clients.missing > 0 && self.clients.pause_left == 0 {
             (self.clients.since?, time_for(self.under_way()))
         } else if self.in_flight + self.answering > 0 {
-            (self.left_at?, time_for(self.in_flight + self.answering) / 2)
+            // Two at a time keep a disk busy.
+            let time = time_for(self.in_flight + self.answering).max(self.commit_time);
+            (self.left_at?, time / 2)
         } else {
             return None;
         };

@@ -26,7 +26,7 @@ fn run(commit: usize, arrivals: impl Iterator<Item = usize>, round_trip: Option<
         let now = begin + Duration::from_micros(time as u64);
         if let Some(&(_, commands)) = in_flight.front().filter(|(due, _)| *due <= time) {
             in_flight.pop_front();
-            linger.answered(commands, now);
+            linger.answered(commands, Duration::from_micros(commit as u64), now);
             if let Some(round_trip) = round_trip {
                 let first = arrivals.back().copied().unwrap_or(0).max(time + round_trip);
                 // The worker first reads the requests that it has already received.
@@ -65,8 +65,13 @@ fn a_few_clients_never_wait() {
 
 #[test]
 fn clients_that_wait_for_their_answers_share_entries() {
-    for (commit, clients, shared) in [(600, 8, 7), (600, 64, 60), (600, 512, 150), (3_000, 64, 30)]
-    {
+    for (commit, clients, shared) in [
+        (600, 8, 7),
+        (600, 64, 60),
+        (600, 512, 150),
+        (3_000, 64, 30),
+        (8_000, 64, 30),
+    ] {
         let Run { entries, waits } = run(commit, 0..clients, Some(100));
         let mean = waits.len() / entries;
         assert!(mean >= shared, "{mean} of {clients}, {commit} µs");

@@ -48,7 +48,9 @@ struct InFlight {
     bytes: usize,
     /// Empty once the entry was given up. It still counts until Raft reports its outcome.
     dones: Vec<Done>,
+    /// When its oldest command arrived.
     since: Instant,
+    left_at: Instant,
 }
 
 /// What the proposer's task does next.
@@ -173,6 +175,7 @@ impl Queue {
             bytes,
             dones,
             since,
+            left_at: now,
         });
         Some(Batch {
             number,
@@ -192,7 +195,8 @@ impl Queue {
             return Vec::new();
         };
         self.bytes -= entry.bytes;
-        self.linger.answered(entry.requests, now);
+        self.linger
+            .answered(entry.requests, now - entry.left_at, now);
         if entry.dones.len() >= COMMANDS_LARGE {
             self.linger.worker_began(entry.dones.len());
         }
