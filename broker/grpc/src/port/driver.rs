@@ -26,7 +26,7 @@ const STREAM_WINDOW: u32 = 512 << 10;
 const CONNECTION_WINDOW: u32 = 1 << 20;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// Turns of reading and answering after which other tasks go first, and the calls that begin in one.
-const TURNS_MAX: usize = 4;
+const TURNS_MAX: usize = 5;
 const CALLS_A_TURN: usize = 64;
 
 pub(super) struct Driver {
@@ -83,11 +83,12 @@ impl Driver {
         self.calls_signal.hold();
         self.http_signal.hold();
         for _ in 0..TURNS_MAX {
-            if let Some(mut context) = self.calls_signal.take() {
-                while self.calls.poll_next_unpin(&mut context) == Poll::Ready(Some(())) {}
-            }
+            // First, because the calls may use up all that tokio lets a task do in one poll.
             if let ended @ Poll::Ready(_) = self.poll_http() {
                 return ended;
+            }
+            if let Some(mut context) = self.calls_signal.take() {
+                while self.calls.poll_next_unpin(&mut context) == Poll::Ready(Some(())) {}
             }
         }
         self.calls_signal.pass_to(task.waker());
