@@ -56,7 +56,8 @@ class Group:
         """Runs a case after a warm-up."""
         if case.backlog:
             fill = Case("backlog", 4, 2, size=case.size, batch=100, queues=case.queues)
-            self.bench(TIMEOUT, *sends(fill), "-m", case.backlog)
+            if self.bench(TIMEOUT, *sends(fill), "-m", case.backlog)["messages"] < case.backlog:
+                raise e2e.Broken("the backlog is incomplete")
         if case.pops:
             pops, warm_up = ["pop", "-c", case.connections], case.backlog // 10
             self.bench(1, *pops, "-m", warm_up)
