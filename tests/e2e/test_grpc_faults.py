@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import itertools
 import json
+import os
 import signal
 
 import pytest
@@ -75,6 +76,9 @@ class Case:
     def paused(self, *names):
         self.brokers.signal(names, signal.SIGSTOP)
         try:
+            # On a busy machine, threads go on for a while after the signal.
+            for name in names:
+                os.waitid(os.P_PID, self.brokers.processes[name].pid, os.WSTOPPED)
             yield
         finally:
             self.brokers.signal(names, signal.SIGCONT)
