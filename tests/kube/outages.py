@@ -26,7 +26,8 @@ def power_off(scene):
     moments = itertools.cycle(WORST_MOMENTS)
 
     def at_a_worst_moment(machine):
-        scene.fleet.await_refresh(*next(moments))
+        name, offset = next(moments)
+        scene.fleet.await_refresh(name, offset - machines.NFT_START)
         return machine.power_off()
 
     for number in range(1, scene.options.rounds + 1):
