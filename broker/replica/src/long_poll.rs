@@ -2,8 +2,8 @@
 //!
 //! A pull parks under its queue with the tag hashes it wants; the apply task wakes those that match
 //! a new message. The map holds only senders, so a pull whose client went away is dropped at the
-//! next wake of its queue or when its handler gives up. The pops of a group share a [`Watch`]. An
-//! entry wakes one of them for each queue: only one can read it at a time, and one that leaves wakes the next.
+//! next wake of its queue or when its handler gives up. The pops of a group share a [`Watch`]: a
+//! message wakes one of them.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -18,6 +18,10 @@ use tokio::sync::{Notify, oneshot};
 
 /// Tag hashes a consumer wants, sorted; `None` = all messages.
 pub type TagFilter = Option<Arc<[i64]>>;
+
+/// Maximum number of a group's pops that one entry wakes, however many messages it has. A pop that leaves
+/// wakes the next.
+const POPS_WOKEN_MAX: usize = 32;
 
 /// One parked pull.
 #[derive(Debug)]
@@ -44,7 +48,7 @@ struct Inner {
     /// By queue, in order of arrival. Removing one is cheap however many are parked: if all of them
     /// woke and parked again, the cost would otherwise be quadratic.
     queues: HashMap<u32, BTreeMap<u64, Parked>>,
-    /// Groups whose pops wait for a queue; each is notified of new messages there.
+    /// Groups whose pops wait for a queue; each is notified of every message there.
     watches: HashMap<u32, Vec<(u64, Arc<Notify>)>>,
     next_id: u64,
     /// Set when the process stops: no pull may wait any more.
@@ -61,7 +65,7 @@ pub struct LongPoll {
     watch_count: AtomicUsize,
 }
 
-/// Makes new messages in any of some queues wake one of the tasks that wait at a `Notify`, until dropped.
+/// Makes each message of some queues wake one of the tasks that wait at a `Notify`, until dropped.
 #[derive(Debug)]
 pub struct Watch {
     poll: Arc<LongPoll>,
@@ -129,7 +133,7 @@ impl LongPoll {
         }
     }
 
-    /// Makes new messages in any of `queues` wake one of the tasks that wait at `wake`.
+    /// Makes every message of `queues` wake one of the tasks that wait at `wake`.
     #[must_use]
     pub fn watch(self: &Arc<Self>, queues: Vec<u32>, wake: &Arc<Notify>) -> Watch {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
@@ -200,8 +204,9 @@ impl LongPoll {
             let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
             for of_queue in messages.chunk_by(|one, other| one.0 == other.0) {
                 let queue = of_queue[0].0;
+                let times = of_queue.len().min(POPS_WOKEN_MAX);
                 let watches = inner.watches.get(&queue).into_iter().flatten();
-                pops.extend(watches.map(|(_, wake)| Arc::clone(wake)));
+                pops.extend(watches.map(|(_, wake)| (Arc::clone(wake), times)));
                 if let Some(parked) = inner.queues.get_mut(&queue) {
                     codes.clear();
                     codes.extend(of_queue.iter().map(|(_, code)| *code));
@@ -217,8 +222,10 @@ impl LongPoll {
             // The receiver may have given up at this very moment.
             let _ = wake.send(());
         }
-        for wake in pops {
-            wake.notify_one();
+        for (wake, times) in pops {
+            for _ in 0..times {
+                wake.notify_one();
+            }
         }
     }
 
