@@ -21,7 +21,7 @@ SETTINGS = {
 
 def measure(new_site: Callable[[], Site], program: str, rate: int, seconds: int) -> Figures:
     """The bare loop writes as much, half before and half after. At the same time, it would excuse the stalls that the
-    brokers cause on the disk."""
+    brokers cause on the disk. The calmer half counts, so that one hiccup of the machine excuses nothing either."""
 
     def bare_half() -> list[float]:
         with new_site() as site:
@@ -30,7 +30,7 @@ def measure(new_site: Callable[[], Site], program: str, rate: int, seconds: int)
     waits = bare_half()
     with new_site() as site:
         figures = _load(Group(site, program, SETTINGS), rate, seconds)
-    waits += bare_half()
+    waits = min(waits, bare_half(), key=max)
     thousandths = statistics.quantiles(waits, n=1000, method="inclusive")
     return {**figures, "bare_p50": thousandths[499], "bare_p99.9": thousandths[-1], "bare_max": max(waits)}
 
