@@ -54,9 +54,7 @@ pub(crate) async fn take_with(
             incarnation,
             members,
             ..
-        } => brokers::form_group(at(ip), incarnation, members)
-            .await
-            .map(drop)?,
+        } => _ = brokers::form_group(at(ip), incarnation, members).await?,
         Step::Change { ip, change, .. } => change_group(at(ip), change).await?,
         // A person may be waiting for the promotion, and should see why it is refused.
         Step::Promote {
