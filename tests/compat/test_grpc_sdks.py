@@ -196,8 +196,9 @@ def run(name, brokers, scenarios, **options):
 def test_without_security(name):
     with configured.running_brokers(SETTINGS) as brokers:
         addresses = followers_first(brokers)
-        # Node takes no list. Rust spreads its calls over all addresses.
-        run(name, brokers, SCENARIOS[name], endpoints=addresses[0] if name == "node" else ";".join(addresses))
+        # Node takes no list. Python sends one as the authority of its calls, which the broker refuses.
+        endpoints = {"node": addresses[0], "python": addresses[0], "rust": ",".join(addresses)}
+        run(name, brokers, SCENARIOS[name], endpoints=endpoints.get(name, ";".join(addresses)))
 
 
 @pytest.mark.parametrize(
