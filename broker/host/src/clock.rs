@@ -61,6 +61,13 @@ pub fn parse_utc(text: &str) -> Option<u64> {
     u64::try_from(time.and_utc().timestamp_millis()).ok()
 }
 
+/// Parses a time with its offset, such as `2026-12-18T19:20:05+01:00`. Unit: ms since 1970.
+#[must_use]
+pub fn parse_rfc3339(text: &str) -> Option<u64> {
+    let time = DateTime::parse_from_rfc3339(text).ok()?;
+    u64::try_from(time.timestamp_millis()).ok()
+}
+
 /// The clock of the machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;

@@ -2,6 +2,7 @@
 //! numbers and its own exit. A simulation replaces all of them. The terminal is for interactive
 //! commands.
 
+pub mod bucket;
 pub mod budget;
 #[cfg(any(test, feature = "testing"))]
 pub mod cancellation;

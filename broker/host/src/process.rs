@@ -6,6 +6,7 @@ use std::{
     cell::RefCell,
     hash::{BuildHasher, RandomState},
     rc::Rc,
+    sync::Arc,
     time::Duration,
 };
 
@@ -15,7 +16,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::memory;
+use crate::{bucket::Bucket, memory};
 
 /// Replaces the operating system of a simulated process.
 pub trait Simulation {
@@ -43,6 +44,11 @@ pub trait Simulation {
     /// Reports that entries of one leader, from the first to the last id, are stored as an
     /// acknowledgement requires: the process may acknowledge them from now on.
     fn acknowledgeable(&self, first: LogId, last: LogId);
+
+    /// Returns the bucket that every URL of an archive leads to.
+    fn bucket(&self) -> Option<Arc<dyn Bucket>> {
+        None
+    }
 }
 
 /// An entry as applied by the state machine.

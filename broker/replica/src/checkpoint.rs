@@ -189,6 +189,11 @@ pub fn checkpoint_at(
     }
 }
 
+/// Marks a checkpoint as one at which a segment begins, so that it is kept for as long as the log begins there.
+pub(crate) fn mark_as_roll(checkpoint: &mut Checkpoint) {
+    checkpoint.sections.insert(section::ROLL, Bytes::new());
+}
+
 /// Decodes all sections of `checkpoint`.
 ///
 /// # Errors

@@ -12,6 +12,7 @@ pub mod long_poll;
 pub mod machine;
 pub mod proposer;
 pub mod raft;
+pub mod restore;
 pub mod survivor;
 
 #[cfg(test)]

@@ -101,6 +101,7 @@ impl Survivor {
             return Err(no_log());
         }
         let lock = lock_folder(&*disk, &place.log.dir)?;
+        raftmq_store::check_restored(&*disk, &place.root)?;
         let identity = Identity::read(&*disk, &place.root)?.ok_or_else(no_log)?;
         let checkpoints = Checkpoints::open(Arc::clone(&disk), &checkpoint_folder(&place.root))?;
         let restored = checkpoints.newest()?;
@@ -305,7 +306,7 @@ fn read_to_end(survey: &mut Survey) -> Result<Option<u64>, StoreError> {
 }
 
 /// Writes the vote and the two entries, unless they exist already.
-fn append_group(
+pub(crate) fn append_group(
     log: &CommitLog,
     only: &Member,
     formation: &str,

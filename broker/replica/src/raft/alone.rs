@@ -43,6 +43,13 @@ pub fn descends_from(later: &str, earlier: &str) -> bool {
     later.split(AFTER).skip(1).any(|before| before == earlier)
 }
 
+/// Returns whether two logs are the same, or went on from the same one.
+#[must_use]
+pub fn are_related(one: &str, other: &str) -> bool {
+    one.split(AFTER)
+        .any(|log| other.split(AFTER).any(|same| same == log))
+}
+
 /// Returns a formation id without the ids of earlier logs.
 fn own_part(formation: &str) -> &str {
     formation
