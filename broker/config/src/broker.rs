@@ -8,9 +8,9 @@ use super::field::Field;
 use super::peers::{self, is_host_port};
 use super::quota::QuotaConfig;
 use super::{
-    AuthConfig, ClientAddresses, CommitLogConfig, ConfigError, HaConfig, HostInfo, LiteConfig,
-    PopConfig, Properties, RaftConfig, RaftTlsConfig, Report, RetentionConfig, Source, TimerConfig,
-    TlsConfig, TransactionConfig, Warning, hash_of, keys,
+    ArchiveConfig, AuthConfig, ClientAddresses, CommitLogConfig, ConfigError, HaConfig, HostInfo,
+    LiteConfig, PopConfig, Properties, RaftConfig, RaftTlsConfig, Report, RestoreConfig,
+    RetentionConfig, Source, TimerConfig, TlsConfig, TransactionConfig, Warning, hash_of, keys,
 };
 use raftmq_host::budget::{BUDGET_BYTES_MAX, BUDGET_BYTES_MIN};
 
@@ -146,11 +146,15 @@ pub struct BrokerConfig {
     /// `raftOnlySurvivor` (own key): incarnation of the data folder that becomes the only member of its group at the
     /// next start.
     pub only_survivor: Option<String>,
+    /// The archive in object storage.
+    pub archive: ArchiveConfig,
+    /// What a restore from an archive takes.
+    pub restore: RestoreConfig,
     pub source: Source,
 }
 
 /// Keys whose values always differ between the brokers of a group.
-const KEYS_OF_ONE_BROKER: [&str; 7] = [
+const KEYS_OF_ONE_BROKER: [&str; 8] = [
     "brokerIP1",
     "dLegerPeers",
     "dLegerSelfId",
@@ -158,6 +162,7 @@ const KEYS_OF_ONE_BROKER: [&str; 7] = [
     "raftOnlySurvivor",
     "raftTlsCertPath",
     "raftTlsKeyPath",
+    "restoreInto",
 ];
 
 impl BrokerConfig {
@@ -306,6 +311,8 @@ impl BrokerConfig {
             quotas: QuotaConfig::default(),
             raft_port: None,
             only_survivor: None,
+            archive: ArchiveConfig::default(),
+            restore: RestoreConfig::default(),
             source: Source::default(),
         }
     }
@@ -332,6 +339,8 @@ impl BrokerConfig {
     }
 
     pub(super) fn check(&self, report: &mut Report<'_>) {
+        self.archive.check(report);
+        self.restore.check(&self.archive, report);
         self.auth.check(report);
         self.ha.check(report);
         self.raft_tls.check(report);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Properties;
 
 /// Keys that are specific to one machine and may differ between members.
-const OF_ONE_MACHINE: [&str; 28] = [
+const OF_ONE_MACHINE: [&str; 29] = [
     "bindAddress",
     "brokerIP1",
     "brokerIP2",
@@ -29,6 +29,7 @@ const OF_ONE_MACHINE: [&str; 28] = [
     "raftTlsCertPath",
     "raftTlsKeyPath",
     "raftTlsTrustCertPath",
+    "restoreInto",
     "storePathCommitLog",
     "storePathRootDir",
     // A node that was added later waited for its group; the others formed it.

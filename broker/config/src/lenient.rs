@@ -16,6 +16,8 @@ const CRITICAL: &str = "storePathRootDir storePathCommitLog kvConfigPath brokerC
     aclEnable authenticationEnabled authorizationEnabled useTLS brokerPermission configBlackList
     plainAclPath innerClientCredentialsPath metricsAuthenticationEnabled
     raftTlsMode raftTlsCertPath raftTlsKeyPath raftTlsTrustCertPath
+    archiveUrl archiveCredentialsPath archiveEncryptionKeyPath archiveRetentionHours
+    restoreUrl restoreTimeline restoreTime restoreBackup
     bindAddress raftBindAddress httpBindAddress httpPort consoleEnable";
 
 /// Critical keys that RocketMQ prints without a value if they are not set. One that is needed is missed later.

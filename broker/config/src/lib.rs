@@ -12,6 +12,7 @@ use raftmq_host::net::{local_ipv4, local_ipv4_towards};
 use sha2::{Digest, Sha256};
 
 mod adapt;
+mod archive;
 mod auth;
 mod broker;
 mod change;
@@ -39,6 +40,7 @@ mod tls;
 mod tls_sources;
 mod waiting;
 
+pub use archive::{ArchiveConfig, ArchiveLocation, Hours, RestoreConfig, url_problem};
 pub use auth::{AuthConfig, AuthMode, RequestList};
 pub use broker::BrokerConfig;
 pub use change::ChangeError;

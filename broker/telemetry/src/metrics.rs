@@ -5,6 +5,7 @@
 //! `raftmq_`. No label takes a value that a client chooses, except those of `names` and `auth`, which are bounded.
 //! `docs/metrics.md` lists all metrics; a test compares it.
 
+mod archive;
 mod auth;
 mod grpc;
 mod log;
@@ -28,6 +29,7 @@ use prometheus::{
     Registry, TextEncoder, core::Collector,
 };
 
+pub use self::archive::ArchiveMetrics;
 pub use self::auth::AuthMetrics;
 pub use self::grpc::GrpcMetrics;
 pub use self::log::{LogMetrics, LogReading};
@@ -94,6 +96,8 @@ pub struct Metrics {
     pub peer_tls: PeerTlsMetrics,
     /// Proposals, flushes, and the log on disk.
     pub log: LogMetrics,
+    /// The archive in object storage.
+    pub archive: ArchiveMetrics,
     /// Half messages.
     pub transactions: TransactionMetrics,
     /// Clients that were held back.
@@ -125,6 +129,7 @@ impl Metrics {
             raft: RaftMetrics::register(&registry),
             peer_tls: PeerTlsMetrics::register(&registry),
             log: LogMetrics::register(&registry),
+            archive: ArchiveMetrics::register(&registry),
             memory: MemoryMetrics::register(&registry),
             transactions: TransactionMetrics::register(&registry),
             quotas: QuotaMetrics::register(&registry),

@@ -176,6 +176,27 @@ pub struct NodeAddresses {
     pub grpc: String,
 }
 
+/// What a node knows about the archive of its broker name. Times are in ms since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ArchiveStatus {
+    /// `archiveUrl`, without its options.
+    pub url: String,
+    /// The timeline to which the log is uploaded; empty while unknown.
+    pub timeline: String,
+    /// A restore can go to any moment between these two; both are 0 if to none yet.
+    pub restorable_from_ms: u64,
+    pub restorable_until_ms: u64,
+    /// How long the oldest committed entry has waited for its upload, and the size of all that wait. Only the leader
+    /// reports them.
+    pub lag_ms: u64,
+    pub lag_bytes: u64,
+    /// Parts of the log that were deleted before their upload.
+    pub gaps: u32,
+    /// Why the last attempt to use the bucket failed; empty otherwise.
+    pub problem: String,
+}
+
 #[cfg(any(test, feature = "testing"))]
 pub mod sample {
     //! A status for tests.
