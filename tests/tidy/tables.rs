@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::source::SourceFile;
 
 /// Each of our crates, with those of our crates that it may use.
-pub(crate) const CRATES: [(&str, &[&str]); 26] = [
+pub(crate) const CRATES: [(&str, &[&str]); 27] = [
     ("broker/no-histogram", &[]),
     ("broker/filter", &[]),
     ("broker/remoting", &[]),
@@ -71,8 +71,20 @@ pub(crate) const CRATES: [(&str, &[&str]); 26] = [
         ],
     ),
     (
+        "broker/archive",
+        &[
+            "raftmq-config",
+            "raftmq-host",
+            "raftmq-replica",
+            "raftmq-state",
+            "raftmq-store",
+            "raftmq-telemetry",
+        ],
+    ),
+    (
         "broker/service",
         &[
+            "raftmq-archive",
             "raftmq-auth",
             "raftmq-config",
             "raftmq-filter",
@@ -133,6 +145,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 26] = [
         "broker/tools",
         &[
             "raftmq-api",
+            "raftmq-archive",
             "raftmq-auth",
             "raftmq-cli",
             "raftmq-client",
@@ -158,6 +171,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 26] = [
     (
         "broker",
         &[
+            "raftmq-archive",
             "raftmq-auth",
             "raftmq-bench",
             "raftmq-cli",
@@ -183,8 +197,11 @@ pub(crate) const CRATES: [(&str, &[&str]); 26] = [
         &[
             "raftmq",
             "raftmq-api",
+            "raftmq-archive",
+            "raftmq-host",
             "raftmq-operator",
             "raftmq-remoting",
+            "raftmq-replica",
             "raftmq-simulated-disk",
             "raftmq-state",
             "raftmq-store",

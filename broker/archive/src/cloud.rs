@@ -1,0 +1,400 @@
+//! Real buckets, through `object_store`: S3 and compatible stores, GCS, Azure, and a folder.
+
+use std::{
+    collections::BTreeMap,
+    error::Error,
+    fmt, io,
+    ops::Range,
+    str::FromStr,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt as _, future::BoxFuture, stream};
+use object_store::{
+    Certificate, ClientOptions, ObjectStore, ObjectStoreExt as _, RetryConfig,
+    aws::AmazonS3Builder, azure::MicrosoftAzureBuilder, gcp::GoogleCloudStorageBuilder,
+    local::LocalFileSystem, path::Path,
+};
+use raftmq_config::{ArchiveLocation, url_problem};
+use raftmq_host::bucket::{Bucket, Listed};
+use tokio::{runtime::Handle, sync::oneshot, time::timeout};
+use url::Url;
+
+use crate::task::Task;
+
+/// Timeout for the next sign of life of a call.
+const SILENCE: Duration = Duration::from_secs(10);
+/// Slowest rate at which an upload may take longer than that. Unit: bytes/s.
+const UPLOAD_RATE_MIN: u64 = 256 << 10;
+/// Largest object that is read: a checkpoint of the largest state is smaller. Unit: bytes.
+const OBJECT_BYTES_MAX: u64 = 4 << 30;
+/// Longest text of an error; servers answer with whole pages. Unit: characters.
+const ERROR_CHARS_MAX: usize = 400;
+/// Name of the credential with further certificate authorities, as in a Kubernetes Secret.
+const AUTHORITIES: &str = "ca.crt";
+
+type Options = BTreeMap<String, String>;
+
+/// A bucket whose calls run on a thread of their own: signing and encrypting megabytes must not delay clients.
+pub(crate) struct CloudBucket {
+    client: Arc<Client>,
+    runtime: Handle,
+    /// Ends the thread when it is dropped.
+    _stop: oneshot::Sender<()>,
+}
+
+struct Client {
+    location: ArchiveLocation,
+    url: Url,
+    /// The path of the URL in the bucket.
+    prefix: Path,
+    /// The store, and the credentials that it was built with.
+    store: Mutex<Option<(Options, Arc<dyn ObjectStore>)>>,
+}
+
+impl fmt::Debug for CloudBucket {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.client.location.place())
+    }
+}
+
+/// Checks the URL of an archive. Returns it with its path in the bucket.
+pub(crate) fn parse(location: &ArchiveLocation) -> Result<(Url, Path), String> {
+    let text = location.url.as_deref().unwrap_or_default();
+    if let Some(problem) = url_problem(text) {
+        return Err(format!("the URL of the archive {problem}"));
+    }
+    let invalid = |error: &dyn fmt::Display| format!("{}: {error}", location.place());
+    let url = Url::parse(text).map_err(|error| invalid(&error))?;
+    let prefix = match url.scheme() {
+        "file" => Path::default(),
+        _ => Path::from_url_path(url.path()).map_err(|error| invalid(&error))?,
+    };
+    check_options(&url).map_err(|error| invalid(&error))?;
+    Ok((url, prefix))
+}
+
+impl CloudBucket {
+    /// Makes no call yet.
+    pub(crate) fn open(location: &ArchiveLocation) -> Result<Self, String> {
+        let (url, prefix) = parse(location)?;
+        let invalid = |error: &io::Error| format!("start the thread of the archive: {error}");
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        let runtime = runtime.map_err(|error| invalid(&error))?;
+        let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel::<()>());
+        let thread = std::thread::Builder::new().name("archive".into());
+        let started = thread.spawn(move || {
+            // Ends with an error when the sender is dropped, which is the signal.
+            let _ = runtime.block_on(stopped);
+        });
+        started.map_err(|error| invalid(&error))?;
+        let client = Client {
+            location: location.clone(),
+            url,
+            prefix,
+            store: Mutex::default(),
+        };
+        Ok(Self {
+            client: Arc::new(client),
+            runtime: handle,
+            _stop: stop,
+        })
+    }
+
+    fn run<T: Send + 'static, F: Future<Output = io::Result<T>> + Send>(
+        &self,
+        call: impl FnOnce(Arc<Client>, Arc<dyn ObjectStore>) -> F + Send + 'static,
+    ) -> BoxFuture<'_, io::Result<T>> {
+        let client = Arc::clone(&self.client);
+        let task = Task(self.runtime.spawn(async move {
+            let store = client.store()?;
+            call(client, store).await
+        }));
+        Box::pin(async { task.result().await? })
+    }
+}
+
+impl Client {
+    /// Returns the store for the credentials as they are now.
+    fn store(&self) -> io::Result<Arc<dyn ObjectStore>> {
+        let credentials = self.location.read_credentials().map_err(io::Error::other)?;
+        let mut known = self.store.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*known {
+            // A folder that has gone is noticed by opening it again.
+            Some((same, store)) if *same == credentials && self.url.scheme() != "file" => {
+                Ok(Arc::clone(store))
+            }
+            _ => {
+                let store = build(&self.url, &credentials).map_err(failed)?;
+                *known = Some((credentials, Arc::clone(&store)));
+                Ok(store)
+            }
+        }
+    }
+
+    fn path(&self, key: &str) -> io::Result<Path> {
+        Path::parse(format!("{}/{key}", self.prefix)).map_err(io::Error::other)
+    }
+}
+
+/// Refuses options in the URL that the store does not know, since a misspelt endpoint would lead to another service.
+fn check_options(url: &Url) -> Result<(), String> {
+    let is_known = |name: &str| match url.scheme() {
+        "s3" => object_store::aws::AmazonS3ConfigKey::from_str(name).is_ok(),
+        "gs" => object_store::gcp::GoogleConfigKey::from_str(name).is_ok(),
+        "az" => object_store::azure::AzureConfigKey::from_str(name).is_ok(),
+        _ => false,
+    };
+    match url
+        .query_pairs()
+        .find(|(name, _)| !is_known(&name.to_ascii_lowercase()))
+    {
+        Some((name, _)) => Err(format!("unknown option '{}'", name.escape_debug())),
+        None => Ok(()),
+    }
+}
+
+/// Options of the URL override the credentials, and those override the environment.
+fn build(url: &Url, credentials: &Options) -> object_store::Result<Arc<dyn ObjectStore>> {
+    let of_url = url
+        .query_pairs()
+        .map(|(name, value)| (name.to_ascii_lowercase(), value.into_owned()));
+    let options: Vec<(String, String)> = credentials.clone().into_iter().chain(of_url).collect();
+    // Another part of the process may have been first.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    // The endpoint is the administrator's choice, and the calls have timeouts that grow with their size.
+    let mut client = ClientOptions::new()
+        .with_allow_http(true)
+        .with_timeout_disabled();
+    if let Some(bundle) = credentials.get(AUTHORITIES) {
+        for certificate in Certificate::from_pem_bundle(bundle.as_bytes())? {
+            client = client.with_root_certificate(certificate);
+        }
+    }
+    let retry = RetryConfig {
+        max_retries: 3,
+        retry_timeout: SILENCE,
+        ..RetryConfig::default()
+    };
+    let bucket = format!("{}://{}", url.scheme(), url.host_str().unwrap_or_default());
+    macro_rules! built {
+        ($builder:ty) => {{
+            let mut builder = <$builder>::from_env().with_client_options(client);
+            for (name, value) in options {
+                if let Ok(key) = name.parse() {
+                    builder = builder.with_config(key, value);
+                }
+            }
+            Arc::new(builder.with_url(bucket).with_retry(retry).build()?)
+        }};
+    }
+    Ok(match url.scheme() {
+        "s3" => built!(AmazonS3Builder),
+        "gs" => built!(GoogleCloudStorageBuilder),
+        "az" => built!(MicrosoftAzureBuilder),
+        // The folder must exist: a volume that is not mounted is not an empty archive.
+        _ => {
+            let folder = url.to_file_path().unwrap_or_default();
+            Arc::new(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true))
+        }
+    })
+}
+
+/// Describes an error in one line, with its first cause.
+fn failed(error: object_store::Error) -> io::Error {
+    let mut text = error.to_string();
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    if let Some(cause) = causes
+        .last()
+        .map(ToString::to_string)
+        .filter(|cause| !text.contains(cause))
+    {
+        text = format!("{text}: {cause}");
+    }
+    let words = text.split(|char: char| char.is_whitespace() || char.is_control());
+    let line = words
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join(" ");
+    io::Error::other(line.chars().take(ERROR_CHARS_MAX).collect::<String>())
+}
+
+async fn within<T>(limit: Duration, call: impl Future<Output = T>) -> io::Result<T> {
+    let silent = |_| {
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("no answer for {} s", limit.as_secs()),
+        )
+    };
+    timeout(limit, call).await.map_err(silent)
+}
+
+impl Bucket for CloudBucket {
+    fn put(&self, key: String, content: Bytes) -> BoxFuture<'_, io::Result<()>> {
+        self.run(|client, store| async move {
+            let limit = SILENCE + Duration::from_secs(content.len() as u64 / UPLOAD_RATE_MIN);
+            let put = within(limit, store.put(&client.path(&key)?, content.into())).await?;
+            put.map(drop).map_err(failed)
+        })
+    }
+
+    fn get(&self, key: String) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
+        self.run(|client, store| async move {
+            let found = match within(SILENCE, store.get(&client.path(&key)?)).await? {
+                Err(object_store::Error::NotFound { .. }) => return Ok(None),
+                found => found.map_err(failed)?,
+            };
+            if found.meta.size > OBJECT_BYTES_MAX {
+                return Err(io::Error::new(
+                    io::ErrorKind::FileTooLarge,
+                    "it is larger than any object of an archive",
+                ));
+            }
+            if client.url.scheme() == "file" {
+                return found.bytes().await.map(Some).map_err(failed);
+            }
+            let mut content = BytesMut::with_capacity(found.meta.size as usize);
+            let mut parts = found.into_stream();
+            while let Some(part) = within(SILENCE, parts.next()).await? {
+                content.extend_from_slice(&part.map_err(failed)?);
+            }
+            Ok(Some(content.freeze()))
+        })
+    }
+
+    fn list(&self, folder: String, names: Range<String>) -> BoxFuture<'_, io::Result<Vec<Listed>>> {
+        self.run(|client, store| async move {
+            let path = client.path(&folder)?;
+            let mut objects = match names.start.as_str() {
+                "" => store.list(Some(&path)),
+                first => {
+                    store.list_with_offset(Some(&path), &client.path(&format!("{folder}/{first}"))?)
+                }
+            };
+            let mut listing = Vec::new();
+            while let Some(object) = within(SILENCE, objects.next()).await? {
+                let object = object.map_err(failed)?;
+                let name = object.location.as_ref().get(path.as_ref().len() + 1..);
+                let name = name.unwrap_or_default().to_owned();
+                if names.contains(&name) {
+                    let stored_ms =
+                        u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0);
+                    listing.push(Listed {
+                        name,
+                        bytes: object.size,
+                        stored_ms,
+                    });
+                } else if name > names.end && client.url.scheme() != "file" {
+                    // Only a folder is listed in no order.
+                    break;
+                }
+            }
+            listing.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+            Ok(listing)
+        })
+    }
+
+    fn delete(&self, keys: Vec<String>) -> BoxFuture<'_, io::Result<()>> {
+        self.run(|client, store| async move {
+            let paths: io::Result<Vec<Path>> = keys.iter().map(|key| client.path(key)).collect();
+            let mut results = store.delete_stream(stream::iter(paths?).map(Ok).boxed());
+            // One request deletes up to a thousand objects.
+            while let Some(result) = within(3 * SILENCE, results.next()).await? {
+                match result {
+                    Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                    Err(error) => return Err(failed(error)),
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open(url: String) -> Result<CloudBucket, String> {
+        CloudBucket::open(&ArchiveLocation {
+            url: Some(url),
+            ..ArchiveLocation::default()
+        })
+    }
+
+    #[tokio::test]
+    async fn a_folder_is_a_bucket_but_a_missing_one_is_not_an_empty_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = dir.path().join("with space");
+        let bucket = open(format!("file://{}", folder.display())).unwrap();
+        let names = async |from: &str, to: &str| {
+            let listing = bucket
+                .list("f".to_owned(), from.to_owned()..to.to_owned())
+                .await?;
+            io::Result::Ok(
+                listing
+                    .into_iter()
+                    .map(|listed| listed.name)
+                    .collect::<Vec<_>>(),
+            )
+        };
+        assert!(names("", "~").await.is_err());
+        std::fs::create_dir(&folder).unwrap();
+        assert_eq!(names("", "~").await.unwrap(), [""; 0]);
+        for key in ["f/3a", "f/1a", "f/2a", "fa/2b"] {
+            bucket.put(key.to_owned(), key.into()).await.unwrap();
+        }
+        assert_eq!(names("", "~").await.unwrap(), ["1a", "2a", "3a"]);
+        assert_eq!(names("2", "3").await.unwrap(), ["2a"]);
+        assert_eq!(
+            bucket.get("f/2a".to_owned()).await.unwrap().unwrap(),
+            "f/2a"
+        );
+        bucket
+            .delete(vec!["f/2a".to_owned(), "f/none".to_owned()])
+            .await
+            .unwrap();
+        assert_eq!(bucket.get("f/2a".to_owned()).await.unwrap(), None);
+    }
+
+    #[test]
+    fn a_misspelt_option_is_refused() {
+        let error = open("s3://b/p?endpiont=http://127.0.0.1:1".to_owned()).unwrap_err();
+        assert_eq!(error, "s3://b/p: unknown option 'endpiont'");
+    }
+
+    #[test]
+    fn each_kind_of_store_takes_the_names_of_its_environment() {
+        let key = r#"{"private_key":"","private_key_id":"","client_email":"","disable_oauth":true,
+            "gcs_base_url":"http://127.0.0.1:1"}"#;
+        for (url, credentials, shown) in [
+            (
+                "s3://b/p?endpoint=http://127.0.0.1:1",
+                &[("aws_access_key_id", "a"), ("aws_secret_access_key", "b")][..],
+                "AmazonS3(b)",
+            ),
+            (
+                "gs://b/p",
+                &[("google_service_account_key", key)],
+                "GoogleCloudStorage(b)",
+            ),
+            (
+                "az://b/p?endpoint=http://127.0.0.1:1",
+                &[
+                    ("azure_storage_account_name", "a"),
+                    ("azure_storage_account_key", "YQ=="),
+                ],
+                "MicrosoftAzure { account: a, container: b }",
+            ),
+        ] {
+            let owned = credentials
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+            let store = build(&Url::parse(url).unwrap(), &owned.collect()).unwrap();
+            assert_eq!(store.to_string(), shown);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The bytes of a slice or a base in the bucket, plain or encrypted.
+//!
+//! ```text
+//!  plain      "RMQA" 1 0 0 0 | content
+//!  encrypted  "RMQA" 1 1 0 0 | key id, 8 bytes | salt, 16 bytes | content | tag, 16 bytes
+//! ```
+//! The cipher is AES-256-GCM. Each object has a key of its own, derived by HKDF-SHA256 from the configured key and the
+//! random salt, so the nonce is zero. The tag also covers the head and the object's name. Plain content needs no
+//! checksum here: it has its own.
+
+use std::fmt;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use ring::{
+    aead::{AES_256_GCM, Aad, LessSafeKey, Nonce},
+    digest::{SHA256, digest},
+    hkdf::{HKDF_SHA256, Salt},
+    rand::{SecureRandom as _, SystemRandom},
+};
+
+const PLAIN: [u8; 8] = *b"RMQA\x01\x00\x00\x00";
+const ENCRYPTED: [u8; 8] = *b"RMQA\x01\x01\x00\x00";
+const ID_BYTES: usize = 8;
+const SALT_BYTES: usize = 16;
+const HEAD_BYTES: usize = ENCRYPTED.len() + ID_BYTES + SALT_BYTES;
+const TAG_BYTES: usize = 16;
+
+/// Why an object cannot be opened.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// It was encrypted with a key that is not configured.
+    UnknownKey,
+    Damaged(&'static str),
+}
+
+/// The configured keys. The first one encrypts; without any, objects are plain.
+#[derive(Default)]
+pub(crate) struct Keys(Vec<[u8; 32]>);
+
+impl fmt::Debug for Keys {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} keys", self.0.len())
+    }
+}
+
+impl Keys {
+    /// Reads a file with one key in base64 on each line. The error never contains a key.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
+        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        let key = |(number, line): (u32, &str)| {
+            let key = STANDARD
+                .decode(line)
+                .ok()
+                .and_then(|bytes| bytes.try_into().ok());
+            key.ok_or_else(|| format!("line {number} is not 32 bytes in base64"))
+        };
+        match lines.map(key).collect::<Result<Vec<_>, _>>()? {
+            keys if keys.is_empty() => Err("it has no key".to_owned()),
+            keys => Ok(Self(keys)),
+        }
+    }
+
+    /// Returns the start of an object, to which about `capacity` bytes of content are to be appended.
+    pub(crate) fn begin(&self, capacity: usize) -> Vec<u8> {
+        let mut object = Vec::with_capacity(HEAD_BYTES + capacity + TAG_BYTES);
+        let Some(key) = self.0.first() else {
+            object.extend_from_slice(&PLAIN);
+            return object;
+        };
+        let mut salt = [0; SALT_BYTES];
+        SystemRandom::new()
+            .fill(&mut salt)
+            .expect("the system has random numbers");
+        object.extend_from_slice(&[&ENCRYPTED[..], &id_of(key), &salt].concat());
+        object
+    }
+
+    /// Completes an object that was begun with these keys.
+    pub(crate) fn seal(&self, mut object: Vec<u8>, name: &str) -> Bytes {
+        if let Some(key) = self.0.first() {
+            let (head, content) = object.split_at_mut(HEAD_BYTES);
+            let (cipher, nonce, covered) = cipher(key, head, name);
+            let tag = cipher.seal_in_place_separate_tag(nonce, covered, content);
+            object.extend_from_slice(tag.expect("an object is far below 64 GiB").as_ref());
+        }
+        object.into()
+    }
+
+    /// Returns the content of an object.
+    pub(crate) fn open(&self, object: Bytes, name: &str) -> Result<Bytes, Fault> {
+        if object.starts_with(&PLAIN) {
+            return Ok(object.slice(PLAIN.len()..));
+        }
+        if !object.starts_with(&ENCRYPTED) || object.len() < HEAD_BYTES + TAG_BYTES {
+            return Err(Fault::Damaged("it is not an object of an archive"));
+        }
+        let id = &object[ENCRYPTED.len()..][..ID_BYTES];
+        let key = self.0.iter().find(|key| id_of(key) == id);
+        let key = key.ok_or(Fault::UnknownKey)?;
+        let mut object = Vec::from(object);
+        let (head, sealed) = object.split_at_mut(HEAD_BYTES);
+        let (cipher, nonce, covered) = cipher(key, head, name);
+        let content = cipher.open_in_place(nonce, covered, sealed);
+        let length = content
+            .map_err(|_| Fault::Damaged("it was changed or renamed after its encryption"))?
+            .len();
+        Ok(Bytes::from(object).slice(HEAD_BYTES..HEAD_BYTES + length))
+    }
+}
+
+fn id_of(key: &[u8; 32]) -> [u8; ID_BYTES] {
+    let hash = digest(&SHA256, &[b"raftmq key id", &key[..]].concat());
+    *hash.as_ref().first_chunk().expect("a hash is longer")
+}
+
+fn cipher(key: &[u8; 32], head: &[u8], name: &str) -> (LessSafeKey, Nonce, Aad<Vec<u8>>) {
+    let secret = Salt::new(HKDF_SHA256, &head[HEAD_BYTES - SALT_BYTES..]).extract(key);
+    let own = secret.expand(&[b"raftmq archive"], &AES_256_GCM);
+    let own = LessSafeKey::new(own.expect("a key is short").into());
+    let covered = Aad::from([head, name.as_bytes()].concat());
+    (own, Nonce::assume_unique_for_key([0; 12]), covered)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keys(bytes: &[u8]) -> Keys {
+        let lines: Vec<String> = bytes
+            .iter()
+            .map(|byte| STANDARD.encode([*byte; 32]))
+            .collect();
+        Keys::parse(&format!(
+            "\u{feff}# newest first\r\n{} \r\n\r\n",
+            lines.join("\r\n")
+        ))
+        .unwrap()
+    }
+
+    fn sealed(keys: &Keys) -> Bytes {
+        let mut object = keys.begin(0);
+        object.extend_from_slice(b"a secret");
+        keys.seal(object, "name")
+    }
+
+    #[test]
+    fn objects_of_earlier_keys_and_plain_ones_stay_readable() {
+        let rotated = keys(&[2, 1]);
+        for earlier in [Keys::default(), keys(&[1]), keys(&[2])] {
+            assert_eq!(rotated.open(sealed(&earlier), "name").unwrap(), "a secret");
+        }
+        assert_eq!(sealed(&Keys::default()), &b"RMQA\x01\0\0\0a secret"[..]);
+        assert_eq!(
+            keys(&[1]).open(sealed(&rotated), "name"),
+            Err(Fault::UnknownKey)
+        );
+        assert_eq!(
+            Keys::default().open(sealed(&rotated), "name"),
+            Err(Fault::UnknownKey)
+        );
+    }
+
+    #[test]
+    fn an_encrypted_object_shows_nothing_and_cannot_be_changed() {
+        let keys = keys(&[1]);
+        let object = sealed(&keys);
+        assert!(!object.windows(6).any(|part| part == b"secret"));
+        assert_ne!(object[HEAD_BYTES..], sealed(&keys)[HEAD_BYTES..]);
+        assert!(keys.open(object.clone(), "other").is_err());
+        for at in 0..object.len() {
+            let mut changed = object.to_vec();
+            changed[at] ^= 2;
+            assert!(keys.open(changed.into(), "name").is_err(), "byte {at}");
+            assert!(
+                keys.open(object.slice(..at), "name").is_err(),
+                "length {at}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_file_without_a_usable_key_does_not_turn_encryption_off() {
+        assert_eq!(Keys::parse("# soon\n").unwrap_err(), "it has no key");
+        assert_eq!(
+            Keys::parse("\nc2hvcnQ=").unwrap_err(),
+            "line 2 is not 32 bytes in base64"
+        );
+    }
+}

@@ -1,0 +1,48 @@
+//! The archive of a broker name: its committed log in object storage, from which a new group can be restored as of any
+//! moment. `docs/internals/archive.md` has the reasons for this design.
+//!
+//! ```text
+//!  upload/ ──────────► repository ◄────── plan ──► reader ──► restore, standby, replay
+//!  leader: slices,     objects of one     timeline, base
+//!  bases, upkeep       broker name        and end
+//!                          │
+//!                      envelope, cloud    encryption; S3, GCS, Azure or a folder
+//! ```
+//!
+//! Invariants:
+//! - A1: only committed entries are uploaded, so whoever uploads a range of a timeline uploads the same bytes.
+//! - A2: the log is complete in the bucket up to every mark and backup, from the base before it.
+//! - A3: a slice is deleted only below the floor and outside of all backups, or inside a larger slice.
+//! - A4: a group writes and deletes only in a timeline whose end is in its own log, as far as it can compare them.
+
+mod chain;
+mod choice;
+mod cloud;
+mod envelope;
+mod error;
+mod object;
+mod outline;
+mod plan;
+mod reader;
+mod replay;
+mod repository;
+mod restore;
+mod standby;
+mod task;
+mod timeline;
+mod upload;
+mod verify;
+
+pub use self::{
+    error::{ArchiveError, LastPoint},
+    object::{Backup, Base, Gap, check_backup_name},
+    outline::{Outline, Window},
+    plan::{End, Goal, Plan, Source},
+    replay::Replay,
+    repository::Archive,
+    restore::{Progress, Restored, Target, restore},
+    standby::follow,
+    timeline::Timeline,
+    upload::Archiver,
+    verify::Stretch,
+};

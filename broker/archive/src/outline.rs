@@ -1,0 +1,226 @@
+//! What a timeline can restore, from its small objects and its newest slices. However long the log is, that takes two
+//! listings.
+
+use raftmq_host::bucket::Listed;
+use raftmq_store::Boundary;
+
+use crate::{
+    chain::Chain,
+    object::{Backup, Base, Gap, Mark, Meta, Slice},
+    timeline::Timeline,
+};
+
+/// A stretch of the log of which every moment can be restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Window {
+    /// The oldest base in it.
+    pub base: Base,
+    /// Where it ends. Unit: physical offset.
+    pub end: u64,
+    /// Its first and its last moment. Unit: ms since 1970.
+    pub from_ms: u64,
+    pub until_ms: u64,
+}
+
+/// The content of a timeline. All lists are in the order of the log.
+#[derive(Debug, Clone, Default)]
+pub struct Outline {
+    pub timeline: Timeline,
+    pub bases: Vec<Base>,
+    pub backups: Vec<Backup>,
+    pub gaps: Vec<Gap>,
+    pub(crate) marks: Vec<Mark>,
+    pub(crate) floors: Vec<u64>,
+    /// When the newest of these was written, by the bucket's clock. Unit: ms since 1970.
+    pub(crate) stored_ms: u64,
+    /// The end of the log in the bucket; `None` before the first mark.
+    pub(crate) head: Option<Mark>,
+    /// Address up to which the log must be in the bucket. Beyond `head`, an object is missing.
+    pub(crate) complete: u64,
+    /// The ends of all branches among the newest slices.
+    pub(crate) tips: Vec<Boundary>,
+}
+
+impl Outline {
+    /// Takes the listing of the folder `meta`.
+    pub(crate) fn of(timeline: Timeline, listing: &[Listed]) -> Self {
+        let mut outline = Self {
+            timeline,
+            ..Self::default()
+        };
+        for listed in listing {
+            outline.stored_ms = outline.stored_ms.max(listed.stored_ms);
+            outline.extend(Meta::parse(listed));
+        }
+        outline
+    }
+
+    /// Adds objects.
+    pub(crate) fn extend(&mut self, objects: impl IntoIterator<Item = Meta>) {
+        fn insert<T: Ord>(sorted: &mut Vec<T>, value: T) {
+            if let Err(at) = sorted.binary_search(&value) {
+                sorted.insert(at, value);
+            }
+        }
+        for object in objects {
+            match object {
+                Meta::Base(base) => insert(&mut self.bases, base),
+                Meta::Gap(gap) => insert(&mut self.gaps, gap),
+                Meta::Floor(floor) => insert(&mut self.floors, floor),
+                Meta::Backup(backup) => {
+                    self.complete = self.complete.max(backup.at.physical);
+                    insert(&mut self.backups, backup);
+                }
+                Meta::Mark(mark) => {
+                    self.complete = self.complete.max(mark.at.physical);
+                    self.head = self.head.max(Some(mark));
+                    insert(&mut self.marks, mark);
+                }
+            }
+        }
+    }
+
+    /// Moves the head along the slices around and after it, which are sorted.
+    pub(crate) fn follow(&mut self, slices: &[Slice]) {
+        let Some(head) = &mut self.head else { return };
+        if let Some(last) = Chain::of(head.at, slices).slices.last() {
+            *head = Mark {
+                at: last.end,
+                time_ms: last.until_ms(),
+            };
+        }
+        let is_continued =
+            |end: &Boundary| slices.binary_search_by(|next| next.start.cmp(end)).is_ok();
+        let ends = slices.iter().map(|slice| slice.end);
+        self.tips = ends.filter(|end| !is_continued(end)).collect();
+        let claims = slices.iter().map(|slice| slice.complete);
+        self.complete = claims.fold(self.complete, u64::max);
+    }
+
+    /// Returns the address below which only backups are kept.
+    pub(crate) fn floor(&self) -> u64 {
+        self.floors.last().copied().unwrap_or(0)
+    }
+
+    /// Returns where the log in the bucket ends, and the moment of that; zeros if it has none.
+    #[must_use]
+    pub fn end(&self) -> (u64, u64) {
+        self.head
+            .map_or((0, 0), |head| (head.at.physical, head.time_ms))
+    }
+
+    /// Returns the bases from which the log leads to an address without a gap, and has not been deleted.
+    pub(crate) fn bases_before(&self, end: u64) -> impl DoubleEndedIterator<Item = &Base> {
+        let start = self.after_gaps(end).max(self.floor());
+        let bases = self.bases.iter();
+        bases.filter(move |base| (start..=end).contains(&base.at.physical))
+    }
+
+    /// Returns where the leader's log began when it ended at an address. It may be below the floor.
+    pub(crate) fn base_at(&self, end: u64) -> Option<&Base> {
+        let start = self.after_gaps(end);
+        let mut bases = self.bases.iter().rev();
+        bases.find(|base| (start..=end).contains(&base.at.physical) && base.valid_from <= end)
+    }
+
+    fn after_gaps(&self, end: u64) -> u64 {
+        let before = self.gaps.iter().filter(|gap| gap.from < end);
+        before.map(|gap| gap.to).max().unwrap_or(0)
+    }
+
+    /// Returns the windows, oldest first. Gaps separate them.
+    #[must_use]
+    pub fn windows(&self) -> Vec<Window> {
+        let gaps = self.gaps.iter().map(|gap| (gap.from, gap.time_ms));
+        let ends = gaps.chain(self.head.map(|head| (head.at.physical, head.time_ms)));
+        let window = |(end, until_ms): (u64, u64)| {
+            let is_reached = |base: &&Base| base.valid_from <= end && base.at.physical < end;
+            let base = *self.bases_before(end).find(is_reached)?;
+            Some(Window {
+                base,
+                end,
+                from_ms: base.since_ms().min(until_ms),
+                until_ms,
+            })
+        };
+        let mut windows: Vec<Window> = ends.filter_map(window).collect();
+        windows.dedup_by_key(|window| window.end);
+        windows
+    }
+
+    /// Returns the backup of this name.
+    #[must_use]
+    pub fn backup(&self, name: &str) -> Option<&Backup> {
+        self.backups.iter().find(|backup| backup.name == name)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod sample {
+    use super::*;
+    use crate::object::sample::{at, base};
+
+    /// Returns a timeline with these bases, as address and end of the log, whose log ends at `end`.
+    pub(crate) fn outline(bases: &[(u64, u64)], end: u64) -> Outline {
+        let mut outline = Outline::default();
+        outline.extend(
+            bases
+                .iter()
+                .map(|(at, valid)| Meta::Base(base(*at, *valid))),
+        );
+        outline.extend([Meta::Mark(Mark {
+            at: at(end),
+            time_ms: end,
+        })]);
+        outline.stored_ms = end;
+        outline
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{sample::outline, *};
+    use crate::object::sample::{at, slice};
+
+    fn times(outline: &Outline) -> Vec<(u64, u64)> {
+        let windows = outline.windows().into_iter();
+        windows
+            .map(|window| (window.from_ms, window.until_ms))
+            .collect()
+    }
+
+    #[test]
+    fn a_window_begins_when_the_upload_has_caught_up_and_ends_at_a_gap() {
+        assert_eq!(times(&outline(&[(0, 50)], 40)), []);
+        assert_eq!(times(&outline(&[(0, 50), (30, 70)], 100)), [(50, 100)]);
+        let mut gapped = outline(&[(0, 50), (200, 300)], 250);
+        gapped.extend([Meta::Gap(Gap {
+            from: 100,
+            to: 200,
+            time_ms: 100,
+        })]);
+        assert_eq!(times(&gapped), [(50, 100)]);
+        gapped.follow(&[slice(250, 400)]);
+        assert_eq!(times(&gapped), [(50, 100), (300, 400)]);
+        assert_eq!(gapped.base_at(250), None);
+        gapped.extend([Meta::Floor(200)]);
+        assert_eq!(times(&gapped), [(300, 400)]);
+    }
+
+    #[test]
+    fn an_unfinished_upload_is_no_loss_but_a_hole_before_a_later_one_is() {
+        let mut unfinished = outline(&[(0, 0)], 10);
+        unfinished.follow(&[
+            slice(10, 20),
+            Slice {
+                complete: 20,
+                ..slice(30, 40)
+            },
+        ]);
+        assert_eq!((unfinished.end().0, unfinished.complete), (20, 20));
+        assert_eq!(unfinished.tips, [at(20), at(40)]);
+        let mut lost = outline(&[(0, 0)], 10);
+        lost.follow(&[slice(10, 20), slice(30, 40)]);
+        assert_eq!((lost.end().0, lost.complete), (20, 30));
+    }
+}

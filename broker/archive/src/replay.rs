@@ -1,0 +1,117 @@
+//! Replays a stretch of the archive in memory, to verify it or to find its messages.
+
+use bytes::Bytes;
+use raftmq_replica::checkpoint::restore;
+use raftmq_state::{EntryPosition, Output, State};
+use raftmq_store::{Boundary, EntryKind, StoredEntry};
+
+use crate::{
+    error::{ArchiveError, LastPoint},
+    object::Base,
+    plan::time_of,
+    reader::Reader,
+    repository::Archive,
+};
+
+/// The state of a broker name, on its way through the archive.
+#[derive(Debug)]
+pub struct Replay {
+    reader: Reader,
+    /// Where the timeline is, for errors.
+    place: String,
+    state: State,
+    output: Output,
+    last: Option<LastPoint>,
+}
+
+impl Replay {
+    /// Begins at a base of a timeline, to go to the address `until`.
+    ///
+    /// # Errors
+    /// When the base is damaged, or a slice on the way is missing.
+    pub async fn open(
+        archive: &Archive,
+        id: &str,
+        base: Base,
+        until: u64,
+    ) -> Result<Self, ArchiveError> {
+        let state = match archive.read_base(id, base).await? {
+            Some(checkpoint) => restore(&checkpoint)?.state,
+            None => State::new(),
+        };
+        Ok(Self {
+            reader: Reader::open(archive, id, base.at, until).await?,
+            place: archive.shown(id),
+            state,
+            output: Output::default(),
+            last: None,
+        })
+    }
+
+    /// Returns the state after the entries so far.
+    #[must_use]
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// Returns the boundary after the entries so far.
+    #[must_use]
+    pub fn at(&self) -> Boundary {
+        self.reader.at()
+    }
+
+    /// Applies the next entries, and calls `visit` with the state, the physical offset and the record of each message
+    /// that they store. Returns false at the end.
+    ///
+    /// # Errors
+    /// When the bucket fails, or the log is damaged.
+    pub async fn advance(
+        &mut self,
+        mut visit: impl FnMut(&State, u64, Bytes),
+    ) -> Result<bool, ArchiveError> {
+        let Some(entries) = self.reader.next().await? else {
+            return Ok(false);
+        };
+        for entry in entries {
+            self.apply(&entry)?;
+            let mut last = 0;
+            for unit in &self.output.appended {
+                // A message of a lite topic has a second unit.
+                if unit.physical_offset > last {
+                    last = unit.physical_offset;
+                    let at = (last - entry.payload_physical()) as usize;
+                    visit(
+                        &self.state,
+                        last,
+                        entry.payload.slice(at..at + unit.size as usize),
+                    );
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn apply(&mut self, entry: &StoredEntry) -> Result<(), ArchiveError> {
+        self.output.clear();
+        // The state counts entries from 1.
+        let at = EntryPosition {
+            index: entry.id.index + 1,
+            payload_physical_offset: entry.payload_physical(),
+        };
+        let applied = match entry.kind {
+            EntryKind::Blank | EntryKind::Membership => self.state.skip(at.index),
+            EntryKind::Normal => self.state.apply(at, &entry.payload, &mut self.output),
+        };
+        applied.map_err(|error| {
+            let reason = format!("entry {} cannot be applied: {error}", entry.id.index);
+            ArchiveError::damaged(self.place.clone(), reason).after(self.last)
+        })?;
+        self.last = Some(LastPoint {
+            physical: entry.end_physical(),
+            time_ms: time_of(entry)
+                .or(self.last.map(|last| last.time_ms))
+                .unwrap_or(0),
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,51 @@
+//! A timeline: the history of one group. A restore, a forced recovery and a forced promotion each begin a new one, which
+//! has all the log that it needs.
+
+use std::fmt::Write as _;
+
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+
+/// Version of the layout of a timeline that this release writes and reads.
+pub(crate) const FORMAT: u32 = 1;
+/// Length of an id. Unit: bytes, each as two hexadecimal digits.
+const ID_BYTES: usize = 6;
+
+/// The description of a timeline. It is written before any other of its objects, and never encrypted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Timeline {
+    pub format: u32,
+    pub id: String,
+    pub cluster: String,
+    pub broker: String,
+    /// `archiveLabel`, or empty.
+    pub label: String,
+    /// Formation id of the log, which also names those that it went on from.
+    pub formation: String,
+    /// Unit: ms since 1970.
+    pub created_ms: u64,
+    /// A timeline of the same log that has lost objects.
+    pub replaces: Option<String>,
+}
+
+impl Timeline {
+    /// Returns the id of a new timeline. Two leaders that begin the first one of a log at once, without `salt`, agree.
+    pub(crate) fn id_of(formation: &str, label: &str, salt: &str) -> String {
+        let hash = digest(&SHA256, format!("{formation}\n{label}\n{salt}").as_bytes());
+        let bytes = hash.as_ref().iter().take(ID_BYTES);
+        bytes.fold(String::new(), |mut id, byte| {
+            let _ = write!(id, "{byte:02x}");
+            id
+        })
+    }
+
+    pub(crate) fn is_id(name: &str) -> bool {
+        name.len() == 2 * ID_BYTES && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+    }
+
+    /// Whether both logs went on from the same one.
+    pub(crate) fn is_related(&self, other: &Self) -> bool {
+        raftmq_replica::raft::are_related(&self.formation, &other.formation)
+    }
+}

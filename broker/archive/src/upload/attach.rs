@@ -1,0 +1,184 @@
+//! Finds the timeline of this group by comparing the bucket with the log (A4), and begins one if there is none.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use raftmq_host::process::random_id;
+use raftmq_store::{Boundary, CommitLog, StoreError};
+
+use super::Archiver;
+use crate::{
+    error::ArchiveError,
+    object::{Gap, Mark, Meta},
+    outline::Outline,
+    repository::meta_object,
+    task::blocking,
+    timeline::Timeline,
+};
+
+/// How a timeline compares with the log; a later variant is a worse fit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fit {
+    /// One of its ends is in the log, and none contradicts it.
+    Matches,
+    /// Its ends are purged here, or have not been applied yet.
+    Unknown,
+    /// A copy of this group has written to it, or the group has lost committed entries.
+    Differs,
+}
+
+/// `applied` is the number of applied entries. A confirmed leader has applied everything that is in its own timeline.
+fn fit(log: &CommitLog, ends: &[Boundary], applied: u64, leads: bool) -> Result<Fit, StoreError> {
+    let mut fit = Fit::Unknown;
+    for end in ends.iter().filter(|end| leads || end.next_index <= applied) {
+        if end.next_index > applied {
+            return Ok(Fit::Differs);
+        }
+        match log.boundary_before(end.next_index) {
+            Ok(own) if own == *end => fit = Fit::Matches,
+            Ok(_) => return Ok(Fit::Differs),
+            Err(StoreError::OutOfRange { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(fit)
+}
+
+impl Archiver {
+    /// Returns the formation id; `None` until the log has the one of this group.
+    fn formation(&self) -> Option<String> {
+        let applied = self.machine.state().formation().map(str::to_owned);
+        applied.filter(|applied| self.consensus.formation().as_ref() == Some(applied))
+    }
+
+    /// Lists the timelines of a log and of this label.
+    async fn candidates(&self, formation: &str) -> Result<Vec<Outline>, ArchiveError> {
+        let mut timelines = self.archive.timelines().await?;
+        timelines
+            .retain(|timeline| timeline.formation == formation && timeline.label == self.label);
+        try_join_all(
+            timelines
+                .into_iter()
+                .map(|timeline| self.archive.outline(timeline)),
+        )
+        .await
+    }
+
+    /// Returns the timeline that fits best, and has the most log.
+    async fn best(
+        &self,
+        outlines: Vec<Outline>,
+        leads: bool,
+    ) -> Result<Option<Outline>, ArchiveError> {
+        let (log, applied) = (Arc::clone(self.machine.log()), self.applied());
+        let mut gone: Vec<String> = self.broken().iter().cloned().collect();
+        blocking(move || {
+            let mut fitting = Vec::new();
+            for outline in outlines {
+                let marks = outline.marks.iter().map(|mark| mark.at);
+                let ends: Vec<Boundary> = marks.chain(outline.tips.iter().copied()).collect();
+                let fit = fit(&log, &ends, applied, leads)?;
+                if fit != Fit::Differs {
+                    gone.extend(outline.timeline.replaces.clone());
+                    fitting.push((fit, outline));
+                }
+            }
+            fitting.retain(|(_, outline)| !gone.contains(&outline.timeline.id));
+            fitting.sort_by_key(|(fit, outline)| (*fit, u64::MAX - outline.end().0));
+            Ok(fitting.into_iter().next().map(|(_, outline)| outline))
+        })
+        .await
+    }
+
+    /// Returns the timeline of this group, if it has one.
+    pub(super) async fn look(&self) -> Result<Option<Outline>, ArchiveError> {
+        match self.formation() {
+            Some(formation) => self.best(self.candidates(&formation).await?, false).await,
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the timeline of this group, with a head at which the log here continues.
+    pub(super) async fn attach(&self, term: u64) -> Result<Outline, ArchiveError> {
+        let formation = self.formation().ok_or(ArchiveError::NotLeader)?;
+        let candidates = self.candidates(&formation).await?;
+        // After the listing: a deposed leader would take the slices of its successor for another log.
+        self.confirm(term).await?;
+        let salt = if candidates.is_empty() {
+            String::new()
+        } else {
+            random_id()
+        };
+        let mut outline = match self.best(candidates, true).await? {
+            Some(outline) => outline,
+            None => self.begin_timeline(formation, &salt).await?,
+        };
+        *self.broken() = None;
+        let first = self.machine.log().first_index();
+        match outline.head {
+            Some(head) if head.at.next_index >= first => {
+                self.forget_open_gaps(&mut outline).await?
+            }
+            _ => self.begin_chain(&mut outline).await?,
+        }
+        Ok(outline)
+    }
+
+    async fn begin_timeline(&self, formation: String, salt: &str) -> Result<Outline, ArchiveError> {
+        let timeline = Timeline {
+            id: Timeline::id_of(&formation, &self.label, salt),
+            label: self.label.clone(),
+            formation,
+            created_ms: self.clock.now_ms(),
+            replaces: self.broken().clone(),
+            ..Timeline::default()
+        };
+        let timeline = self.archive.begin_timeline(timeline).await?;
+        match salt {
+            "" => tracing::info!(timeline = timeline.id, "the archive begins a timeline"),
+            _ => tracing::warn!(
+                timeline = timeline.id,
+                "the archive begins a new timeline, because the former one has lost objects or differs from the log"
+            ),
+        }
+        self.archive.outline(timeline).await
+    }
+
+    /// Makes the archive go on where the log here begins. What is between its head and there is recorded as a gap.
+    async fn begin_chain(&self, outline: &mut Outline) -> Result<(), ArchiveError> {
+        let id = outline.timeline.id.clone();
+        let base = self.upload_base(&id, false).await?;
+        let base = base.ok_or_else(|| StoreError::Failed("no checkpoint is intact".to_owned()))?;
+        let gap = outline.head.map(|head| Gap {
+            from: head.at.physical,
+            to: base.at.physical,
+            time_ms: head.time_ms,
+        });
+        let mark = Mark {
+            at: base.at,
+            time_ms: base.newest_ms,
+        };
+        // The mark moves the head, so it comes last.
+        for meta in gap.map(Meta::Gap).into_iter().chain([Meta::Mark(mark)]) {
+            self.archive.put_meta(&id, &meta).await?;
+            outline.extend([meta]);
+        }
+        outline.extend([Meta::Base(base)]);
+        if let Some(Gap { from, to, .. }) = gap {
+            tracing::error!(
+                from,
+                to,
+                "the archive has a gap: this part of the log was deleted before its upload"
+            );
+        }
+        Ok(())
+    }
+
+    /// Deletes the record of a gap that an earlier leader had not passed, and that this one can fill.
+    async fn forget_open_gaps(&self, outline: &mut Outline) -> Result<(), ArchiveError> {
+        let (head, id) = (outline.end().0, &outline.timeline.id);
+        let open = outline.gaps.extract_if(.., |gap| gap.to > head);
+        let objects = open.map(|gap| meta_object(id, &Meta::Gap(gap))).collect();
+        self.archive.delete(objects).await
+    }
+}
