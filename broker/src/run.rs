@@ -10,6 +10,7 @@ mod peer_tls;
 mod ports;
 mod registration;
 mod repair_at_start;
+mod restore;
 mod role;
 mod send_only;
 mod stop;
@@ -121,6 +122,7 @@ pub(crate) async fn run_authorized(
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
     access::load(&config)?;
+    raftmq_archive::Archive::check(&config.archive.location)?;
     let metrics = Arc::new(Metrics::new());
     peer_tls::warn_if_open(&config);
     let peers = peer_tls::install(&config, &mut host.net, &metrics)?;
@@ -147,6 +149,21 @@ async fn start_and_serve(
 ) -> Result<(), RunError> {
     let (net, clock, disk) = (host.net, host.clock, host.disk);
     let waiting = Waiting::new(&config, &net, tls, &shutdown);
+    let mut early_http = None;
+    if restore::is_wanted(&config, &disk).await? {
+        let (_, http) = early_http.insert(serve_startup(&config, &net, tls, &metrics).await?);
+        let restored = Box::pin(restore::run(&config, &disk, http.as_ref()));
+        if waiting
+            .unless_stopped(restored)
+            .await
+            .transpose()?
+            .is_none()
+        {
+            return Ok(());
+        }
+        http.iter()
+            .for_each(|http| http.report(StartupServer::FIRST_STEP));
+    }
     let settled = role::begin(&mut config, &disk, &net, tls.outgoing(&net), clock.now_ms());
     let settled = Box::pin(settled);
     let Some(part) = waiting.unless_stopped(settled).await.transpose()? else {
@@ -158,10 +175,11 @@ async fn start_and_serve(
     let store_host = store_host(&config).await?;
     let raft_listener = bind_raft(&config, &net).await?;
     let client_ports = ClosedPorts::bind(&config, &net).await?;
-    let http = HttpPort::bind(&config, &net).await?;
+    let (http_address, http) = match early_http {
+        Some(serving) => serving,
+        None => serve_startup(&config, &net, tls, &metrics).await?,
+    };
     let grpc = GrpcPort::claim(&config, &net).await?;
-    let http_address = http.address();
-    let http = http.serve_startup(tls::of_http_port(&config, tls), &metrics);
     let report = |step| http.iter().for_each(|http| http.report(step));
     let stop = shutdown.clone();
     let start = repair_at_start::open(&config, &disk, &net, raft_listener, &metrics, stop);
@@ -220,6 +238,20 @@ async fn start_and_serve(
         .send_replace(Some(Arc::new(http::Admin::local(&broker))));
     let net = tls.outgoing(&net);
     serve_until(broker, net, disk, client_ports, grpc, http, shutdown).await
+}
+
+/// Opens the HTTP port, if there is one, for probes and the progress of the start.
+async fn serve_startup(
+    config: &BrokerConfig,
+    net: &Arc<dyn Net>,
+    tls: &Arc<Tls>,
+    metrics: &Arc<Metrics>,
+) -> Result<(Option<SocketAddr>, Option<StartupServer>), RunError> {
+    let http = HttpPort::bind(config, net).await?;
+    Ok((
+        http.address(),
+        http.serve_startup(tls::of_http_port(config, tls), metrics),
+    ))
 }
 
 fn start_node(

@@ -7,7 +7,7 @@ use raftmq_auth::{Permission, User};
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::machine::Machine;
 use raftmq_store::{StoreError, timer::TimerUnit};
-use raftmq_telemetry::status::RaftStatus;
+use raftmq_telemetry::status::{ArchiveStatus, RaftStatus};
 use tokio::sync::watch;
 
 use crate::{
@@ -86,6 +86,11 @@ pub trait Access: Send + Sync {
 
     /// Returns a receiver for the status of this node.
     fn status(&self) -> watch::Receiver<Arc<RaftStatus>>;
+
+    /// Returns what this broker knows about the archive; `None` if there is none.
+    fn archive(&self) -> Option<ArchiveStatus> {
+        None
+    }
 
     /// Returns the wall clock time. Unit: ms since 1970.
     fn now_ms(&self) -> u64;

@@ -9,6 +9,7 @@
 //! clients describe: messages, names, subscriptions, and the settings of topics and groups.
 
 pub mod access;
+pub mod archive;
 pub mod auth;
 pub mod catalog;
 pub mod channel;

@@ -17,6 +17,7 @@ use raftmq_store::Disk;
 use tokio::{sync::Notify, task::JoinSet};
 
 use crate::{
+    archive::ArchiveService,
     auth::AuthService,
     catalog::Registry,
     clients::{ClientPeers, ClientService, session::Sessions},
@@ -61,6 +62,7 @@ pub struct ServiceParts {
 /// The services of one broker. What they share, such as sessions and pending commits, is out of reach of front ends.
 #[derive(Debug)]
 pub struct Services {
+    pub archive: Arc<ArchiveService>,
     pub auth: Arc<AuthService>,
     pub clients: Arc<ClientService>,
     pub locks: Arc<LockService>,
@@ -181,8 +183,10 @@ impl Services {
             Arc::clone(&sessions),
             timers.upcoming(),
         ));
+        let archive = Arc::new(ArchiveService::new(Arc::clone(&node)));
         let storage = StorageService::new(
             Arc::clone(&node),
+            Arc::clone(&archive),
             Arc::clone(&membership),
             timers.upcoming(),
             Arc::clone(&clean_asked),
@@ -204,6 +208,7 @@ impl Services {
         let users = Arc::new(UserService::new(Arc::clone(&node), Arc::clone(&auth)));
 
         Self {
+            archive,
             auth,
             clients,
             locks,
@@ -251,6 +256,7 @@ impl Services {
             Box::pin(Arc::clone(&self.auth).run()),
             Box::pin(Arc::clone(&self.users).run()),
             Box::pin(replication::run(node, in_sync)),
+            Box::pin(Arc::clone(&self.archive).run()),
         ];
         tasks.extend(self.membership.tasks(disk()));
         tasks.extend(self.storage.tasks());

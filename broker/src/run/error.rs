@@ -47,6 +47,9 @@ pub enum RunError {
     /// A certificate, a key or a TLS setting cannot be used.
     #[error("set up TLS: {0}")]
     Tls(#[from] raftmq_tls::TlsError),
+    /// The archive is not configured correctly, or cannot be restored.
+    #[error("archive: {0}")]
+    Archive(#[from] raftmq_archive::ArchiveError),
     /// Raft could not be started.
     #[error("start raft: {0}")]
     Raft(io::Error),

@@ -20,6 +20,7 @@ fn words(error: &RunError) -> Option<&'static str> {
         RunError::Restart(_) => None,
         RunError::Raft(_) => Some("start raft"),
         RunError::Tls(_) => Some("set up TLS"),
+        RunError::Archive(_) => Some("archive:"),
         RunError::Accounts(_) => Some("read accounts"),
         RunError::Serve(_) => Some("serve:"),
         RunError::Namesrv(error) => match error {
@@ -91,6 +92,7 @@ fn errors() -> Vec<RunError> {
         },
         RunError::Role("a has a master".to_owned()),
         RunError::Raft(refused()),
+        RunError::Archive(raftmq_archive::ArchiveError::Empty("x".to_owned())),
         RunError::Serve(refused()),
         RunError::Tls(raftmq_tls::TlsError::setting("x")),
         RunError::Namesrv(NamesrvError::Bind {

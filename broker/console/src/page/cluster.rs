@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::{extract::Extension, http::HeaderMap, response::Response};
+use raftmq_telemetry::status::ArchiveStatus;
 
 use super::{Console, Frame, Problem, render};
 use crate::{
@@ -10,7 +11,7 @@ use crate::{
     overview::{Health, MemberRow, Overview},
     read::{groups::GroupRow, shows_topic, topics::Kind},
     report::{Election, Repair, Sample},
-    text::{Count, Latency, Rate, Size, encoded, node_name, plural},
+    text::{Count, Latency, Rate, Size, Span, encoded, node_name, plural},
 };
 
 /// Most groups and topics on the page.
@@ -22,6 +23,8 @@ const REPAIRS_SHOWN: usize = 6;
 /// Disk usage from which to warn. Unit: percent. `diskMaxUsedSpaceRatio` is 75 by default; above
 /// it, retention deletes at any hour.
 const DISK_WARN_PERCENT: u64 = 80;
+/// Lag of the archive from which to warn. Unit: ms.
+const ARCHIVE_WARN_MS: u64 = 60_000;
 
 #[derive(Template)]
 #[template(path = "cluster.html")]
@@ -40,6 +43,10 @@ struct ClusterPage<'a> {
     elections: Vec<Election>,
     /// Repaired damage, newest first, with the name of the member.
     repairs: Vec<(&'a str, Repair)>,
+    /// As this member knows it.
+    archive: Option<ArchiveStatus>,
+    /// Whether this member leads, and so knows the lag of the archive.
+    is_leader: bool,
     now_ms: u64,
 }
 
@@ -57,7 +64,9 @@ pub(super) async fn show(
 ) -> Result<Response, Problem> {
     let overview = console.overview().await;
     let groups = console.groups().await?;
-    let concerns = concerns(&overview, &groups);
+    let archive = console.access().archive();
+    let mut concerns = concerns(&overview, &groups);
+    concerns.extend(archive.iter().flat_map(archive_concerns));
     let behind = groups.iter().filter(|group| group.lag > 0);
     let groups: Vec<GroupRow> = behind.take(GROUPS_SHOWN).cloned().collect();
     let now_ms = console.access().now_ms();
@@ -75,6 +84,8 @@ pub(super) async fn show(
             newest.copied().collect()
         },
         repairs: repairs(&overview),
+        archive,
+        is_leader: overview.leader().is_some_and(|leader| leader.is_here),
         now_ms,
         frame,
     };
@@ -165,6 +176,32 @@ fn repairs(overview: &Overview) -> Vec<(&str, Repair)> {
     repairs.sort_by_key(|(_, repair)| std::cmp::Reverse(repair.at_ms));
     repairs.truncate(REPAIRS_SHOWN);
     repairs
+}
+
+fn archive_concerns(archive: &ArchiveStatus) -> Vec<Concern> {
+    let ArchiveStatus {
+        problem,
+        gaps,
+        lag_ms,
+        ..
+    } = archive;
+    let gap = || {
+        let parts = plural(u64::from(*gaps), "part");
+        format!(
+            "The archive lacks {gaps} {parts} of the log: the disk was too full to wait for the upload."
+        )
+    };
+    let texts = [
+        (!problem.is_empty()).then(|| format!("The archive fails: {problem}")),
+        (*lag_ms >= ARCHIVE_WARN_MS).then(|| format!("The archive is {} behind.", Span(*lag_ms))),
+        (*gaps > 0).then(gap),
+    ];
+    let concern = |text| Concern {
+        class: "warn",
+        text,
+        link: String::new(),
+    };
+    texts.into_iter().flatten().map(concern).collect()
 }
 
 fn concerns(overview: &Overview, groups: &[GroupRow]) -> Vec<Concern> {

@@ -19,7 +19,7 @@ use raftmq_service::{
     users::ListUsers,
 };
 use raftmq_store::{StoreError, timer::TimerUnit};
-use raftmq_telemetry::status::RaftStatus;
+use raftmq_telemetry::status::{ArchiveStatus, RaftStatus};
 use tokio::{sync::watch, time::Instant};
 
 use self::{authenticator::CookieAuthenticator, sessions::Session};
@@ -75,6 +75,11 @@ impl Access for ConsoleAccess {
 
     fn may_read(&self, topic: &str) -> bool {
         self.may(Permission::to_read(topic))
+    }
+
+    fn archive(&self) -> Option<ArchiveStatus> {
+        let asked = self.caller.authorize(ViewCluster).ok()?;
+        self.broker.services.archive.status(asked)
     }
 
     fn visitor(&self) -> Visitor {

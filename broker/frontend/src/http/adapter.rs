@@ -14,6 +14,7 @@ use raftmq_remoting::{
 use raftmq_replica::raft::{ChangeError, Consensus};
 use raftmq_service::{
     access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission},
+    archive::{CreateBackup, CreatedBackup, DeleteBackup, PlanRestore, RestorePlan},
     error::{Cause, Error},
     membership::{
         AddLearner, ChangeVoters, FormGroup, GetDrain, GetPromotion, Promote, RemoveLearner,
@@ -25,7 +26,7 @@ use raftmq_service::{
 };
 use raftmq_telemetry::{
     metrics::{LogReading, NameReading},
-    status::{Member, RaftStatus},
+    status::{ArchiveStatus, Member, RaftStatus},
 };
 use tokio::sync::watch;
 
@@ -423,6 +424,41 @@ impl AdminOps for Admin {
                 .into_iter()
                 .map(users::to_message)
                 .collect())
+        })
+    }
+
+    fn archive(&self) -> Option<ArchiveStatus> {
+        self.broker
+            .services
+            .archive
+            .status(self.authorize(ViewCluster).ok()?)
+    }
+
+    fn create_backup<'a>(
+        &'a self,
+        name: &'a str,
+        keep_ms: u64,
+    ) -> BoxFuture<'a, Result<CreatedBackup, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(CreateBackup { name, keep_ms })?;
+            let done = self.broker.services.archive.create_backup(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn delete_backup<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<bool, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(DeleteBackup { name })?;
+            let done = self.broker.services.archive.delete_backup(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn plan_restore(&self) -> BoxFuture<'_, Result<Option<RestorePlan>, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(PlanRestore)?;
+            let done = self.broker.services.archive.plan_restore(asked).await;
+            done.map_err(|error| self.change_error(error))
         })
     }
 

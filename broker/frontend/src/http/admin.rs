@@ -14,10 +14,11 @@ use raftmq_config::Followed;
 use raftmq_console::SignInError;
 use raftmq_remoting::RemotingCommand;
 use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
+use raftmq_service::archive::{CreatedBackup, RestorePlan};
 pub use raftmq_service::membership::{DrainStatus, Promotion};
 use raftmq_telemetry::{
     metrics::{LogReading, NameReading},
-    status::{Member, RaftStatus},
+    status::{ArchiveStatus, Member, RaftStatus},
 };
 use thiserror::Error;
 use tokio::sync::watch;
@@ -183,6 +184,31 @@ pub trait AdminOps: Send + Sync {
     /// Returns the users whose names contain the filter, without their secrets, like [`topic`](Self::topic).
     fn users<'a>(&'a self, _filter: &'a str) -> BoxFuture<'a, Result<Vec<User>, AdminError>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Returns what this node knows about the archive; `None` if there is none.
+    fn archive(&self) -> Option<ArchiveStatus> {
+        None
+    }
+
+    /// Names the present end of the archive, if this node leads. It is kept for `keep_ms`, or for good if that is 0.
+    /// Idempotent.
+    fn create_backup<'a>(
+        &'a self,
+        _name: &'a str,
+        _keep_ms: u64,
+    ) -> BoxFuture<'a, Result<CreatedBackup, AdminError>> {
+        Box::pin(async { Err(AdminError::Invalid("this node has no archive".to_owned())) })
+    }
+
+    /// Deletes a backup, if this node leads. Returns whether there was one.
+    fn delete_backup<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Result<bool, AdminError>> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// Returns what a restore as configured would do; `None` if the bucket has no archive of this broker name.
+    fn plan_restore(&self) -> BoxFuture<'_, Result<Option<RestorePlan>, AdminError>> {
+        Box::pin(async { Err(AdminError::Invalid("this node has no archive".to_owned())) })
     }
 
     /// Returns the security settings in force.

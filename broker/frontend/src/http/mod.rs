@@ -5,6 +5,7 @@
 
 mod adapter;
 mod admin;
+mod archive;
 mod authentication;
 mod browsers;
 mod change;
@@ -35,6 +36,7 @@ use axum::routing::{get, post_service};
 use prometheus::TEXT_FORMAT;
 use raftmq_api::admin::admin_server::{AdminServer, SERVICE_NAME};
 use raftmq_host::{process::blocking, usage};
+use raftmq_telemetry::status::ArchiveStatus;
 use serde::Serialize;
 use tokio::sync::{oneshot, watch};
 
@@ -238,6 +240,8 @@ struct StatusAnswer<'a> {
     disk_full: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     security: Option<serde_json::Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archive: Option<ArchiveStatus>,
 }
 
 async fn show_status(Extension(admin): Extension<Arc<dyn AdminOps>>) -> Response {
@@ -249,6 +253,7 @@ async fn show_status(Extension(admin): Extension<Arc<dyn AdminOps>>) -> Response
         disk_used_percent: log.disk_used_percent,
         disk_full: log.disk_full,
         security: admin.security().as_ref().map(security::to_json),
+        archive: admin.archive(),
     };
     match serde_json::to_vec(&answer) {
         Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),

@@ -13,7 +13,7 @@ use tonic::{Code, Request, Response, Status, metadata::MetadataValue};
 
 use super::{
     admin::{AdminError, AdminOps},
-    drain,
+    archive, drain,
     listener::IDLE_TIMEOUT,
     promotion, stopped, topics,
 };
@@ -321,6 +321,36 @@ impl admin::admin_server::Admin for AdminService {
         users.retain(|user| name.is_empty() || user.name == name);
         Ok(Response::new(admin::ListUsersResponse { users }))
     }
+
+    async fn create_backup(
+        &self,
+        request: Request<admin::CreateBackupRequest>,
+    ) -> Result<Response<admin::CreateBackupResponse>, Status> {
+        let ops = ops_for(&request)?;
+        let admin::CreateBackupRequest { name, keep_ms } = request.into_inner();
+        let created = finish("create backup", ops.create_backup(&name, keep_ms)).await?;
+        Ok(Response::new(archive::backup_message(created)))
+    }
+
+    async fn delete_backup(
+        &self,
+        request: Request<admin::DeleteBackupRequest>,
+    ) -> Result<Response<admin::DeleteBackupResponse>, Status> {
+        let ops = ops_for(&request)?;
+        let deleted = finish("delete backup", ops.delete_backup(&request.get_ref().name)).await?;
+        Ok(Response::new(admin::DeleteBackupResponse { deleted }))
+    }
+
+    async fn plan_restore(
+        &self,
+        request: Request<admin::PlanRestoreRequest>,
+    ) -> Result<Response<admin::PlanRestoreResponse>, Status> {
+        let ops = ops_for(&request)?;
+        let plan = finish("plan restore", ops.plan_restore()).await?;
+        Ok(Response::new(
+            plan.map(archive::plan_message).unwrap_or_default(),
+        ))
+    }
 }
 
 /// A status stream: decides when to send the newest status.
@@ -546,6 +576,7 @@ fn to_message(status: &RaftStatus, ops: &dyn AdminOps) -> admin::NodeStatus {
         config_problem: followed.problem.unwrap_or_default(),
         drain: ops.drain().map(drain::to_message),
         security: ops.security(),
+        archive: ops.archive().map(archive::status_message),
     }
 }
 

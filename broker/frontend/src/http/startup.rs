@@ -1,7 +1,7 @@
 //! Answers at the HTTP port while the broker starts, so that no probe kills a long recovery: `/livez` succeeds, and
 //! every other path answers 503 with the step that is under way.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{borrow::Cow, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{Router, http::header, routing::get};
 use futures::future::BoxFuture;
@@ -17,10 +17,12 @@ use super::{HttpTls, listener::HttpListener, probe};
 /// Most starts are over within this time, and their first requests get full answers. Probes wait for a second.
 const QUIET: Duration = Duration::from_millis(500);
 
+type Step = Cow<'static, str>;
+
 /// The HTTP port of a broker that starts. It stops answering when this is dropped.
 pub struct StartupServer {
     listener: SharedListener,
-    step: watch::Sender<&'static str>,
+    step: watch::Sender<Step>,
 }
 
 impl std::fmt::Debug for StartupServer {
@@ -32,6 +34,9 @@ impl std::fmt::Debug for StartupServer {
 }
 
 impl StartupServer {
+    /// What a start does unless it reports something else.
+    pub const FIRST_STEP: &str = "verifying and repairing the log";
+
     /// Starts answering on `listener`, which is bound to `address`.
     pub fn start(listener: Box<dyn Listener>, address: SocketAddr, metrics: &Arc<Metrics>) -> Self {
         Self::with_tls(listener, address, HttpTls::default(), metrics)
@@ -45,7 +50,7 @@ impl StartupServer {
         metrics: &Arc<Metrics>,
     ) -> Self {
         let listener = SharedListener(Arc::new(Mutex::new(listener)), address);
-        let (step, steps) = watch::channel("verifying and repairing the log");
+        let (step, steps) = watch::channel(Step::from(Self::FIRST_STEP));
         let (http, _) = HttpListener::new(Box::new(listener.clone()), Arc::clone(metrics), || true);
         let router = router(steps.clone());
         tokio::spawn(async move {
@@ -59,7 +64,12 @@ impl StartupServer {
 
     /// Reports the next step of the start.
     pub fn report(&self, step: &'static str) {
-        self.step.send_replace(step);
+        self.step.send_replace(step.into());
+    }
+
+    /// Like [`Self::report`], for a step with its progress.
+    pub fn report_text(&self, step: String) {
+        self.step.send_replace(step.into());
     }
 
     /// Stops answering, and returns the listener.
@@ -68,14 +78,14 @@ impl StartupServer {
     }
 }
 
-async fn ended(mut steps: watch::Receiver<&'static str>) {
+async fn ended(mut steps: watch::Receiver<Step>) {
     while steps.changed().await.is_ok() {}
 }
 
-fn router(steps: watch::Receiver<&'static str>) -> Router {
+fn router(steps: watch::Receiver<Step>) -> Router {
     let began = Instant::now();
     let progress = move || {
-        let (seconds, step) = (began.elapsed().as_secs(), *steps.borrow());
+        let (seconds, step) = (began.elapsed().as_secs(), steps.borrow().clone());
         let answer = probe(Err(format!("starting for {seconds} s: {step}")));
         async { ([(header::RETRY_AFTER, "1")], answer) }
     };

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::sync::Notify;
 
-use crate::{membership::MembershipService, node::Node, timers::Upcoming};
+use crate::{archive::ArchiveService, membership::MembershipService, node::Node, timers::Upcoming};
 
 /// Deletes old segments, looks for damage, and watches the space and the speed of the disk.
 #[derive(Debug)]
 pub struct StorageService {
     node: Arc<Node>,
+    archive: Arc<ArchiveService>,
     membership: Arc<MembershipService>,
     timers: Arc<Upcoming>,
     /// Wakes retention when an administrator asks to delete expired files now.
@@ -25,12 +26,14 @@ pub struct StorageService {
 impl StorageService {
     pub(crate) fn new(
         node: Arc<Node>,
+        archive: Arc<ArchiveService>,
         membership: Arc<MembershipService>,
         timers: Arc<Upcoming>,
         clean_asked: Arc<Notify>,
     ) -> Self {
         Self {
             node,
+            archive,
             membership,
             timers,
             clean_asked,
@@ -41,9 +44,9 @@ impl StorageService {
     pub fn tasks(&self) -> Vec<BoxFuture<'static, ()>> {
         let node = || Arc::clone(&self.node);
         let (membership, timers) = (Arc::clone(&self.membership), Arc::clone(&self.timers));
-        let asked = Arc::clone(&self.clean_asked);
+        let (archive, asked) = (Arc::clone(&self.archive), Arc::clone(&self.clean_asked));
         vec![
-            Box::pin(retention::run(node(), membership, timers, asked)),
+            Box::pin(retention::run(node(), archive, membership, timers, asked)),
             Box::pin(disk_space::run(node())),
             Box::pin(scrub::run(node())),
             Box::pin(disk_watch::run(node())),

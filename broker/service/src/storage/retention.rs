@@ -12,6 +12,9 @@
 //! Delayed and timer messages wait for at most half of `fileReservedTime` at a time, and are then stored
 //! again. Messages that are already waiting when that time is reduced are kept nevertheless.
 //!
+//! What the archive lacks is kept until the usage exceeds `diskSpaceCleanForciblyRatio`: a gap in the archive is
+//! better than a broker that takes no messages.
+//!
 //! A damaged range that all peers have deleted cannot be repaired. It is deleted here too, with everything
 //! before it.
 //!
@@ -28,6 +31,7 @@ use tokio::{
 };
 
 use crate::{
+    archive::ArchiveService,
     membership::MembershipService,
     node::Node,
     timers::{Upcoming, schedule},
@@ -145,6 +149,19 @@ fn decide(situation: Situation, rolls: &[RollPoint], purged: Option<u64>) -> Opt
         .and_then(|_| candidates.first().map(|roll| **roll))
 }
 
+/// Returns the points up to which the log may be purged if the archive has it up to the address `archived`.
+fn spare_for_archive(
+    mut rolls: Vec<RollPoint>,
+    purged: Option<u64>,
+    archived: u64,
+    is_pressed: bool,
+) -> Vec<RollPoint> {
+    rolls.retain(|roll| purged.is_none_or(|purged| roll.id.index > purged));
+    let spare = rolls.partition_point(|roll| roll.physical_offset <= archived);
+    rolls.truncate(spare.max(is_pressed.into()));
+    rolls
+}
+
 impl Situation {
     /// Whether expired messages may be kept for a while.
     fn is_patient(&self) -> bool {
@@ -161,6 +178,7 @@ impl Situation {
 /// Cleans up for as long as the process runs, and at once when `asked` is notified.
 pub(super) async fn run(
     node: Arc<Node>,
+    archive: Arc<ArchiveService>,
     membership: Arc<MembershipService>,
     timers: Arc<Upcoming>,
     asked: Arc<Notify>,
@@ -181,17 +199,26 @@ pub(super) async fn run(
             .is_some_and(|limit| situation.disk_used > limit);
         let is_damaged = situation.gone_until.is_some();
         if asked || is_forced || is_damaged || cleaned.elapsed() >= CLEAN_INTERVAL {
-            clean(&node, &timers, situation).await;
+            clean(&node, &timers, situation, archive.needed_from()).await;
             leave_damaged_index(&node, &membership, &mut left).await;
             cleaned = Instant::now();
         }
     }
 }
 
-async fn clean(node: &Arc<Node>, timers: &Arc<Upcoming>, mut situation: Situation) {
+async fn clean(
+    node: &Arc<Node>,
+    timers: &Arc<Upcoming>,
+    mut situation: Situation,
+    archived: Option<u64>,
+) {
     let (log, consensus) = (node.machine.log(), &node.consensus);
-    let rolls = consensus.checkpoints().rolls();
+    let mut rolls = consensus.checkpoints().rolls();
     let purged = log.purged_id().map(|id| id.index);
+    if let Some(archived) = archived.filter(|_| situation.gone_until.is_none()) {
+        let is_pressed = situation.disk_used > node.config().retention.clean_forcibly_ratio;
+        rolls = spare_for_archive(rolls, purged, archived, is_pressed);
+    }
     let mut decided = decide(situation, &rolls, purged);
     if decided.is_some() {
         if situation.is_patient() {
