@@ -69,6 +69,23 @@ impl ConnectArgs {
         }
     }
 
+    /// Creates a client of the cluster, for commands of other crates.
+    ///
+    /// # Errors
+    /// When the arguments, the saved context or the certificates cannot be used.
+    pub fn cluster(&self) -> Result<Cluster, CliError> {
+        Ok(self.context()?.cluster)
+    }
+
+    /// Prints a result in the format that was asked for; `text` is the form for people.
+    ///
+    /// # Errors
+    /// When it cannot be written.
+    pub fn print(&self, result: &impl serde::Serialize, text: &str) -> Result<(), CliError> {
+        self.output
+            .print_next(|| result, || format!("{text}\n").into_bytes())
+    }
+
     /// Creates the context; connections are opened on first use.
     pub(crate) fn context(&self) -> Result<Context, CliError> {
         self.context_with(self.timeout)

@@ -49,6 +49,7 @@ use self::cluster::ClusterCommand;
 use self::completion::CompletionArgs;
 pub use self::completion::answer_shell;
 use self::consume::ConsumeArgs;
+pub use self::context::ConnectArgs;
 use self::contexts::ContextCommand;
 pub use self::contexts::name_servers_of;
 pub use self::error::{CliError, refusal_advice};

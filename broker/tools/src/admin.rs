@@ -60,6 +60,14 @@ pub struct GroupArgs {
     sign_in: SignInArgs,
 }
 
+impl GroupArgs {
+    /// Connects to the leader.
+    pub(crate) async fn leader(&self) -> Result<Admin, AdminClientError> {
+        let connector = self.sign_in.connector(&self.address)?;
+        Ok(leader(&connector, &self.address).await?.0)
+    }
+}
+
 /// `raftmq admin add-learner`.
 #[derive(Debug, Args)]
 pub struct AddLearnerArgs {

@@ -31,6 +31,11 @@ impl ConfigArgs {
         self.set = settings;
     }
 
+    /// Whether a file is named.
+    pub(crate) fn has_file(&self) -> bool {
+        !self.config.is_empty()
+    }
+
     /// Loads the configuration, with warnings about it.
     pub fn load(&self) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
         match self.strict {

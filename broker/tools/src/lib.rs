@@ -4,12 +4,15 @@
 //! |---|---|
 //! | a running group, through its admin service | `status`, `admin`, `hand-over` |
 //! | the data folder of a stopped broker | `log`, `recover`, `end-guard` |
+//! | the archive in object storage | `backup`, `restore` |
 //! | a machine and its configuration | `doctor`, `config`, `tls`, `local` |
 //!
 //! The commands that need only RocketMQ's protocol, and so work on its clusters too, are in [`raftmq_cli`].
 
 mod admin;
 mod admin_client;
+mod archive_args;
+mod backup;
 mod certificates;
 mod config;
 mod config_args;
@@ -19,8 +22,10 @@ mod form;
 mod hand_over;
 pub mod local;
 mod log;
+mod progress;
 mod promote;
 mod recover;
+mod restore;
 mod shutdown;
 mod sign_in;
 mod status;
@@ -32,9 +37,9 @@ use std::error::Error;
 use clap::Subcommand;
 
 use self::{
-    admin::AdminCommand, certificates::TlsCommand, config::ConfigCommand, doctor::DoctorArgs,
-    end_guard::EndGuardArgs, hand_over::HandOverArgs, log::LogCommand, recover::RecoverArgs,
-    status::StatusArgs,
+    admin::AdminCommand, backup::BackupCommand, certificates::TlsCommand, config::ConfigCommand,
+    doctor::DoctorArgs, end_guard::EndGuardArgs, hand_over::HandOverArgs, log::LogCommand,
+    recover::RecoverArgs, restore::RestoreArgs, status::StatusArgs,
 };
 pub use self::{
     config_args::ConfigArgs, recover::Survivors, shutdown::shutdown_signal, terminal::print,
@@ -54,6 +59,11 @@ pub enum ToolCommand {
     EndGuard(EndGuardArgs),
     /// Make a broker the only member of its group after most disks of the group are lost for good.
     Recover(RecoverArgs),
+    /// List, create, verify and delete the backups in an archive.
+    #[command(subcommand)]
+    Backup(BackupCommand),
+    /// Restore a broker from an archive, keep a standby, or send the messages of a topic again.
+    Restore(Box<RestoreArgs>),
     /// Check the machine, the configuration and the group of a broker, and say what to change.
     Doctor(DoctorArgs),
     /// Read the log of a stopped broker.
@@ -78,6 +88,8 @@ pub async fn run(command: &ToolCommand, survivors: &impl Survivors) -> Result<()
         ToolCommand::Admin(command) => admin::run(command).await?,
         ToolCommand::EndGuard(args) => end_guard::run(args)?,
         ToolCommand::Recover(args) => recover::run(args, survivors).await?,
+        ToolCommand::Backup(command) => backup::run(command).await?,
+        ToolCommand::Restore(args) => Box::pin(restore::run(args)).await?,
         ToolCommand::Doctor(args) => doctor::run(args).await?,
         ToolCommand::Log(command) => log::run(command)?,
         ToolCommand::Config(command) => config::run(command)?,

@@ -1,8 +1,8 @@
 //! `raftmq status`: prints what a broker knows about its group, one line per status.
 
 use clap::Args;
-use raftmq_api::admin::{DrainStatus, Member, NodeStatus, Role, WatchStatusRequest};
-use raftmq_host::terminal::harmless_json;
+use raftmq_api::admin::{ArchiveStatus, DrainStatus, Member, NodeStatus, Role, WatchStatusRequest};
+use raftmq_host::{clock::utc, terminal::harmless_json};
 
 use crate::{
     admin_client::{self, ADDRESS_DEFAULT, AdminClientError, refused},
@@ -77,9 +77,10 @@ pub(super) fn line(status: &NodeStatus) -> String {
         format!("not ready: {}", status.not_ready_reason)
     };
     let drain = status.drain.as_ref().map(drain).unwrap_or_default();
+    let archive = status.archive.as_ref().map(archive).unwrap_or_default();
     format!(
         "{}/{} node {} {role} term {} leader {leader} applied {applied} voters [{}] learners [{}] \
-         level {}/{} version {} config {} incarnation {} {ready}{drain}",
+         level {}/{} version {} config {} incarnation {} {ready}{drain}{archive}",
         status.cluster,
         status.group,
         status.node_id,
@@ -92,6 +93,18 @@ pub(super) fn line(status: &NodeStatus) -> String {
         status.config_hash,
         status.incarnation,
     )
+}
+
+/// Describes how far the archive reaches.
+fn archive(archive: &ArchiveStatus) -> String {
+    let reach = match archive.restorable_until_ms {
+        0 => ", nothing archived yet".to_owned(),
+        until_ms => format!(", archived until {}", utc(until_ms)),
+    };
+    match archive.problem.as_str() {
+        "" => reach,
+        problem => format!("{reach}, and failing: {}", problem.escape_debug()),
+    }
 }
 
 /// Describes the state of a broker name being taken out of service.

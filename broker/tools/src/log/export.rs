@@ -22,9 +22,9 @@ use super::{
     FolderArgs, LogError, STEP_BYTES,
     dump::write_json,
     folder::DataFolder,
-    progress::Progress,
     replay::{Replay, Stored},
 };
+use crate::progress::Progress;
 
 /// Largest decompressed body: a small message may expand without end.
 const BODY_BYTES_MAX: usize = 64 << 20;
@@ -68,7 +68,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), LogError> {
     let mut log = folder.open()?;
     let mut replay = Replay::begin(&folder, &mut log, args.from.0)?;
     // Messages printed on a terminal show the progress by themselves.
-    let mut progress = Progress::of(&log, !io::stdout().is_terminal());
+    let mut progress = Progress::new(log.physical()..log.files_end(), !io::stdout().is_terminal());
     let mut out = BufWriter::new(io::stdout().lock());
     let mut damaged = 0;
     let mut is_over = false;
@@ -95,7 +95,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), LogError> {
                 replay.miss(range.to)?;
             }
         }
-        progress.show(&log);
+        progress.show(log.physical());
     }
     out.flush()?;
     match damaged {

@@ -3,7 +3,6 @@
 mod dump;
 mod export;
 mod folder;
-mod progress;
 mod replay;
 #[cfg(test)]
 mod tests;

@@ -8,9 +8,8 @@ use raftmq_store::{DamagedRange, LogId, OfflineLog, ReadOn, StoreError};
 use super::{
     FolderArgs, LogError, STEP_BYTES,
     folder::{DataFolder, Point},
-    progress::Progress,
 };
-use crate::terminal::print;
+use crate::{progress::Progress, terminal::print};
 
 /// Most damaged ranges listed individually.
 const RANGES_SHOWN: usize = 10;
@@ -131,7 +130,7 @@ struct Contents {
 impl Contents {
     fn read(log: &mut OfflineLog) -> Result<Self, LogError> {
         let mut found = Self::default();
-        let mut progress = Progress::of(log, true);
+        let mut progress = Progress::new(log.physical()..log.files_end(), true);
         loop {
             let read = log.read_on(STEP_BYTES, |entry| {
                 found.note(entry.id);
@@ -152,7 +151,7 @@ impl Contents {
                     }
                 }
             }
-            progress.show(log);
+            progress.show(log.physical());
         }
         Ok(found)
     }

@@ -1,13 +1,12 @@
 //! Progress of reading a log, shown on a terminal.
 
-use std::time::Instant;
+use std::{ops::Range, time::Instant};
 
 use raftmq_host::terminal;
-use raftmq_store::OfflineLog;
 
 /// A progress bar, with speed and remaining time.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     bar: terminal::Progress,
     /// Where reading began. Unit: physical offset.
     from: u64,
@@ -16,19 +15,18 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Covers a log from its current position to its end. `is_wanted` is false when the output
-    /// itself goes to the terminal.
-    pub(super) fn of(log: &OfflineLog, is_wanted: bool) -> Self {
+    /// Covers this stretch of a log. `is_wanted` is false when the output itself goes to the terminal.
+    pub(crate) fn new(stretch: Range<u64>, is_wanted: bool) -> Self {
         Self {
             bar: terminal::Progress::new(is_wanted),
-            from: log.physical(),
-            to: log.files_end(),
+            from: stretch.start,
+            to: stretch.end,
             begun: Instant::now(),
         }
     }
 
-    pub(super) fn show(&mut self, log: &OfflineLog) {
-        let done = log.physical().saturating_sub(self.from);
+    pub(crate) fn show(&mut self, physical: u64) {
+        let done = physical.saturating_sub(self.from);
         let all = self.to.saturating_sub(self.from).max(1);
         let seconds = self.begun.elapsed().as_secs_f64();
         let part = done as f64 / all as f64;

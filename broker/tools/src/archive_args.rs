@@ -1,0 +1,90 @@
+//! The options that name an archive.
+
+use std::{
+    io::{self, Write as _},
+    path::PathBuf,
+};
+
+use clap::Args;
+use raftmq_archive::{ArchiveError, Source};
+use raftmq_config::{BrokerConfig, RestoreConfig};
+
+use crate::config_args::ConfigArgs;
+
+const HEADING: &str = "Archive";
+
+/// Names an archive by the configuration of a broker, by options, or both.
+#[derive(Debug, Args)]
+pub struct ArchiveArgs {
+    #[command(flatten)]
+    pub(crate) config: ConfigArgs,
+    /// URL of the archive [default: from the configuration].
+    #[arg(long, help_heading = HEADING)]
+    url: Option<String>,
+    /// Cluster whose archive it is [default: from the configuration].
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    cluster: Option<String>,
+    /// Broker name whose archive it is [default: from the configuration].
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    broker_name: Option<String>,
+    /// Credentials of the bucket: a properties file, or a folder with a file for each [default: from the
+    /// configuration, or the environment].
+    #[arg(long, value_name = "PATH", help_heading = HEADING)]
+    credentials: Option<PathBuf>,
+    /// File with the keys of an encrypted archive [default: from the configuration].
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
+    encryption_key: Option<PathBuf>,
+    /// Timeline, as `raftmq backup list` shows it. Needed when several groups have written to the archive.
+    #[arg(long, value_name = "ID", help_heading = HEADING)]
+    pub(crate) timeline: Option<String>,
+}
+
+impl ArchiveArgs {
+    /// Returns the configuration, whose `restore` keys name the archive to restore from.
+    pub(crate) fn to_restore(&self) -> Result<BrokerConfig, ArchiveError> {
+        Ok(self.with_options(self.load()?))
+    }
+
+    /// Returns the archive that the broker writes to; if it has none, the one that it restores from.
+    pub(crate) fn to_manage(&self) -> Result<Source, ArchiveError> {
+        let mut config = self.load()?;
+        if config.archive.location.url.is_some() {
+            config.restore = RestoreConfig::default();
+        }
+        (config.restore.time, config.restore.backup) = (None, None);
+        Source::of(&self.with_options(config))
+    }
+
+    fn load(&self) -> Result<BrokerConfig, ArchiveError> {
+        let loaded = self.config.load();
+        let (config, warnings) =
+            loaded.map_err(|error| ArchiveError::Settings(error.to_string()))?;
+        for warning in &warnings {
+            let _ = writeln!(io::stderr(), "raftmq: {warning}");
+        }
+        if self.url.is_none() && config.restore.location_or(&config.archive).url.is_none() {
+            let text =
+                "no archive is named: give --url, or with -c a configuration that has archiveUrl";
+            return Err(ArchiveError::Settings(text.to_owned()));
+        }
+        Ok(config)
+    }
+
+    fn with_options(&self, mut config: BrokerConfig) -> BrokerConfig {
+        fn replace<T: Clone>(value: &mut Option<T>, given: Option<&T>) {
+            *value = given.cloned().or(value.take());
+        }
+        let restore = &mut config.restore;
+        restore.location = restore.location_or(&config.archive);
+        replace(&mut restore.location.url, self.url.as_ref());
+        replace(
+            &mut restore.location.credentials_path,
+            self.credentials.as_ref(),
+        );
+        replace(&mut restore.location.key_path, self.encryption_key.as_ref());
+        replace(&mut restore.cluster_name, self.cluster.as_ref());
+        replace(&mut restore.broker_name, self.broker_name.as_ref());
+        replace(&mut restore.timeline, self.timeline.as_ref());
+        config
+    }
+}

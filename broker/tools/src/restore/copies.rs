@@ -1,0 +1,167 @@
+//! Sends copies of stored messages to a topic of one broker name, in the order of their queues.
+
+use bytes::BytesMut;
+use raftmq_client::{ClientError, Cluster, Queue, SendHeader, Start, is_stored, put_topic};
+use raftmq_remoting::{
+    RemotingCommand, RequestCode, ResponseCode, SerializeType,
+    batch::{BatchItem, encode_item},
+    body::{PERM_READ, PERM_WRITE, TopicConfig},
+    message::MessageRecord,
+    sys_flag::{COMPRESSED, COMPRESSION_MASK},
+};
+
+const GROUP: &str = "raftmq_restore";
+/// Size of a batch: far below the default of `maxMessageSize`. It is also the most that an interruption repeats.
+const BATCH_BYTES: usize = 128 << 10;
+
+/// The topic that gets the copies.
+#[derive(Debug)]
+pub(super) struct Copies {
+    cluster: Cluster,
+    broker: String,
+    topic: String,
+    /// Its queues; 0 while it does not exist.
+    queues: u32,
+}
+
+impl Copies {
+    pub(super) async fn open(
+        mut cluster: Cluster,
+        broker: &str,
+        topic: &str,
+    ) -> Result<Self, ClientError> {
+        let request =
+            RemotingCommand::request(RequestCode::GET_TOPIC_CONFIG).with_ext("topic", topic);
+        let answered = cluster.ask_leader(broker, &request).await?;
+        let queues = match answered.code() {
+            ResponseCode::TOPIC_NOT_EXIST => 0,
+            _ => {
+                let config: TopicConfig = answered.success()?.body()?;
+                config.write_queue_nums.min(config.read_queue_nums).max(1)
+            }
+        };
+        let (broker, topic) = (broker.to_owned(), topic.to_owned());
+        Ok(Self {
+            cluster,
+            broker,
+            topic,
+            queues,
+        })
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.queues > 0
+    }
+
+    /// Whether the topic has ever had a message.
+    pub(super) async fn has_messages(&mut self) -> Result<bool, ClientError> {
+        for queue_id in 0..self.queues {
+            let (topic, broker_name) = (&self.topic, &self.broker);
+            let request = Queue {
+                group: GROUP,
+                topic,
+                queue_id,
+                serialize: SerializeType::Json,
+            }
+            .bound_request(Start::Last);
+            if self
+                .cluster
+                .ask_leader(broker_name, &request)
+                .await?
+                .success()?
+                .number("offset")?
+                > 0
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Creates the topic like the original, or adds queues to it, unless it has this queue.
+    pub(super) async fn provide(
+        &mut self,
+        original: &TopicConfig,
+        queue_id: u32,
+    ) -> Result<(), ClientError> {
+        if queue_id >= self.queues {
+            let queues = original
+                .read_queue_nums
+                .max(original.write_queue_nums)
+                .max(queue_id + 1);
+            let config = TopicConfig {
+                topic_name: self.topic.clone(),
+                perm: PERM_READ | PERM_WRITE,
+                read_queue_nums: queues,
+                write_queue_nums: queues,
+                ..original.clone()
+            };
+            self.cluster
+                .ask_leader(&self.broker, &put_topic(&config))
+                .await?
+                .success()?;
+            self.queues = queues;
+        }
+        Ok(())
+    }
+
+    /// Sends the first messages of a queue, and returns their number, which is at least 1.
+    pub(super) async fn send_some(
+        &mut self,
+        queue_id: u32,
+        messages: &[MessageRecord],
+    ) -> Result<usize, ClientError> {
+        let first = &messages[0];
+        let (count, batch) = batch_of(messages);
+        let properties = first.properties.of_copy();
+        let header = SendHeader {
+            producer_group: GROUP,
+            topic: &self.topic,
+            broker_name: &self.broker,
+            queue_id: queue_id % self.queues.max(1),
+            sys_flag: sys_flag_of(first),
+            properties: if count > 1 { "" } else { properties.as_str() },
+        };
+        let mut request = header.request(first.born_timestamp_ms);
+        if count > 1 {
+            request.code = RequestCode::SEND_BATCH_MESSAGE.0;
+            request = request.with_ext("m", "true").with_body(batch.freeze());
+        } else {
+            request = request
+                .with_ext("h", first.flag)
+                .with_body(first.body.clone());
+        }
+        let answered = self.cluster.ask_leader(&self.broker, &request).await?;
+        match is_stored(answered.code()) {
+            true => Ok(count.max(1)),
+            false => Err(answered.refusal()),
+        }
+    }
+}
+
+/// Returns the flags that describe the content.
+fn sys_flag_of(message: &MessageRecord) -> i32 {
+    message.sys_flag & (COMPRESSED | COMPRESSION_MASK)
+}
+
+/// Encodes the first messages, as far as one header is right for them. The time of birth may be off by a second.
+fn batch_of(messages: &[MessageRecord]) -> (usize, BytesMut) {
+    let (first, mut batch, mut count) = (&messages[0], BytesMut::new(), 0);
+    for message in messages {
+        let item = BatchItem {
+            flag: message.flag,
+            body: message.body.clone(),
+            properties: message.properties.of_copy().as_str().to_owned(),
+        };
+        let later_ms = message
+            .born_timestamp_ms
+            .saturating_sub(first.born_timestamp_ms);
+        let is_alike = sys_flag_of(message) == sys_flag_of(first) && later_ms.unsigned_abs() < 1000;
+        let fits = batch.len() + item.body.len() + item.properties.len() <= BATCH_BYTES;
+        if !is_alike || !fits || encode_item(&item, &mut batch).is_err() {
+            break;
+        }
+        count += 1;
+    }
+    (count, batch)
+}

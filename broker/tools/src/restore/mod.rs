@@ -1,0 +1,127 @@
+//! `raftmq restore`: fills a data folder from an archive, or sends the messages of one topic to a running cluster.
+
+mod copies;
+mod folder;
+mod standby;
+mod topic;
+
+use std::{
+    fmt::Display,
+    io::{self, Write as _},
+};
+
+use clap::Args;
+use raftmq_archive::{ArchiveError, Goal, Source};
+use raftmq_cli::{CliError, ConnectArgs, Moment, parse_moment};
+use raftmq_client::ClientError;
+use raftmq_host::clock::parse_rfc3339;
+use raftmq_store::StoreError;
+
+use self::topic::TopicArgs;
+use crate::archive_args::ArchiveArgs;
+
+/// `raftmq restore`.
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// Restore the state at this time: '2026-12-18 18:20:05' in UTC, or '2h' for two hours ago [default: the end of
+    /// the archive].
+    #[arg(long, value_name = "TIME", value_parser = moment, group = "goal")]
+    to: Option<Moment>,
+    /// Restore this backup.
+    #[arg(long, value_name = "NAME", group = "goal")]
+    backup: Option<String>,
+    /// Restore the log up to this physical offset, such as the last one before a damaged object.
+    #[arg(long, value_name = "OFFSET", group = "goal")]
+    to_offset: Option<u64>,
+    /// Older messages are not needed. They may be left out; with --topic they are.
+    #[arg(long, value_name = "TIME", value_parser = moment, conflicts_with_all = ["follow", "promote"])]
+    from: Option<Moment>,
+    /// Keep following the archive, as a standby, until --promote is run.
+    #[arg(long, group = "goal", conflicts_with = "topic")]
+    follow: bool,
+    /// Show what a standby lacks, ask, and make it the only member of a new group.
+    #[arg(long, group = "goal", conflicts_with = "topic")]
+    promote: bool,
+    /// Promote without asking, and accept that acknowledged messages may be lost.
+    #[arg(long, requires = "promote")]
+    accept_loss: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    archive: ArchiveArgs,
+    #[command(flatten)]
+    topic: TopicArgs,
+}
+
+/// Why a restore failed or was refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestoreError {
+    #[error("{}{}", .0, advice(.0))]
+    Archive(#[from] ArchiveError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Cluster(#[from] CliError),
+    #[error("standard input or output: {0}")]
+    Terminal(#[from] io::Error),
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<ClientError> for RestoreError {
+    fn from(error: ClientError) -> Self {
+        Self::Cluster(error.into())
+    }
+}
+
+fn advice(error: &ArchiveError) -> String {
+    match error {
+        ArchiveError::Damaged {
+            last: Some(last), ..
+        } => format!("; --to-offset {} restores it", last.physical),
+        ArchiveError::Bucket { .. } => {
+            "; repeat the command when the bucket works, and it continues".to_owned()
+        }
+        _ => String::new(),
+    }
+}
+
+/// Also takes a time with an offset, as `restoreTime` does.
+fn moment(text: &str) -> Result<Moment, String> {
+    parse_rfc3339(text).map_or_else(|| parse_moment(text), |ms| Ok(Moment(ms)))
+}
+
+/// Tells how the work goes. Standard output is for the result.
+fn say(line: impl Display) {
+    let _ = writeln!(io::stderr(), "{line}");
+}
+
+pub(crate) async fn run(args: &RestoreArgs) -> Result<(), RestoreError> {
+    let config = args.archive.to_restore()?;
+    let mut source = Source::of(&config)?;
+    let goal = (args.to.map(|time| Goal::Time(time.0)))
+        .or(args.backup.clone().map(Goal::Backup))
+        .or(args.to_offset.map(Goal::Offset));
+    source.goal = goal.unwrap_or(source.goal);
+    source.since_ms = args.from.map(|from| from.0);
+    if args.from.zip(args.to).is_some_and(|(from, to)| from > to) {
+        return Err(RestoreError::Refused(
+            "--from is later than --to".to_owned(),
+        ));
+    }
+    if let Some(name) = &args.topic.topic {
+        return topic::run(name, args, &config, source).await;
+    }
+    if !args.archive.config.has_file() {
+        let text = "give with -c the configuration of the broker whose data folder is to be restored, or --topic";
+        return Err(RestoreError::Refused(text.to_owned()));
+    }
+    let restored = match (args.follow, args.promote) {
+        (true, _) => standby::follow(&config, &source).await?,
+        (_, true) => standby::promote(&config, &source, args.accept_loss).await?,
+        _ => folder::restore(&config, &source).await?,
+    };
+    // The change is made even if the output cannot be written.
+    let _ = args.connect.print(&restored, &restored.to_string());
+    Ok(())
+}
