@@ -35,7 +35,10 @@ def test_each_program_receives_what_it_sent():
             assert endpoint in home.output.read_text()
             for command in pages.commands(pages.read(PAGE)):
                 home.must(command)
+            printed = re.search(rf"[\d.:;]*{re.escape(endpoint)}[\d.:;]*", home.output.read_text())[0]
+            assert printed.count(";") == 2
             for language in PROGRAMS:
-                assert f"hello from {language}" in run_program(language, folder, endpoint).splitlines()
+                own = printed if language == "Python" else endpoint
+                assert f"hello from {language}" in run_program(language, folder, own).splitlines()
         finally:
             home.stop()

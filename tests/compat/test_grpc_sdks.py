@@ -196,8 +196,8 @@ def run(name, brokers, scenarios, **options):
 def test_without_security(name):
     with configured.running_brokers(SETTINGS) as brokers:
         addresses = followers_first(brokers)
-        # Node takes no list. Python sends one as the authority of its calls, which the broker refuses.
-        endpoints = {"node": addresses[0], "python": addresses[0], "rust": ",".join(addresses)}
+        # Node takes no list.
+        endpoints = {"node": addresses[0], "rust": ",".join(addresses)}
         run(name, brokers, SCENARIOS[name], endpoints=endpoints.get(name, ";".join(addresses)))
 
 

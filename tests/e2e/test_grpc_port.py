@@ -33,7 +33,7 @@ def authority(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def broker(authority):
-    pair = authority.issue("broker")
+    pair = authority.issue("broker", [*certificates.LOOPBACK, "IP:::ffff:127.0.0.1"])
     own = {"tls.server.certPath": pair.cert, "tls.server.keyPath": pair.key, "memoryBudgetBytes": 64 << 20}
     with configured.running_brokers(configured.SECURED | own, count=1) as brokers:
         remoting.create_topic(brokers.addresses()[0], TOPIC, 1, credentials=ROOT)
@@ -106,6 +106,24 @@ def test_bad_input_gets_a_status_and_leaves_the_connection_usable(client, method
     assert code(getattr(messaging.service, f"{method}Response").FromString(answer)) == expected
     client.streams[0].write(settings={"publishing": {}})
     ok(client.streams[0].read())
+
+
+@pytest.mark.parametrize("is_secure", [False, True], ids=["plain", "TLS"])
+@pytest.mark.parametrize(("scheme", "host"), [("ipv4", "127.0.0.1"), ("ipv6", "[::ffff:127.0.0.1]")])
+def test_the_authority_may_be_a_list_of_endpoints(address, client, authority, scheme, host, is_secure):
+    endpoints = ",".join([f"{host}:{remoting.split(address)[1]}"] * 3)
+    target, options = f"{scheme}:{endpoints}", [("grpc.enable_http_proxy", 0)]
+    if is_secure:
+        # The client would look for a whole list of IPv4 addresses in the certificate.
+        options += [("grpc.ssl_target_name_override", "127.0.0.1"), ("grpc.default_authority", endpoints)]
+        channel = grpc.secure_channel(target, grpc.ssl_channel_credentials(authority.cert.read_bytes()), options)
+    else:
+        channel = grpc.insecure_channel(target, options)
+    with channel:
+        client.stub = messaging.stubs.MessagingServiceStub(channel)
+        # Later calls take the authority from the table of HPACK.
+        for _ in range(200):
+            ok(client.route(TOPIC))
 
 
 def test_a_signature_is_read_in_the_spellings_of_the_sdks(client):

@@ -13,6 +13,7 @@ use h2::server::{self, Builder};
 use raftmq_host::{net::Stream, when_woken::WhenWoken};
 
 use super::{
+    authority::AnyAuthority,
     connection::{Connection, Unsent},
     exchange,
     signal::Signal,
@@ -31,7 +32,7 @@ const CALLS_A_TURN: usize = 64;
 
 pub(super) struct Driver {
     connection: Arc<Connection>,
-    pub(super) http: server::Connection<Stream, Unsent>,
+    pub(super) http: server::Connection<AnyAuthority<Stream>, Unsent>,
     http_signal: Signal,
     calls: FuturesUnordered<BoxFuture<'static, ()>>,
     calls_signal: Signal,
@@ -51,7 +52,7 @@ impl Driver {
             .max_header_list_size(HEADER_BYTES_MAX)
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .handshake(stream)
+            .handshake(AnyAuthority::new(stream))
             .await?;
         Ok(Box::new(Self {
             connection,

@@ -1,6 +1,7 @@
 //! The gRPC port: accepts connections, plain or with TLS, and speaks HTTP/2 on them. They count against the same
 //! lobby, quotas and memory budget as those of the remoting ports.
 
+mod authority;
 pub(crate) mod codec;
 mod connection;
 mod driver;
