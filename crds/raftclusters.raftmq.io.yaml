@@ -63,6 +63,42 @@ spec:
                     - Enforcing
                     type: string
                 type: object
+              backup:
+                description: Continuous backup to object storage, from which the cluster can be restored to any moment. The archive stays when the RaftCluster is deleted. A change restarts the brokers, one after the other.
+                nullable: true
+                properties:
+                  credentialsSecretName:
+                    description: Secret with the credentials for the bucket, under names such as `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Its `ca.crt` is trusted for the endpoint. When absent, the brokers use the workload identity of their ServiceAccount. A change of its content does not restart brokers.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  encryptionKeySecretName:
+                    description: 'Secret whose entry `keys` has one key of 32 bytes in base64 on each line. The first encrypts, and all decrypt. Keep a copy outside of Kubernetes: nothing can be restored without it. When absent, the archive is not encrypted.'
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  retentionHours:
+                    default: 168
+                    description: 'How far back a restore can go. Backups are kept for as long as they say. Unit: hours.'
+                    format: int32
+                    maximum: 87840.0
+                    minimum: 1.0
+                    type: integer
+                  url:
+                    description: '`s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX`, or `file:///FOLDER` on a shared volume that `podTemplate` mounts. Options follow a question mark: `s3://b/p?endpoint=https://s3.example&region=eu`.'
+                    maxLength: 1024
+                    minLength: 1
+                    type: string
+                    x-kubernetes-validations:
+                    - message: 'url must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///FOLDER; the address of a server is an option: s3://BUCKET/PREFIX?endpoint=https://HOST'
+                      rule: self.matches('^((s3|gs|az)://[^/?[:space:]]|file:///)[^[:space:]]*$')
+                    - message: 'url must not contain credentials: put them into a Secret, and name it in credentialsSecretName'
+                      rule: '!self.matches(''(?i)://[^/?]*:[^/?]*@|[?&][a-z_]*(secret|token|password|(access|account|master|sas)_key)='')'
+                required:
+                - url
+                type: object
               balanceLeaders:
                 default: true
                 description: 'With several groups: moves leaders until they are spread over nodes and zones. One at a time, and only while every broker is healthy and nothing else is changing. It has no effect in mode `MasterSlave`.'
@@ -79,8 +115,8 @@ spec:
                   rule: self.all(key, key.matches('^[A-Za-z][A-Za-z0-9]*$'))
                 - message: a value of config must not contain a line break
                   rule: self.all(key, !self[key].contains('\n') && !self[key].contains('\r'))
-                - messageExpression: '''remove from config what the operator sets itself:'' + (''bindAddress'' in self ? '' bindAddress'' : '''') + (''brokerClusterName'' in self ? '' brokerClusterName'' : '''') + (''brokerIP1'' in self ? '' brokerIP1'' : '''') + (''brokerIP2'' in self ? '' brokerIP2'' : '''') + (''brokerId'' in self ? '' brokerId'' : '''') + (''brokerName'' in self ? '' brokerName'' : '''') + (''brokerRole'' in self ? '' brokerRole'' : '''') + (''dLegerGroup'' in self ? '' dLegerGroup'' : '''') + (''dLegerPeers'' in self ? '' dLegerPeers'' : '''') + (''dLegerSelfId'' in self ? '' dLegerSelfId'' : '''') + (''embeddedNamesrvPort'' in self ? '' embeddedNamesrvPort'' : '''') + (''enableDLegerCommitLog'' in self ? '' enableDLegerCommitLog'' : '''') + (''externalListeners'' in self ? '' externalListeners'' : '''') + (''haListenPort'' in self ? '' haListenPort'' : '''') + (''haMasterAddress'' in self ? '' haMasterAddress'' : '''') + (''httpBindAddress'' in self ? '' httpBindAddress'' : '''') + (''httpPort'' in self ? '' httpPort'' : '''') + (''leaderPort'' in self ? '' leaderPort'' : '''') + (''leaderServiceAddress'' in self ? '' leaderServiceAddress'' : '''') + (''listenPort'' in self ? '' listenPort'' : '''') + (''namesrvAddr'' in self ? '' namesrvAddr'' : '''') + (''portKeeper'' in self ? '' portKeeper'' : '''') + (''raftBindAddress'' in self ? '' raftBindAddress'' : '''') + (''raftElectionTimeoutMaxMs'' in self ? '' raftElectionTimeoutMaxMs'' : '''') + (''raftElectionTimeoutMinMs'' in self ? '' raftElectionTimeoutMinMs'' : '''') + (''raftFormGroup'' in self ? '' raftFormGroup'' : '''') + (''raftHeartbeatIntervalMs'' in self ? '' raftHeartbeatIntervalMs'' : '''') + (''raftOnlySurvivor'' in self ? '' raftOnlySurvivor'' : '''') + (''raftPort'' in self ? '' raftPort'' : '''') + (''storePathCommitLog'' in self ? '' storePathCommitLog'' : '''') + (''storePathRootDir'' in self ? '' storePathRootDir'' : '''') + '' (timing: spec.raft)'''
-                  rule: '!(''bindAddress'' in self) && !(''brokerClusterName'' in self) && !(''brokerIP1'' in self) && !(''brokerIP2'' in self) && !(''brokerId'' in self) && !(''brokerName'' in self) && !(''brokerRole'' in self) && !(''dLegerGroup'' in self) && !(''dLegerPeers'' in self) && !(''dLegerSelfId'' in self) && !(''embeddedNamesrvPort'' in self) && !(''enableDLegerCommitLog'' in self) && !(''externalListeners'' in self) && !(''haListenPort'' in self) && !(''haMasterAddress'' in self) && !(''httpBindAddress'' in self) && !(''httpPort'' in self) && !(''leaderPort'' in self) && !(''leaderServiceAddress'' in self) && !(''listenPort'' in self) && !(''namesrvAddr'' in self) && !(''portKeeper'' in self) && !(''raftBindAddress'' in self) && !(''raftElectionTimeoutMaxMs'' in self) && !(''raftElectionTimeoutMinMs'' in self) && !(''raftFormGroup'' in self) && !(''raftHeartbeatIntervalMs'' in self) && !(''raftOnlySurvivor'' in self) && !(''raftPort'' in self) && !(''storePathCommitLog'' in self) && !(''storePathRootDir'' in self)'
+                - messageExpression: '''remove from config what the operator sets itself:'' + (''bindAddress'' in self ? '' bindAddress'' : '''') + (''brokerClusterName'' in self ? '' brokerClusterName'' : '''') + (''brokerIP1'' in self ? '' brokerIP1'' : '''') + (''brokerIP2'' in self ? '' brokerIP2'' : '''') + (''brokerId'' in self ? '' brokerId'' : '''') + (''brokerName'' in self ? '' brokerName'' : '''') + (''brokerRole'' in self ? '' brokerRole'' : '''') + (''dLegerGroup'' in self ? '' dLegerGroup'' : '''') + (''dLegerPeers'' in self ? '' dLegerPeers'' : '''') + (''dLegerSelfId'' in self ? '' dLegerSelfId'' : '''') + (''embeddedNamesrvPort'' in self ? '' embeddedNamesrvPort'' : '''') + (''enableDLegerCommitLog'' in self ? '' enableDLegerCommitLog'' : '''') + (''externalListeners'' in self ? '' externalListeners'' : '''') + (''haListenPort'' in self ? '' haListenPort'' : '''') + (''haMasterAddress'' in self ? '' haMasterAddress'' : '''') + (''httpBindAddress'' in self ? '' httpBindAddress'' : '''') + (''httpPort'' in self ? '' httpPort'' : '''') + (''leaderPort'' in self ? '' leaderPort'' : '''') + (''leaderServiceAddress'' in self ? '' leaderServiceAddress'' : '''') + (''listenPort'' in self ? '' listenPort'' : '''') + (''namesrvAddr'' in self ? '' namesrvAddr'' : '''') + (''portKeeper'' in self ? '' portKeeper'' : '''') + (''raftBindAddress'' in self ? '' raftBindAddress'' : '''') + (''raftElectionTimeoutMaxMs'' in self ? '' raftElectionTimeoutMaxMs'' : '''') + (''raftElectionTimeoutMinMs'' in self ? '' raftElectionTimeoutMinMs'' : '''') + (''raftFormGroup'' in self ? '' raftFormGroup'' : '''') + (''raftHeartbeatIntervalMs'' in self ? '' raftHeartbeatIntervalMs'' : '''') + (''raftOnlySurvivor'' in self ? '' raftOnlySurvivor'' : '''') + (''raftPort'' in self ? '' raftPort'' : '''') + (''restoreInto'' in self ? '' restoreInto'' : '''') + (''storePathCommitLog'' in self ? '' storePathCommitLog'' : '''') + (''storePathRootDir'' in self ? '' storePathRootDir'' : '''') + '' (timing: spec.raft)'''
+                  rule: '!(''bindAddress'' in self) && !(''brokerClusterName'' in self) && !(''brokerIP1'' in self) && !(''brokerIP2'' in self) && !(''brokerId'' in self) && !(''brokerName'' in self) && !(''brokerRole'' in self) && !(''dLegerGroup'' in self) && !(''dLegerPeers'' in self) && !(''dLegerSelfId'' in self) && !(''embeddedNamesrvPort'' in self) && !(''enableDLegerCommitLog'' in self) && !(''externalListeners'' in self) && !(''haListenPort'' in self) && !(''haMasterAddress'' in self) && !(''httpBindAddress'' in self) && !(''httpPort'' in self) && !(''leaderPort'' in self) && !(''leaderServiceAddress'' in self) && !(''listenPort'' in self) && !(''namesrvAddr'' in self) && !(''portKeeper'' in self) && !(''raftBindAddress'' in self) && !(''raftElectionTimeoutMaxMs'' in self) && !(''raftElectionTimeoutMinMs'' in self) && !(''raftFormGroup'' in self) && !(''raftHeartbeatIntervalMs'' in self) && !(''raftOnlySurvivor'' in self) && !(''raftPort'' in self) && !(''restoreInto'' in self) && !(''storePathCommitLog'' in self) && !(''storePathRootDir'' in self)'
               deletionProtection:
                 default: false
                 description: When true, the API server refuses to delete this RaftCluster, by an admission policy of the operator's chart. It is still deleted together with its namespace.
@@ -555,6 +591,79 @@ spec:
                 minLength: 1
                 nullable: true
                 type: string
+              restoreFrom:
+                description: Fills new groups from an archive; `{}` restores everything in that of `backup`. It never touches a group that has data. A change restarts the brokers, one after the other.
+                nullable: true
+                properties:
+                  backupName:
+                    description: 'The backup to restore: a name from the status of a RaftBackup, which is not the name of that resource.'
+                    maxLength: 128
+                    minLength: 1
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: 'backupName may only have letters, digits, ''.'', ''_'' and ''-'': `kubectl get raftbackups` shows names'
+                      rule: self.matches('^[-._A-Za-z0-9]+$')
+                  clusterName:
+                    description: Name of the cluster that wrote the archive. Defaults to the name of this one. Each group is restored from the group of the same name.
+                    maxLength: 128
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  credentialsSecretName:
+                    description: As in `spec.backup`, whose value is the default.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  encryptionKeySecretName:
+                    description: As in `spec.backup`, whose value is the default.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  ifPresent:
+                    default: false
+                    description: When true, a group of which the bucket has nothing starts empty; otherwise it waits. A group whose bucket cannot be read always waits.
+                    type: boolean
+                  time:
+                    description: The moment whose state is restored, such as `2026-01-31T12:00:00Z`. Without this and `backupName`, everything in the archive is restored.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  timelines:
+                    additionalProperties:
+                      maxLength: 128
+                      minLength: 1
+                      type: string
+                    description: The timeline to restore, by group. It is needed only if condition Progressing lists several.
+                    maxProperties: 32
+                    type: object
+                  url:
+                    description: As in `spec.backup`, whose value is the default.
+                    maxLength: 1024
+                    minLength: 1
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: 'url must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///FOLDER; the address of a server is an option: s3://BUCKET/PREFIX?endpoint=https://HOST'
+                      rule: self.matches('^((s3|gs|az)://[^/?[:space:]]|file:///)[^[:space:]]*$')
+                    - message: 'url must not contain credentials: put them into a Secret, and name it in credentialsSecretName'
+                      rule: '!self.matches(''(?i)://[^/?]*:[^/?]*@|[?&][a-z_]*(secret|token|password|(access|account|master|sas)_key)='')'
+                type: object
+                x-kubernetes-validations:
+                - message: 'restoreFrom must not have both time and backupName: each names the moment to restore'
+                  rule: '!has(self.time) || !has(self.backupName)'
+              serviceAccountAnnotations:
+                additionalProperties:
+                  maxLength: 4096
+                  type: string
+                description: Annotations of the brokers' ServiceAccount `NAME-broker`, such as those that give it a workload identity. A change restarts the brokers, one after the other.
+                maxProperties: 64
+                type: object
+                x-kubernetes-validations:
+                - message: labels and annotations that begin with raftmq.io/ or app.kubernetes.io/ belong to the operator
+                  rule: self.all(key, !key.startsWith('raftmq.io/') && !key.startsWith('app.kubernetes.io/'))
               storage:
                 description: Volume of each broker.
                 properties:
@@ -684,7 +793,7 @@ spec:
             nullable: true
             properties:
               conditions:
-                description: Ready, Available, Progressing, Degraded, ConfigApplied, Paused; with `tls` or `auth` also SecurityApplied.
+                description: Ready, Available, Progressing, Degraded, ConfigApplied, Paused; with `tls` or `auth` also SecurityApplied, and with `backup` also Archiving.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -724,6 +833,26 @@ spec:
                 items:
                   description: Status of a group.
                   properties:
+                    archive:
+                      description: What can be restored from the archive; absent without `spec.backup`, or while it has nothing.
+                      nullable: true
+                      properties:
+                        restorableFrom:
+                          description: Earliest moment that can be restored.
+                          format: date-time
+                          type: string
+                        restorableUntil:
+                          description: Latest moment that can be restored.
+                          format: date-time
+                          type: string
+                        timeline:
+                          description: The history of the group to which the log is uploaded. Each restore and each recovery starts a new one.
+                          type: string
+                      required:
+                      - restorableFrom
+                      - restorableUntil
+                      - timeline
+                      type: object
                     bootstrap:
                       description: The data directories with which the group is or was formed; recorded before it is formed.
                       nullable: true
@@ -844,6 +973,41 @@ spec:
                       required:
                       - incarnation
                       - pod
+                      type: object
+                    restore:
+                      description: The restore from an archive; absent if the group was formed without `spec.restoreFrom`.
+                      nullable: true
+                      properties:
+                        addedLater:
+                          description: Whether the group was added to a cluster that existed. It then starts empty if the archive has nothing of it.
+                          type: boolean
+                        incarnation:
+                          description: Incarnation of its empty data directory; it gets a new one.
+                          nullable: true
+                          type: string
+                        phase:
+                          description: How far it is.
+                          enum:
+                          - Pending
+                          - Restoring
+                          - Restored
+                          - Skipped
+                          type: string
+                        pod:
+                          description: Pod of the broker that downloads the archive.
+                          nullable: true
+                          type: string
+                        time:
+                          description: The moment that was found there. A restore to the end of an archive that still grows gets a later one.
+                          format: date-time
+                          nullable: true
+                          type: string
+                        timeline:
+                          description: The timeline that was found in the archive.
+                          nullable: true
+                          type: string
+                      required:
+                      - phase
                       type: object
                     term:
                       description: Raft term of that leader.
@@ -1047,6 +1211,15 @@ spec:
         - fieldPath: .spec.config
           message: 'remove from config what auth decides: aclEnable, authAuditOnly, authenticationEnabled, authenticationWhitelist, authorizationEnabled, authorizationWhitelist, innerClientAuthenticationCredentials, innerClientCredentialsPath'
           rule: '!has(self.spec.auth) || !has(self.spec.config) || !(''aclEnable'' in self.spec.config || ''authAuditOnly'' in self.spec.config || ''authenticationEnabled'' in self.spec.config || ''authenticationWhitelist'' in self.spec.config || ''authorizationEnabled'' in self.spec.config || ''authorizationWhitelist'' in self.spec.config || ''innerClientAuthenticationCredentials'' in self.spec.config || ''innerClientCredentialsPath'' in self.spec.config)'
+        - fieldPath: .spec.config
+          message: 'remove from config what backup decides: archiveCredentialsPath, archiveEncryptionKeyPath, archiveLabel, archiveRetentionHours, archiveUrl'
+          rule: '!has(self.spec.backup) || !has(self.spec.config) || !(''archiveCredentialsPath'' in self.spec.config || ''archiveEncryptionKeyPath'' in self.spec.config || ''archiveLabel'' in self.spec.config || ''archiveRetentionHours'' in self.spec.config || ''archiveUrl'' in self.spec.config)'
+        - fieldPath: .spec.config
+          message: 'remove from config what restoreFrom decides: archiveLabel, restoreBackup, restoreBrokerName, restoreClusterName, restoreCredentialsPath, restoreEncryptionKeyPath, restoreTime, restoreTimeline, restoreUrl'
+          rule: '!has(self.spec.restoreFrom) || !has(self.spec.config) || !(''archiveLabel'' in self.spec.config || ''restoreBackup'' in self.spec.config || ''restoreBrokerName'' in self.spec.config || ''restoreClusterName'' in self.spec.config || ''restoreCredentialsPath'' in self.spec.config || ''restoreEncryptionKeyPath'' in self.spec.config || ''restoreTime'' in self.spec.config || ''restoreTimeline'' in self.spec.config || ''restoreUrl'' in self.spec.config)'
+        - fieldPath: .spec.restoreFrom
+          message: restoreFrom needs a url, because there is no backup whose archive it could use
+          rule: '!has(self.spec.restoreFrom) || has(self.spec.restoreFrom.url) || has(self.spec.backup)'
     served: true
     storage: true
     subresources:

@@ -89,6 +89,7 @@ async fn a_refused_config_map_holds_back_only_the_stateful_set_of_its_group() {
             claim_settings: None,
             external: Default::default(),
             survivor: None,
+            restorer: None,
         };
         let config = build::config_map(&cluster, &input);
         objects.push(Desired::new(&config).unwrap());

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use crate::apply::{ApplyError, answered};
 use crate::cli::InstallationArgs;
-use crate::crd::{RaftCluster, RaftGroup, RaftTopic, RaftUser};
+use crate::crd::{RaftBackup, RaftCluster, RaftGroup, RaftTopic, RaftUser};
 use crate::streams::Scope;
 
 /// The rules that the chart gives the operators. The file is a link into the chart, which `cargo package` follows.
@@ -89,6 +89,7 @@ async fn definitions(client: &Client) -> Result<Vec<String>, CheckError> {
     };
     let schemas = known["components"]["schemas"].as_object();
     let definitions = [
+        RaftBackup::crd(),
         RaftCluster::crd(),
         RaftGroup::crd(),
         RaftTopic::crd(),
@@ -279,6 +280,7 @@ mod tests {
         let crd = |value| schema(serde_json::to_value(value).unwrap());
         let name = |kind: &str| format!("io.raftmq.v1alpha1.{kind}");
         let mut schemas = json!({
+            name("RaftBackup"): crd(RaftBackup::crd()),
             name("RaftCluster"): crd(RaftCluster::crd()),
             name("RaftGroup"): crd(RaftGroup::crd()),
             name("RaftTopic"): crd(RaftTopic::crd()),

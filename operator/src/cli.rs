@@ -22,7 +22,7 @@ pub enum Command {
     Run(RunArgs),
     /// Checks whether installed operators can work: their definitions, permissions and lease. `helm test` runs it.
     Check(InstallationArgs),
-    /// Prints the custom resource definitions of RaftCluster, RaftTopic, RaftGroup and RaftUser as YAML.
+    /// Prints the custom resource definitions of RaftCluster, RaftTopic, RaftGroup, RaftUser and RaftBackup as YAML.
     Crd {
         /// Write each one to a file in this folder instead.
         #[arg(long)]

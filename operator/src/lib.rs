@@ -2,6 +2,7 @@
 //! group as fast as it can. `operator/README.md` describes the architecture.
 
 pub mod apply;
+pub mod backups;
 pub mod brokers;
 pub mod build;
 pub mod cache;
@@ -23,6 +24,7 @@ mod pki;
 pub mod plan;
 pub mod reconcile;
 pub mod refusals;
+pub mod restores;
 pub mod run;
 pub mod secrets;
 mod standby;

@@ -79,8 +79,12 @@ pub const ANNOTATION_ROTATE_CA: &str = "raftmq.io/rotate-ca";
 pub const ANNOTATION_ROTATE_CREDENTIALS: &str = "raftmq.io/rotate-credentials";
 /// Annotation of a pod, empty in its template: the addresses of other pods, in the format of `/etc/hosts`.
 pub const ANNOTATION_HOSTS: &str = "raftmq.io/hosts";
+/// Annotation of a pod: a hash of where and what its broker would restore.
+pub const ANNOTATION_RESTORE: &str = "raftmq.io/restore-source";
+/// Annotation of a pod: a hash of the annotations of its ServiceAccount, which take effect when a pod is created.
+pub const ANNOTATION_ACCOUNT: &str = "raftmq.io/service-account";
 /// Annotations of pods that the reconciler reads. The pod cache drops all others but [`ANNOTATION_HOSTS`].
-pub const POD_ANNOTATIONS: [&str; 10] = [
+pub const POD_ANNOTATIONS: [&str; 11] = [
     ANNOTATION_AUTH,
     ANNOTATION_FILES,
     ANNOTATION_LEADER_PORT,
@@ -88,6 +92,7 @@ pub const POD_ANNOTATIONS: [&str; 10] = [
     ANNOTATION_RECOVER,
     ANNOTATION_REPLACE,
     ANNOTATION_RESOURCES,
+    ANNOTATION_RESTORE,
     ANNOTATION_REVISION,
     ANNOTATION_TEMPLATE,
     ANNOTATION_TLS,
@@ -181,7 +186,16 @@ pub const AUTH_VOLUME: &str = "raftmq-auth";
 /// The user as which brokers and operators sign in.
 pub const INNER_USER: &str = "raftmq-inner";
 
-/// Returns the mount path of one of these three volumes.
+/// Volumes with the credentials and the encryption keys of `spec.backup`.
+pub const ARCHIVE_VOLUME: &str = "raftmq-archive";
+pub const ARCHIVE_KEY_VOLUME: &str = "raftmq-archive-key";
+/// The same for `spec.restoreFrom`.
+pub const RESTORE_VOLUME: &str = "raftmq-restore";
+pub const RESTORE_KEY_VOLUME: &str = "raftmq-restore-key";
+/// The entry of a Secret that has the encryption keys of an archive.
+pub const ENCRYPTION_KEYS: &str = "keys";
+
+/// Returns the mount path of a volume with a Secret.
 #[must_use]
 pub fn secret_path(volume: &str) -> String {
     format!("/etc/{volume}")

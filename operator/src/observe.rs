@@ -21,6 +21,7 @@ use kube::{Resource, ResourceExt as _};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::brokers::archive::Restorable;
 use crate::build::ClaimSettings;
 use crate::cache::Cache;
 use crate::endpoints::{GroupView, Views};
@@ -138,6 +139,18 @@ pub struct ClaimFacts {
     pub settings: ClaimSettings,
 }
 
+/// What a broker has found in the archive of `spec.restoreFrom`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ArchiveLookup {
+    Found(Restorable),
+    /// The bucket answers, and has nothing of the group.
+    Nothing,
+    /// It is not known whether there is an archive; holds the reason.
+    Unreachable(String),
+    /// The archive cannot be restored as specified; holds the reason.
+    Refused(String),
+}
+
 /// The observed state of a group.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct GroupWorld {
@@ -158,6 +171,8 @@ pub struct GroupWorld {
     pub leader_ip: Option<IpAddr>,
     /// The fast path's view: what brokers report, and what is published.
     pub view: Arc<GroupView>,
+    /// Added by `restores` while the group waits for it.
+    pub archive: Option<ArchiveLookup>,
 }
 
 /// The observed state of a cluster.
@@ -221,6 +236,7 @@ pub fn observe(
             zones: zones.collect(),
             leader_ip: service.and_then(|service| cluster_ip(&service)),
             view: views.get(group),
+            archive: None,
         }
     };
     let worlds = |groups: &[GroupId]| -> BTreeMap<String, GroupWorld> {

@@ -27,6 +27,7 @@ use crate::observe::{World, observe};
 use crate::owner::Owner;
 use crate::plan::{Failure, Input, Notice, Plan, Step, plan, plan_invalid};
 use crate::refusals::Refusals;
+use crate::restores::Restores;
 use crate::secrets::SecretStore;
 use crate::stranded;
 use crate::streams::{Caches, Guarded, Signal, Signals};
@@ -83,6 +84,8 @@ impl ReconcileError {
 pub struct Context {
     /// Finds out why pods cannot be created.
     pub refusals: Refusals,
+    /// Finds out what archives have for new groups.
+    pub restores: Restores,
     /// The watched objects.
     pub caches: Caches,
     /// The groups as seen by the fast path.
@@ -158,6 +161,7 @@ impl Context {
         self.buildable().remove(&key);
         self.failed_steps().remove(&key);
         self.secrets.forget(&key);
+        self.restores.forget(&key);
         self.applier.forget(namespace, name);
         self.calm.forget(namespace, name);
         self.metrics.cluster(namespace, name, None);
@@ -190,6 +194,7 @@ pub async fn run(context: Arc<Context>, signals: Signals, stop: watch::Receiver<
     context.buildable().clear();
     context.calm.clear();
     context.secrets.clear();
+    context.restores.clear();
     let config = controller::Config::default()
         .concurrency(CONCURRENCY)
         .debounce(DEBOUNCE);
@@ -346,6 +351,11 @@ async fn pass(
     context.calm.note(&valid, &mut world);
     context.refusals.note(&valid, &mut world).await;
     context.secrets.note(&valid, before, &mut world).await;
+    // An invalid specification may be meant to name another archive.
+    if invalid.is_none() {
+        let (restores, keyring) = (&context.restores, &context.keyring);
+        restores.note(keyring, &valid, before, &mut world).await;
+    }
     let (mut plan, refused) =
         plan_and_apply(&valid, invalid.as_ref(), before, world, now, context).await?;
     plan.status.operator = Some(context.owner.me().to_owned());

@@ -32,6 +32,7 @@ fn context() -> Context {
         keyring: Keyring::default(),
         secrets: SecretStore::new(client.clone()),
         refusals: Refusals::new(client.clone()),
+        restores: Restores::default(),
         events: Events::new(client.clone(), "me".to_owned()),
         owner: Owner::new(client.clone(), "mq", "raftmq"),
         metrics,

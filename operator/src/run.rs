@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::apply::Applier;
+use crate::backups;
 use crate::calm::LeaderTenures;
 use crate::cli::RunArgs;
 use crate::endpoints::{Supervisor, Views, known_groups};
@@ -24,6 +25,7 @@ use crate::metrics::Metrics;
 use crate::owner::Owner;
 use crate::reconcile::{self, Context};
 use crate::refusals::Refusals;
+use crate::restores::Restores;
 use crate::secrets::SecretStore;
 use crate::standby;
 use crate::streams::{self, Caches, Scope, Signals};
@@ -144,6 +146,7 @@ fn start(
         keyring,
         secrets: SecretStore::new(client.clone()),
         refusals: Refusals::new(client.clone()),
+        restores: Restores::default(),
         events: Events::new(client.clone(), me),
         owner,
         metrics,
@@ -192,10 +195,11 @@ async fn while_held(
         let clusters = reconcile::run(Arc::clone(&context), signals.clone(), stop.clone());
         let topics = topics::run(Arc::clone(&context), signals.clone(), stop.clone());
         let users = users::run(Arc::clone(&context), signals.clone(), stop.clone());
+        let backups = backups::run(Arc::clone(&context), signals.clone(), stop.clone());
         tokio::select! {
             biased;
             _ = held.wait_for(|held| !*held) => {}
-            _ = future::join3(clusters, topics, users) => {}
+            _ = future::join4(clusters, topics, users, backups) => {}
         }
         context.metrics.lease(false);
     }

@@ -75,6 +75,7 @@ pub(crate) async fn take_with(
             ..
         } => resize_pod(client, group, (pod, uid), resources, revision).await?,
         Step::Recover { group, pod, uid } => delete_pod(client, group, (pod, uid), false).await?,
+        Step::Restore { group, pod, uid } => delete_pod(client, group, (pod, uid), false).await?,
         Step::ClearPromotion { pod, uid, .. } => clear_promotion(client, group, (pod, uid)).await?,
         Step::Replace { group, pod, uid } => give_up(client, group, (pod, uid)).await?,
         Step::DeleteClaim { group, pod, uid } => claims::remove(client, group, pod, uid).await?,
@@ -97,9 +98,7 @@ pub(crate) async fn take_with(
         Step::LabelLookups { pod, takes, .. } => {
             label(client, group, pod, LABEL_LOOKUPS, Some(*takes)).await?;
         }
-        Step::DeleteConfig { group, name, uid } => {
-            delete::<ConfigMap>(client, group, name, &of_uid(uid)).await?;
-        }
+        Step::DeleteConfig { name, uid, .. } => delete_config(client, group, name, uid).await?,
         Step::Withdraw { group, slices } => withdraw(client, group, slices).await?,
         Step::ForgetTerm { group, slice } => forget_term(client, group, slice).await?,
         Step::DeleteService { group, name, uid } => {
@@ -114,6 +113,15 @@ pub(crate) async fn take_with(
     }
     metrics.step(step.name());
     Ok(())
+}
+
+async fn delete_config(
+    client: &Client,
+    group: &GroupId,
+    name: &str,
+    uid: &str,
+) -> Result<(), ApplyError> {
+    delete::<ConfigMap>(client, group, name, &of_uid(uid)).await
 }
 
 /// Removes the annotation that requested a promotion, once that is done.

@@ -1,6 +1,7 @@
 //! Second step: checks whether a specification is valid. Pure. The API server has already checked the rules of
 //! `crd::rules`; this covers what they cannot see, above all the free-form pod template.
 
+mod archive;
 mod security;
 
 use k8s_openapi::DeepMerge as _;
@@ -124,6 +125,7 @@ pub fn validate(cluster: &RaftCluster, defaults: &Defaults) -> Result<ValidClust
     let former = removed(cluster)?.into_iter().map(id);
     let pod_override = pod_override(spec.pod_template.as_ref())?;
     security::check(cluster, &pod_override)?;
+    archive::check(&spec, &pod_override)?;
     Ok(ValidCluster {
         groups: spec.groups.iter().map(|group| id(&group.name)).collect(),
         former: former.collect(),

@@ -223,3 +223,46 @@ fn nothing_may_contradict_tls_and_auth() {
         json!({"storage": {"size": "1Gi"}, "config": {"aclEnable": "false", "useTLS": "false"}});
     assert!(validate(&resource(open), &defaults()).is_ok());
 }
+
+#[test]
+fn a_backup_or_a_restore_that_cannot_work_is_refused_with_its_field() {
+    let (backup, time) = (json!({"url": "s3://b/p"}), "2026-12-01T03:00:00Z");
+    let volume = json!({"spec": {"volumes": [{"name": "raftmq-archive"}]}});
+    for (mut spec, expected) in [
+        (
+            json!({"restoreFrom": {}}),
+            "spec.restoreFrom.url: is needed",
+        ),
+        (
+            json!({"backup": backup, "restoreFrom": {"time": "noon"}}),
+            "spec.restoreFrom.time: must be a time",
+        ),
+        (
+            json!({"backup": backup, "restoreFrom": {"time": time, "backupName": "b"}}),
+            "spec.restoreFrom.time: must not be set together",
+        ),
+        (
+            json!({"backup": backup, "restoreFrom": {"timelines": {"typo": "t"}}}),
+            "spec.restoreFrom.timelines: typo is not",
+        ),
+        (
+            json!({"backup": backup, "config": {"archiveUrl": "s3://other"}}),
+            "spec.config.archiveUrl: is decided by spec.backup",
+        ),
+        (
+            json!({"backup": {"url": "file:///var/lib/raftmq/archive"}}),
+            "spec.backup.url: /var/lib/raftmq/archive must be on a volume that all brokers share",
+        ),
+        (
+            json!({"backup": backup, "podTemplate": volume}),
+            "spec.podTemplate.spec: the volume 'raftmq-archive'",
+        ),
+    ] {
+        spec["storage"] = json!({"size": "10Gi"});
+        let problem = problem(&resource(spec));
+        assert!(problem.starts_with(expected), "{problem}");
+    }
+    let mut shared = with_broker(json!({"volumeMounts": [{"name": "nfs", "mountPath": "/nfs"}]}));
+    shared.spec.backup = serde_json::from_value(json!({"url": "file:///nfs/mq"})).unwrap();
+    assert!(validate(&shared, &defaults()).is_ok());
+}

@@ -47,6 +47,21 @@ BAD = [
         {"spec.raft": {"heartbeatMs": 50, "electionTimeoutMinMs": 300, "electionTimeoutMaxMs": 300}},
         ["spec.raft", "electionTimeoutMaxMs"],
     ),
+    ("a bucket without its scheme", {"spec.backup.url": "https://s3.example/b"}, ["spec.backup.url", "s3://BUCKET"]),
+    ("a secret in a URL", {"spec.backup.url": "s3://b?aws_secret_access_key=x"}, ["spec.backup.url", "credentialsSecretName"]),
+    ("a password in a URL", {"spec.restoreFrom.url": "s3://me:x@b"}, ["spec.restoreFrom.url", "credentialsSecretName"]),
+    ("a restore from nowhere", {"spec.restoreFrom": {}}, ["spec.restoreFrom", "needs a url"]),
+    ("a time that is none", {"spec.restoreFrom": {"url": "s3://b", "time": "noon"}}, ["spec.restoreFrom.time", "date-time"]),
+    (
+        "two moments to restore",
+        {"spec.restoreFrom": {"url": "s3://b", "time": "2026-01-31T12:00:00Z", "backupName": "b"}},
+        ["spec.restoreFrom", "both time and backupName"],
+    ),
+    (
+        "a second URL of the archive",
+        {"spec.backup.url": "s3://b", "spec.config.archiveUrl": "s3://c"},
+        ["spec.config", "what backup decides"],
+    ),
     ("a client that nobody is", {"spec.networkPolicy": {"clients": [{}]}}, ["spec.networkPolicy.clients[0]"]),
     (
         "no patience with what is lost",
@@ -176,6 +191,13 @@ BAD_USER_CHANGES = [
 
 GOOD_USER_CHANGES = [("prefixes and ranges", may(topics=["*", "a*"], sourceIps=["10.0.0.0/8", "::1"]))]
 
+GOOD_BACKUP = {**GOOD, "kind": "RaftBackup", "spec": {"clusterRef": {"name": "good"}, "schedule": "@daily"}}
+
+BAD_BACKUPS = [
+    ("a name without room for a time", {"metadata.name": "b" * 101}, ["metadata.name", "100 characters"]),
+    ("a backup that expires before it is made", {"spec.keepHours": -1}, ["spec.keepHours", "greater than or equal to 0"]),
+]
+
 
 def run(checks):
     client = mq.api.Api()
@@ -186,6 +208,7 @@ def run(checks):
     judge_kind(checks, client, "rafttopics", GOOD_TOPIC, (BAD_TOPICS, BAD_TOPIC_CHANGES, GOOD_TOPIC_CHANGES))
     judge_kind(checks, client, "raftgroups", GOOD_GROUP, (BAD_GROUPS, [], []))
     judge_kind(checks, client, "raftusers", GOOD_USER, (BAD_USERS, BAD_USER_CHANGES, GOOD_USER_CHANGES))
+    judge_kind(checks, client, "raftbackups", GOOD_BACKUP, (BAD_BACKUPS, [], []))
     mq.delete_namespace(client, NAMESPACE)
 
 

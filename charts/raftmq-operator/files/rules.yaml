@@ -1,10 +1,10 @@
 # Permissions of the operator for its resources and for the objects that it creates: the rules of its ClusterRole, or of
 # a Role in each of `watchNamespaces`.
 - apiGroups: [raftmq.io]
-  resources: [raftclusters, raftgroups, rafttopics, raftusers]
+  resources: [raftbackups, raftclusters, raftgroups, rafttopics, raftusers]
   verbs: [get, list, watch]
 - apiGroups: [raftmq.io]
-  resources: [raftclusters/status, raftgroups/status, rafttopics/status, raftusers/status]
+  resources: [raftbackups/status, raftclusters/status, raftgroups/status, rafttopics/status, raftusers/status]
   verbs: [patch]
 # Sets the finalizer of resources whose topic, group or user is deleted at the brokers too.
 - apiGroups: [raftmq.io]

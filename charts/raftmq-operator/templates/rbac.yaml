@@ -104,7 +104,7 @@ metadata:
     {{- include "raftmq-operator.labels" . | nindent 4 }}
 rules:
   - apiGroups: [raftmq.io]
-    resources: [raftclusters, raftclusters/scale, raftgroups, rafttopics, raftusers]
+    resources: [raftbackups, raftclusters, raftclusters/scale, raftgroups, rafttopics, raftusers]
     verbs: [create, delete, deletecollection, get, list, patch, update, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -116,8 +116,8 @@ metadata:
     {{- include "raftmq-operator.labels" . | nindent 4 }}
 rules:
   - apiGroups: [raftmq.io]
-    resources: [raftclusters, raftclusters/status, raftgroups, raftgroups/status, rafttopics, rafttopics/status,
-      raftusers, raftusers/status]
+    resources: [raftbackups, raftbackups/status, raftclusters, raftclusters/status, raftgroups, raftgroups/status,
+      rafttopics, rafttopics/status, raftusers, raftusers/status]
     verbs: [get, list, watch]
 {{- end }}
 {{- end }}

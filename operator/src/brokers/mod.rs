@@ -1,6 +1,7 @@
 //! Talks to brokers: one status stream per pod, and the calls that change a group. The rest of the operator works with
 //! [`NodeView`] rather than protobuf; only the configurations in [`topics`] are plain enough to be used directly.
 
+pub mod archive;
 mod keyring;
 mod stream;
 pub mod topics;
@@ -18,6 +19,7 @@ use tonic::{Code, Response, Status};
 pub use self::keyring::{Keyring, Target};
 pub use self::stream::{Link, LinkState, PROGRESS_INTERVAL, StatusStream};
 
+use self::archive::ArchiveView;
 use self::transport::{Transport, client};
 use crate::crd::{AuthMode, BootstrapMember};
 use crate::names::PORT_HTTP;
@@ -119,6 +121,8 @@ pub struct NodeView {
     pub drain: Option<DrainView>,
     /// `None` for a release without TLS and users.
     pub security: Option<SecurityView>,
+    /// `None` without an archive.
+    pub archive: Option<ArchiveView>,
 }
 
 /// The security settings in force.
@@ -174,9 +178,11 @@ impl NodeView {
             log_start: other.log_start,
             log_end: other.log_end,
             newest_message_ms: other.newest_message_ms,
+            archive: other.archive.clone(),
             ..self.clone()
         };
-        level != *other
+        let [ours, theirs] = [self, other].map(|view| view.archive.as_ref().map(ArchiveView::gist));
+        level != *other || ours != theirs
     }
 }
 
@@ -221,6 +227,7 @@ impl From<admin::NodeStatus> for NodeView {
             config_files: status.config_files,
             config_problem: status.config_problem,
             security: status.security.map(SecurityView::from),
+            archive: status.archive.map(ArchiveView::from),
             drain: status.drain.map(|drain| DrainView {
                 drained: drain.drained,
                 waits_for: drain.waits_for,

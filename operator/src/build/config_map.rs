@@ -11,7 +11,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 
-use super::{GroupInput, group_metadata, hash_of, is_live_key, security};
+use super::{GroupInput, archive, group_metadata, hash_of, is_live_key, security};
 use crate::crd::{IpFamilyPolicy, Mode, REPLICAS_MAX, Replication};
 use crate::names::{
     ANNOTATION_SECRETS, CONFIG_FILE, DATA_PATH, KEEPER_SOCKET, LIVE_FILE, PORT_HTTP, PORT_LEADER,
@@ -53,11 +53,13 @@ pub fn nodes_map(cluster: &ValidCluster, group: &GroupInput) -> ConfigMap {
                 ("brokerIP2", group.id.pod_host(pod)),
             ],
         };
-        let survivor = group
-            .survivor
-            .as_ref()
-            .filter(|(survivor, _)| survivor == pod);
-        own.extend(survivor.map(|(_, incarnation)| ("raftOnlySurvivor", incarnation.clone())));
+        for (key, chosen) in [
+            ("raftOnlySurvivor", &group.survivor),
+            ("restoreInto", &group.restorer),
+        ] {
+            let chosen = chosen.as_ref().filter(|(chosen, _)| chosen == pod);
+            own.extend(chosen.map(|(_, incarnation)| (key, incarnation.clone())));
+        }
         let external = group.external.get(pod);
         own.extend(external.map(|text| ("externalListeners", text.clone())));
         (format!("{pod}.conf"), properties(&own))
@@ -169,6 +171,7 @@ fn shared_file(cluster: &ValidCluster, group: &GroupInput) -> String {
         owned.push(("embeddedNamesrvPort", PORT_NAMESRV.to_string()));
     }
     owned.extend(security::keys(cluster));
+    owned.extend(archive::keys(cluster, &group.id));
     // The user's keys come first: if one that the operator owns slipped through, the later line would win.
     let user = of_user(cluster, false);
     format!("{HEADER}{}{}", properties(&user), properties(&owned))

@@ -1,5 +1,6 @@
 //! Builds the desired objects from nothing but a valid cluster. Pure; one file per kind.
 
+mod archive;
 mod claim;
 mod config_map;
 pub(crate) mod grpc;
@@ -20,6 +21,7 @@ use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
+pub(crate) use self::archive::restore_source;
 pub use self::claim::ClaimSettings;
 pub use self::config_map::{config_map, nodes_map};
 pub use self::live_keys::is_live_key;
@@ -49,6 +51,8 @@ pub struct GroupInput {
     pub external: BTreeMap<String, String>,
     /// The pod whose broker continues as the only member, and the incarnation of its data folder.
     pub survivor: Option<(String, String)>,
+    /// The same for the broker that restores the group from an archive.
+    pub restorer: Option<(String, String)>,
 }
 
 /// An object as it should be.

@@ -18,13 +18,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::grpc;
+use super::{grpc, hash_of};
 use crate::names::{
-    ANNOTATION_HOSTS, ANNOTATION_LEADER_PORT, ANNOTATION_RESTARTED_AT, CONFIG_FILE, CONFIG_PATH,
-    CONFIG_VOLUME, CONTAINER, DATA_PATH, DATA_VOLUME, FOLLOW_FILES, GRPC_PORT, GroupId, HOSTS_PATH,
-    HOSTS_VOLUME, KEEPER_CONTAINER, KEEPER_PATH, KEEPER_SOCKET, KEEPER_VOLUME, LABEL_LOOKUPS,
-    LABEL_SPARE, LABEL_ZONE, LIVE_FILE, NODES_PATH, NODES_VOLUME, PORT_HTTP, PORT_LEADER,
-    PORT_NAMESRV, PORT_RAFT, PORT_REMOTING, service_account,
+    ANNOTATION_ACCOUNT, ANNOTATION_HOSTS, ANNOTATION_LEADER_PORT, ANNOTATION_RESTARTED_AT,
+    CONFIG_FILE, CONFIG_PATH, CONFIG_VOLUME, CONTAINER, DATA_PATH, DATA_VOLUME, FOLLOW_FILES,
+    GRPC_PORT, GroupId, HOSTS_PATH, HOSTS_VOLUME, KEEPER_CONTAINER, KEEPER_PATH, KEEPER_SOCKET,
+    KEEPER_VOLUME, LABEL_LOOKUPS, LABEL_SPARE, LABEL_ZONE, LIVE_FILE, NODES_PATH, NODES_VOLUME,
+    PORT_HTTP, PORT_LEADER, PORT_NAMESRV, PORT_RAFT, PORT_REMOTING, service_account,
 };
 use crate::validate::ValidCluster;
 
@@ -59,6 +59,11 @@ pub(super) fn template(cluster: &ValidCluster, group: &GroupId, config: String) 
     annotations.insert(ANNOTATION_HOSTS.to_owned(), String::new());
     if let Some(restarted_at) = &cluster.spec.restarted_at {
         annotations.insert(ANNOTATION_RESTARTED_AT.to_owned(), restarted_at.clone());
+    }
+    let of_account = &cluster.spec.service_account_annotations;
+    if !of_account.is_empty() {
+        let hash = hash_of(&serde_json::json!(of_account));
+        annotations.insert(ANNOTATION_ACCOUNT.to_owned(), hash);
     }
     let mut volumes = vec![
         config_volume(CONFIG_VOLUME, config),

@@ -11,8 +11,11 @@ use crate::validate::ValidCluster;
 /// Builds the service account. It has no token, because a broker never calls the API server.
 #[must_use]
 pub fn service_account(cluster: &ValidCluster) -> ServiceAccount {
+    let annotations = &cluster.spec.service_account_annotations;
+    let mut metadata = cluster_metadata(cluster, service_account_name(&cluster.name));
+    metadata.annotations = (!annotations.is_empty()).then(|| annotations.clone());
     ServiceAccount {
-        metadata: cluster_metadata(cluster, service_account_name(&cluster.name)),
+        metadata,
         automount_service_account_token: Some(false),
         ..ServiceAccount::default()
     }

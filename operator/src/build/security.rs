@@ -161,25 +161,34 @@ fn add(
         });
     }
     for (volume, secret) in secrets {
-        broker
-            .volume_mounts
-            .get_or_insert_default()
-            .push(VolumeMount {
-                name: (*volume).to_owned(),
-                mount_path: secret_path(volume),
-                read_only: Some(true),
-                ..VolumeMount::default()
-            });
-        spec.volumes.get_or_insert_default().push(Volume {
-            name: (*volume).to_owned(),
-            secret: Some(SecretVolumeSource {
-                secret_name: Some(secret.clone()),
-                default_mode: Some(FILE_MODE),
-                ..SecretVolumeSource::default()
-            }),
-            ..Volume::default()
-        });
+        mount_secret(pod, volume, secret);
     }
+}
+
+/// Gives the broker a Secret, at the [`secret_path`] of a new volume.
+pub(super) fn mount_secret(pod: &mut PodTemplateSpec, volume: &str, secret: &str) {
+    let spec = pod.spec.get_or_insert_default();
+    let Some(broker) = spec.containers.first_mut() else {
+        return;
+    };
+    broker
+        .volume_mounts
+        .get_or_insert_default()
+        .push(VolumeMount {
+            name: volume.to_owned(),
+            mount_path: secret_path(volume),
+            read_only: Some(true),
+            ..VolumeMount::default()
+        });
+    spec.volumes.get_or_insert_default().push(Volume {
+        name: volume.to_owned(),
+        secret: Some(SecretVolumeSource {
+            secret_name: Some(secret.to_owned()),
+            default_mode: Some(FILE_MODE),
+            ..SecretVolumeSource::default()
+        }),
+        ..Volume::default()
+    });
 }
 
 /// Builds the ConfigMap with the CAs that applications trust.

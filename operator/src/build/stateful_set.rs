@@ -11,7 +11,7 @@ use k8s_openapi::api::apps::v1::{
 use k8s_openapi::api::core::v1::{ConfigMap, Container, PersistentVolumeClaim, PodTemplateSpec};
 use serde_json::json;
 
-use super::{ClaimSettings, GroupInput, group_metadata, hash_of, pod, security};
+use super::{ClaimSettings, GroupInput, archive, group_metadata, hash_of, pod, security};
 use crate::crd::WhenScaled;
 use crate::names::{ANNOTATION_RESOURCES, ANNOTATION_TEMPLATE};
 use crate::validate::ValidCluster;
@@ -25,6 +25,7 @@ pub fn stateful_set(cluster: &ValidCluster, group: &GroupInput, config: &ConfigM
     let config = config.metadata.name.clone().unwrap_or_default();
     let mut template = pod::template(cluster, &group.id, config);
     security::secure(&mut template, cluster, &group.id);
+    archive::equip(&mut template, cluster, &group.id);
     template.merge_from(cluster.pod_override.clone());
     note_origin(&mut template);
     // Both are set in one write, so that hibernation never deletes a volume.

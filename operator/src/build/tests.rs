@@ -33,6 +33,7 @@ fn input(cluster: &ValidCluster, at: usize) -> GroupInput {
         claim_settings: None,
         external: BTreeMap::new(),
         survivor: None,
+        restorer: None,
         id,
     }
 }
@@ -540,4 +541,65 @@ fn names_and_label_values_stay_below_63_characters() {
     ] {
         assert!(name.len() <= 63, "{name}");
     }
+}
+
+#[test]
+fn a_restore_uses_the_bucket_and_the_secrets_of_the_backup_unless_it_names_others() {
+    let cluster = cluster(json!({
+        "storage": {"size": "10Gi"},
+        "backup": {"url": "s3://b/p", "credentialsSecretName": "s3", "encryptionKeySecretName": "new"},
+        "restoreFrom": {"encryptionKeySecretName": "old", "backupName": "b1", "timelines": {"broker-a": "t1"}}
+    }));
+    let mut group = input(&cluster, 0);
+    let config = config_map(&cluster, &group);
+    let lines = config.data.as_ref().unwrap()["broker.conf"].lines();
+    let lines = lines.filter(|line| line.starts_with("archive") || line.starts_with("restore"));
+    assert_eq!(
+        lines.collect::<Vec<_>>(),
+        [
+            "archiveUrl=s3://b/p",
+            "archiveCredentialsPath=/etc/raftmq-archive",
+            "archiveEncryptionKeyPath=/etc/raftmq-archive-key/keys",
+            "archiveRetentionHours=168",
+            "restoreUrl=s3://b/p",
+            "restoreCredentialsPath=/etc/raftmq-archive",
+            "restoreEncryptionKeyPath=/etc/raftmq-restore-key/keys",
+            "restoreTimeline=t1",
+            "restoreBackup=b1",
+            "archiveLabel=mq/orders",
+        ]
+    );
+    let set = stateful_set(&cluster, &group, &config);
+    let volumes = set.spec.template.spec.clone().unwrap().volumes.unwrap();
+    let secrets = volumes
+        .into_iter()
+        .filter_map(|one| one.secret?.secret_name);
+    assert_eq!(secrets.collect::<Vec<_>>(), ["s3", "new", "old"]);
+    // Choosing the broker that restores restarts no other.
+    group.restorer = Some(("orders-broker-a-0".to_owned(), "i1".to_owned()));
+    assert_eq!(
+        stateful_set(&cluster, &group, &config_map(&cluster, &group)),
+        set
+    );
+    let mut files = nodes_map(&cluster, &group).data.unwrap();
+    files.retain(|_, text| text.contains("restoreInto=i1\n"));
+    assert_eq!(Vec::from_iter(files.keys()), ["orders-broker-a-0.conf"]);
+}
+
+#[test]
+fn a_new_workload_identity_reaches_the_account_and_restarts_the_pods() {
+    let built = |role: &str| {
+        let annotations = json!({"eks.amazonaws.com/role-arn": role});
+        let spec = json!({"storage": {"size": "10Gi"}, "serviceAccountAnnotations": annotations});
+        let cluster = cluster(spec);
+        assert_eq!(
+            json!(service_account(&cluster).metadata.annotations),
+            annotations
+        );
+        let group = input(&cluster, 0);
+        stateful_set(&cluster, &group, &config_map(&cluster, &group))
+            .spec
+            .template
+    };
+    assert_ne!(built("reader"), built("writer"));
 }

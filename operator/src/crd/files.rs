@@ -3,7 +3,7 @@
 use kube::{CustomResourceExt as _, ResourceExt as _};
 use serde_yaml::Value;
 
-use super::{RaftCluster, RaftGroup, RaftTopic, RaftUser};
+use super::{RaftBackup, RaftCluster, RaftGroup, RaftTopic, RaftUser};
 
 /// Returns the definitions as YAML, as `raftmq-operator crd` prints them and `crds/` has them: pairs of file name and
 /// content.
@@ -12,6 +12,7 @@ use super::{RaftCluster, RaftGroup, RaftTopic, RaftUser};
 /// Fails when a definition cannot be serialized to YAML, which a test rules out.
 pub fn definitions() -> Result<Vec<(String, String)>, serde_yaml::Error> {
     let definitions = [
+        RaftBackup::crd(),
         RaftCluster::crd(),
         RaftGroup::crd(),
         RaftTopic::crd(),

@@ -4,6 +4,8 @@
 //! All defaults are defined here, so that a name and `storage.size` are enough, and `kubectl get -o yaml` shows the
 //! effective values. The rules that the API server checks are in [`rules`].
 
+mod archive;
+mod backup;
 mod declared;
 mod files;
 mod group;
@@ -24,6 +26,8 @@ use serde::{Deserialize, Serialize};
 
 pub use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+pub use self::archive::{ArchiveStatus, Backup, RestoreFrom, RestorePhase, RestoreStatus};
+pub use self::backup::{CompletedBackup, RaftBackup, RaftBackupSpec, RaftBackupStatus};
 pub use self::declared::{AppliedTo, ClusterRef, DeclaredStatus, DeletionPolicy};
 pub use self::files::definitions;
 pub use self::group::{
@@ -89,6 +93,9 @@ const REPLACE_MINUTES_MAX: u32 = 7 * 24 * 60;
     validation = rules::enforcing_stays("auth"),
     validation = rules::config_agrees("tls", &rules::TLS_CONFIG_KEYS),
     validation = rules::config_agrees("auth", &rules::AUTH_CONFIG_KEYS),
+    validation = rules::config_agrees("backup", &rules::BACKUP_CONFIG_KEYS),
+    validation = rules::config_agrees("restoreFrom", &rules::RESTORE_CONFIG_KEYS),
+    validation = rules::restore_has_url(),
     scale(
         spec_replicas_path = ".spec.replicas",
         status_replicas_path = ".status.replicas",
@@ -257,6 +264,24 @@ pub struct RaftClusterSpec {
     /// step by step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<Auth>,
+
+    /// Continuous backup to object storage, from which the cluster can be restored to any moment. The archive stays
+    /// when the RaftCluster is deleted. A change restarts the brokers, one after the other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Backup>,
+
+    /// Fills new groups from an archive; `{}` restores everything in that of `backup`. It never touches a group that
+    /// has data. A change restarts the brokers, one after the other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = rules::one_restore_point())]
+    pub restore_from: Option<RestoreFrom>,
+
+    /// Annotations of the brokers' ServiceAccount `NAME-broker`, such as those that give it a workload identity. A
+    /// change restarts the brokers, one after the other.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "labels_schema")]
+    #[x_kube(validation = rules::labels_not_owned())]
+    pub service_account_annotations: BTreeMap<String, String>,
 
     /// Merged into the pods that the operator builds, as a strategic merge patch: containers, volumes and environment
     /// variables by name. The container of the broker is called `broker`.

@@ -12,7 +12,7 @@ use crate::names::{
 
 /// Keys of `broker.conf` that the operator derives from the resource. A user's value would break the identity, peers,
 /// probes or addresses of a broker.
-pub const OWNED_CONFIG_KEYS: [&str; 31] = [
+pub const OWNED_CONFIG_KEYS: [&str; 32] = [
     "bindAddress",
     "brokerClusterName",
     "brokerIP1",
@@ -42,6 +42,7 @@ pub const OWNED_CONFIG_KEYS: [&str; 31] = [
     "raftHeartbeatIntervalMs",
     "raftOnlySurvivor",
     "raftPort",
+    "restoreInto",
     "storePathCommitLog",
     "storePathRootDir",
 ];
@@ -65,6 +66,28 @@ pub const AUTH_CONFIG_KEYS: [&str; 8] = [
     "authorizationWhitelist",
     "innerClientAuthenticationCredentials",
     "innerClientCredentialsPath",
+];
+
+/// Keys that `spec.backup` decides.
+pub const BACKUP_CONFIG_KEYS: [&str; 5] = [
+    "archiveCredentialsPath",
+    "archiveEncryptionKeyPath",
+    "archiveLabel",
+    "archiveRetentionHours",
+    "archiveUrl",
+];
+
+/// Keys that `spec.restoreFrom` decides.
+pub const RESTORE_CONFIG_KEYS: [&str; 9] = [
+    "archiveLabel",
+    "restoreBackup",
+    "restoreBrokerName",
+    "restoreClusterName",
+    "restoreCredentialsPath",
+    "restoreEncryptionKeyPath",
+    "restoreTime",
+    "restoreTimeline",
+    "restoreUrl",
 ];
 
 pub(super) fn rule(expression: &str, message: &str) -> Rule {
@@ -214,6 +237,54 @@ pub(super) fn one_certificate_source() -> Rule {
     rule(
         "!has(self.secretName) || !has(self.issuerRef)",
         "tls must not have both secretName and issuerRef: the certificate comes from one of them",
+    )
+}
+
+pub(super) fn archive_url() -> Rule {
+    rule(
+        "self.matches('^((s3|gs|az)://[^/?[:space:]]|file:///)[^[:space:]]*$')",
+        "url must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///FOLDER; \
+         the address of a server is an option: s3://BUCKET/PREFIX?endpoint=https://HOST",
+    )
+}
+
+/// Everyone who may read the resource or its ConfigMaps would see them.
+pub(super) fn url_without_secrets() -> Rule {
+    rule(
+        "!self.matches('(?i)://[^/?]*:[^/?]*@|[?&][a-z_]*(secret|token|password|(access|account|master|sas)_key)=')",
+        "url must not contain credentials: put them into a Secret, and name it in credentialsSecretName",
+    )
+}
+
+/// Checked at the root because `backup` has the default.
+pub(super) fn restore_has_url() -> Rule {
+    rule(
+        "!has(self.spec.restoreFrom) || has(self.spec.restoreFrom.url) || has(self.spec.backup)",
+        "restoreFrom needs a url, because there is no backup whose archive it could use",
+    )
+    .field_path(".spec.restoreFrom")
+}
+
+pub(super) fn one_restore_point() -> Rule {
+    rule(
+        "!has(self.time) || !has(self.backupName)",
+        "restoreFrom must not have both time and backupName: each names the moment to restore",
+    )
+}
+
+pub(super) fn backup_name() -> Rule {
+    rule(
+        "self.matches('^[-._A-Za-z0-9]+$')",
+        "backupName may only have letters, digits, '.', '_' and '-': `kubectl get raftbackups` shows names",
+    )
+}
+
+pub(super) fn leaves_room_for_time(length_max: usize) -> Rule {
+    rule(
+        &format!("self.metadata.name.size() <= {length_max}"),
+        &format!(
+            "metadata.name must have at most {length_max} characters: the names of backups begin with it"
+        ),
     )
 }
 

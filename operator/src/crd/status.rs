@@ -10,7 +10,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{GROUP_NAME_LENGTH, GROUPS_MAX, SecurityStatus};
+use super::{ArchiveStatus, GROUP_NAME_LENGTH, GROUPS_MAX, RestoreStatus, SecurityStatus};
 
 /// Largest number of groups in a status: those of the specification, and removed ones until nothing is left of them.
 /// The API server needs the bound to estimate the cost of a rule that iterates over them.
@@ -62,7 +62,8 @@ pub struct RaftClusterStatus {
     /// How far TLS and authentication are turned on; absent without them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityStatus>,
-    /// Ready, Available, Progressing, Degraded, ConfigApplied, Paused; with `tls` or `auth` also SecurityApplied.
+    /// Ready, Available, Progressing, Degraded, ConfigApplied, Paused; with `tls` or `auth` also SecurityApplied, and
+    /// with `backup` also Archiving.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".to_owned()]))]
     pub conditions: Vec<Condition>,
@@ -144,6 +145,12 @@ pub struct GroupStatus {
     /// The move to another storage class or to smaller volumes; absent while there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_move: Option<VolumeMove>,
+    /// What can be restored from the archive; absent without `spec.backup`, or while it has nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveStatus>,
+    /// The restore from an archive; absent if the group was formed without `spec.restoreFrom`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreStatus>,
 }
 
 impl GroupStatus {

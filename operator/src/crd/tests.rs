@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::rules::OWNED_CONFIG_KEYS;
 use super::{
-    DeletionPolicy, RaftCluster, RaftClusterSpec, RaftGroup, RaftGroupSpec, RaftTopic,
+    DeletionPolicy, RaftBackup, RaftCluster, RaftClusterSpec, RaftGroup, RaftGroupSpec, RaftTopic,
     RaftTopicSpec, RaftUser,
 };
 
@@ -58,6 +58,12 @@ fn the_examples_are_resources_of_these_definitions() {
     let group = read("crds/examples/raftgroup.yaml");
     let group: RaftGroup = serde_yaml::from_str(&group).unwrap();
     assert_eq!(group.spec.cluster_ref.name, example.name_any());
+    let backup = read("crds/examples/raftbackup.yaml");
+    let backup: RaftBackup = serde_yaml::from_str(&backup).unwrap();
+    let archived = read("crds/examples/archived.yaml");
+    let archived: RaftCluster = serde_yaml::from_str(&archived).unwrap();
+    assert_eq!(backup.spec.cluster_ref.name, archived.name_any());
+    assert!(archived.spec.backup.is_some() && archived.spec.restore_from.unwrap().if_present);
     let user: RaftUser = serde_yaml::from_str(&read("crds/examples/raftuser.yaml")).unwrap();
     assert_eq!(user.spec.permissions[0].topics, [topic.name_any()]);
 }
@@ -139,7 +145,8 @@ fn collect_rules<'a>(schema: &'a Value, rules: &mut Vec<&'a Value>) {
 #[test]
 fn every_rule_has_a_message() {
     for (crd, count) in [
-        (RaftCluster::crd(), 34),
+        (RaftBackup::crd(), 2),
+        (RaftCluster::crd(), 44),
         (RaftTopic::crd(), 8),
         (RaftGroup::crd(), 5),
         (RaftUser::crd(), 9),

@@ -33,6 +33,7 @@ fn view(node_id: u64, role: Role, term: u64, last_index: u64) -> NodeView {
         config_problem: String::new(),
         security: None,
         drain: None,
+        archive: None,
     }
 }
 

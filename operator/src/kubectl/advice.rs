@@ -6,19 +6,25 @@ use super::seen::Operator;
 use crate::crd::DrainPhase;
 
 /// Reasons of conditions that need a decision by the user. The message explains the choice.
-const DECISIONS: [&str; 8] = [
+const DECISIONS: [&str; 11] = [
     "DiskLost",
     "FormerMember",
     "LaterLeaderAway",
     "LossNotAccepted",
     "MembersDiffer",
     "NameTaken",
+    "NothingToRestore",
     "OnlyCopy",
+    "RestoreRefused",
+    "VolumeTooSmall",
     "WriteRefused",
 ];
 
 /// Reasons of conditions that point to a mistake in the specification.
 const MISTAKES: [&str; 3] = ["ConfigRefused", "InvalidSpec", "RollStopped"];
+
+/// Reasons of conditions when brokers cannot use their bucket.
+const BUCKET_FAULTS: [&str; 2] = ["ArchiveFailing", "ArchiveUnreachable"];
 
 /// The advice when nothing can or need be done.
 pub(super) const NOTHING: &str = "nothing";
@@ -188,8 +194,9 @@ impl Advisor<'_> {
             ));
         }
         let reasons = self.report.conditions.iter().filter(|condition| {
-            // These two need attention when they are false, the others when they are true.
-            let is_right = ["Ready", "ConfigApplied"].contains(&condition.type_.as_str());
+            // These need attention when they are false, the others when they are true.
+            let is_right =
+                ["Ready", "ConfigApplied", "Archiving"].contains(&condition.type_.as_str());
             condition.status == if is_right { "False" } else { "True" }
         });
         let reasons: Vec<&str> = reasons.map(|one| one.reason.as_str()).collect();
@@ -200,8 +207,13 @@ impl Advisor<'_> {
                  says what is wrong with it"
             ));
         }
-        let reason = DECISIONS.iter().find(has)?;
-        Some(format!("do what {reason} above says"))
+        if let Some(reason) = DECISIONS.iter().find(has) {
+            return Some(format!("do what {reason} above says"));
+        }
+        let reason = BUCKET_FAULTS.iter().find(has)?;
+        Some(format!(
+            "let the brokers reach the bucket, with valid credentials; {reason} above has the error"
+        ))
     }
 
     /// Brokers that are stopped because the cluster hibernates.

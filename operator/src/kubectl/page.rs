@@ -7,7 +7,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use super::report::{GroupReport, Lead, MemberReport, Report, Told};
 use super::seen::{Operator, Security};
-use crate::crd::DrainPhase;
+use crate::crd::{ArchiveStatus, DrainPhase};
 
 /// Placeholder for an unknown value.
 const BLANK: &str = "-";
@@ -150,9 +150,18 @@ fn group(group: &GroupReport) -> String {
         None => "",
     };
     let security = security(&group.members).unwrap_or_default();
+    let archive = group.archive.as_ref().map(archive).unwrap_or_default();
     format!(
-        "Group {}: {lead}{drain}\n{table}{security}{troubles}",
+        "Group {}: {lead}{drain}\n{table}{security}{archive}{troubles}",
         group.name
+    )
+}
+
+/// Renders the restorable window. The status of the resource has its end as of some minutes ago.
+fn archive(archive: &ArchiveStatus) -> String {
+    format!(
+        "  Archive: restorable from {} until at least {}, timeline {}\n",
+        archive.restorable_from.0, archive.restorable_until.0, archive.timeline
     )
 }
 

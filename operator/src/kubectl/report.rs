@@ -15,7 +15,7 @@ use super::advice;
 use super::args::PlaceArgs;
 use super::choice::groups;
 use super::seen::{BrokerStatus, Operator, Security, Seen};
-use crate::crd::{DrainPhase, GroupStatus, MemberRole};
+use crate::crd::{ArchiveStatus, DrainPhase, GroupStatus, MemberRole};
 use crate::names::{CONTAINER, GroupId};
 use crate::observe::{is_ready, trouble};
 
@@ -82,6 +82,8 @@ pub(super) struct GroupReport {
     pub(super) term: Option<u64>,
     /// Drain progress according to the operator; absent while the group is in service.
     pub(super) drain: Option<DrainPhase>,
+    /// What can be restored according to the operator.
+    pub(super) archive: Option<ArchiveStatus>,
     pub(super) voters: usize,
     /// Voters that have answered.
     pub(super) answering: usize,
@@ -250,6 +252,7 @@ impl<'a> GroupView<'a> {
             leader,
             term,
             drain: self.recorded.and_then(|group| group.drain),
+            archive: self.recorded.and_then(|group| group.archive.clone()),
             voters: voters.len(),
             answering: answering.count(),
             members: self.pods().iter().map(|pod| self.member(pod)).collect(),

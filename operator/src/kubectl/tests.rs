@@ -626,3 +626,30 @@ fn security_is_required_only_when_every_broker_says_so() {
         assert!(text.contains(expected), "{text}");
     }
 }
+
+#[test]
+fn the_page_shows_what_can_be_restored_and_a_bucket_that_fails() {
+    let mut seen = healthy();
+    seen.cluster.status.as_mut().unwrap().groups[0].archive = serde_json::from_value(json!({
+        "timeline": "t1",
+        "restorableFrom": "2026-11-24T03:00:00.000000Z",
+        "restorableUntil": "2026-12-01T02:55:00.250000Z"
+    }))
+    .unwrap();
+    let message = "group broker-a cannot use its bucket: 403";
+    condition(
+        &mut seen.cluster,
+        "Archiving",
+        "False",
+        "ArchiveFailing",
+        message,
+    );
+    let page = shown(&seen);
+    for words in [
+        "Archive: restorable from 2026-11-24T03:00:00Z until at least 2026-12-01T02:55:00.25Z, timeline t1",
+        message,
+        "To do: let the brokers reach the bucket",
+    ] {
+        assert!(page.contains(words), "{page}");
+    }
+}

@@ -6,7 +6,9 @@ use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::drift::{is_smaller, same_quantity};
-use crate::names::{ANNOTATION_AUTH, ANNOTATION_RESOURCES, ANNOTATION_TEMPLATE, ANNOTATION_TLS};
+use crate::names::{
+    ANNOTATION_AUTH, ANNOTATION_RESOURCES, ANNOTATION_RESTORE, ANNOTATION_TEMPLATE, ANNOTATION_TLS,
+};
 
 /// The template of a pod, or of the next pods of a StatefulSet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -16,6 +18,8 @@ pub struct Origin {
     /// These resources, as JSON by container.
     pub resources: Option<String>,
     pub secured: Secured,
+    /// Hash of where and what its broker would restore; `None` without `spec.restoreFrom`.
+    pub restore: Option<String>,
 }
 
 /// Which Secrets a broker was started with.
@@ -39,6 +43,7 @@ impl Origin {
         Self {
             template: annotation(ANNOTATION_TEMPLATE),
             resources: annotation(ANNOTATION_RESOURCES),
+            restore: annotation(ANNOTATION_RESTORE),
             secured: Secured {
                 tls: annotation(ANNOTATION_TLS).is_some(),
                 auth: annotation(ANNOTATION_AUTH).is_some(),

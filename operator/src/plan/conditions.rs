@@ -9,12 +9,14 @@
 //! | ConfigApplied | every broker runs with the newest specification |
 //! | Paused | `spec.paused` |
 //! | SecurityApplied | `spec.tls` and `spec.auth` are in force, and nothing is being rotated; absent without them |
+//! | Archiving | the archive of every group keeps up; absent without `spec.backup`, and no part of Ready |
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use crate::validate::{Invalid, ValidCluster};
 
+use super::archive;
 use super::group::{Assessment, Finding};
 use super::hibernation::HIBERNATED;
 use super::objects::Taken;
@@ -29,6 +31,9 @@ pub(super) const INVALID: &str = "InvalidSpec";
 
 /// The condition that only clusters with TLS or authentication have.
 pub(super) const SECURITY_APPLIED: &str = "SecurityApplied";
+
+/// The condition that only clusters with an archive have, and its reason while it is true.
+pub(super) const ARCHIVING: &str = "Archiving";
 
 /// Status of a condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -195,6 +200,7 @@ pub(super) fn judge(cluster: &ValidCluster, found: &Found<'_>) -> Verdicts {
     let mut verdicts = vec![ready(obstacles), available, progressing, degraded, config];
     verdicts.push(paused(cluster));
     verdicts.extend(security_applied(security));
+    verdicts.extend(cluster.spec.backup.as_ref().map(|_| archiving(groups)));
     Verdicts(verdicts)
 }
 
@@ -230,9 +236,30 @@ fn security_applied(security: &Security) -> Option<Verdict> {
     .or(Some(applied))
 }
 
-/// Returns the old conditions, without that of security once the cluster has none.
-pub(super) fn still_judged(before: &[Condition], security: &Security) -> Vec<Condition> {
-    let is_judged = |one: &&Condition| security.status.is_some() || one.type_ != SECURITY_APPLIED;
+fn archiving(groups: &[Assessment]) -> Verdict {
+    let mut findings: Vec<&Finding> = groups.iter().flat_map(|group| &group.archive).collect();
+    findings.sort_by_key(|finding| archive::gravity(finding));
+    let truth = match findings.first() {
+        Some(first) if first.reason == archive::UNKNOWN => ConditionStatus::Unknown,
+        _ => ConditionStatus::False,
+    };
+    from_findings(ARCHIVING, truth, &findings).unwrap_or_else(|| {
+        let message = "the archive of every group is up to date";
+        verdict(ARCHIVING, ConditionStatus::True, ARCHIVING, message)
+    })
+}
+
+/// Returns the old conditions, without those of security and of the archive once the cluster has none.
+pub(super) fn still_judged(
+    before: &[Condition],
+    cluster: &ValidCluster,
+    security: &Security,
+) -> Vec<Condition> {
+    let is_judged = |one: &&Condition| match one.type_.as_str() {
+        SECURITY_APPLIED => security.status.is_some(),
+        ARCHIVING => cluster.spec.backup.is_some(),
+        _ => true,
+    };
     before.iter().filter(is_judged).cloned().collect()
 }
 

@@ -114,6 +114,8 @@ pub struct ClusterFacts {
     pub operator: Option<String>,
     /// Whether its brokers refuse strangers.
     pub(crate) enforces_auth: bool,
+    /// Whether it has `spec.backup`.
+    pub(crate) has_archive: bool,
     /// The certificates that its clients trust, as PEM.
     pub(crate) ca: Option<String>,
 }
@@ -140,6 +142,7 @@ impl ClusterFacts {
             broker_names: groups.map(|group| group.name.clone()).collect(),
             operator: status.and_then(|status| status.operator.clone()),
             enforces_auth: security.is_some_and(|security| security.auth == AuthMode::Enforcing),
+            has_archive: cluster.spec.backup.is_some(),
             ca: None,
         }
     }

@@ -23,7 +23,7 @@ pub(super) fn unavailable(formed: Formed<'_>, status: &GroupStatus) -> Option<Fi
         ..
     } = formed;
     let Some(leader) = &status.leader else {
-        let lost = recovery::all_lost(group, status.bootstrap.as_ref(), seats);
+        let lost = recovery::all_lost(formed, status.bootstrap.as_ref());
         let finding = lost.or_else(|| match formed.cluster.spec.mode {
             Mode::Raft => recovery::volumes_copied(group, seats)
                 .or_else(|| recovery::quorum_lost(group, seats)),

@@ -16,7 +16,9 @@ use crate::validate::ValidCluster;
 use super::lifecycle::{self, Formed, Next};
 use super::seats::{Seat, mark_lost_disks, newest_leader, role, seats};
 use super::step::RESIZE;
-use super::{Failure, Step, findings, hibernation, listeners, moving, recovery, roll};
+use super::{
+    Failure, Step, archive, findings, hibernation, listeners, moving, recovery, restore, roll,
+};
 
 /// A finding about one group that a person should know about or act on.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +38,8 @@ pub(super) struct Assessment {
     pub(super) progress: Option<Finding>,
     /// What is broken.
     pub(super) trouble: Vec<Finding>,
+    /// Why its log is not archived as it should be with `spec.backup`.
+    pub(super) archive: Option<Finding>,
     /// Pods that run with an older specification; `None` if not known.
     pub(super) outdated: Option<Vec<String>>,
     /// Why the roll has stopped: a pod with the newest specification does not run.
@@ -75,18 +79,18 @@ pub(super) fn assess(
     cluster: &ValidCluster,
     group: &GroupId,
     world: &GroupWorld,
-    before: Option<&GroupStatus>,
+    before: &GroupStatus,
     failures: &[Failure],
 ) -> Assessment {
-    let blank = GroupStatus::default();
-    let before = before.unwrap_or(&blank);
     let (mut seats, mut next_node_id) = seats(cluster, group, world, before);
     let recorded = before.bootstrap.as_ref();
-    let begins_anew = !cluster.spec.paused && recovery::begins_anew(world, recorded, &seats);
-    let mut bootstrap = bootstrap(cluster, &seats, recorded.filter(|_| !begins_anew));
+    let restart = recovery::begins_anew(cluster, world, recorded, &seats);
+    let restore = restore::follow(cluster, world, &seats, before, restart);
+    let mut bootstrap = bootstrap(cluster, &seats, recorded.filter(|_| restart.is_none()))
+        .filter(|bootstrap| bootstrap.formed || !restore::holds(restore.as_ref()));
     mark_lost_disks(&mut seats, bootstrap.as_ref());
     let is_hibernating = hibernation::is_asked(cluster, world);
-    let mut recovery = before.recovery.clone().filter(|_| !begins_anew);
+    let mut recovery = before.recovery.clone().filter(|_| restart.is_none());
     if !cluster.spec.paused && !is_hibernating {
         next_node_id = replace(cluster, group, world, &mut seats, next_node_id);
         let record = (&mut bootstrap, &mut next_node_id);
@@ -99,6 +103,9 @@ pub(super) fn assess(
     };
     let mut status = status(group, world, &seats, before, bootstrap, next_node_id);
     status.recovery = recovery;
+    status.restore = restore::finish(restore, status.bootstrap.is_some());
+    let leader = newest_leader(&seats).map(|(_, view)| view);
+    status.archive = archive::status(cluster, leader, before.archive.as_ref());
     listeners::note_nodes(cluster, world, before, &mut status);
     let founders = status.bootstrap.as_ref();
     let formed = Formed {
@@ -116,7 +123,6 @@ pub(super) fn assess(
     }
     status.volume_move = moving::record(formed);
     let next = next(formed, is_formed, before, &status);
-    let outdated = formed.outdated();
     Assessment {
         is_whole: seats.iter().all(|seat| formed.is_up(&seat.pod)),
         is_rolling: next.is_rolling,
@@ -127,11 +133,8 @@ pub(super) fn assess(
             .progress
             .or_else(|| findings::progress(group, world, &seats, &status)),
         trouble: findings::trouble(formed, &status),
-        outdated: outdated.map(|pods| {
-            let resizing = formed.resizing().map(|(pod, _)| pod);
-            let pods = pods.into_iter().chain(resizing);
-            pods.map(|pod| pod.name.clone()).collect()
-        }),
+        archive: archive::finding(&group.group, leader),
+        outdated: outdated(formed),
         stopped: roll::stopped(formed),
         pods: lifecycle::pods(formed),
         step: form(group, world, &seats, before, &status).or(next.step),
@@ -139,8 +142,15 @@ pub(super) fn assess(
     }
 }
 
-/// Returns what is next. A move, a member that is given up, and the node id of its successor are recorded in the status
-/// before any step is taken.
+/// Returns the pods that do not run with the newest specification yet; `None` if that is not known.
+fn outdated(formed: Formed<'_>) -> Option<Vec<String>> {
+    let resizing = formed.resizing().map(|(pod, _)| pod);
+    let pods = formed.outdated()?.into_iter().chain(resizing);
+    Some(pods.map(|pod| pod.name.clone()).collect())
+}
+
+/// Returns what is next. A move, a restore, a member that is given up, and the node id of its successor are recorded in
+/// the status before any step is taken.
 fn next(formed: Formed<'_>, is_formed: bool, before: &GroupStatus, status: &GroupStatus) -> Next {
     let is_recorded = |member: &MemberStatus| {
         let recorded = before.member(&member.pod);
@@ -153,6 +163,7 @@ fn next(formed: Formed<'_>, is_formed: bool, before: &GroupStatus, status: &Grou
     } else if !is_formed {
         roll::replace_stuck(formed)
             .or_else(|| moving::before_forming(formed))
+            .or_else(|| restore::next(formed, before.restore.as_ref(), status.restore.as_ref()?))
             .unwrap_or_default()
     } else if status.members.iter().all(is_recorded) && status.recovery == before.recovery {
         lifecycle::next(formed)
@@ -235,6 +246,8 @@ fn status(
         bootstrap,
         recovery: None,
         volume_move: before.volume_move.clone(),
+        archive: None,
+        restore: None,
     }
 }
 

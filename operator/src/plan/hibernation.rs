@@ -11,7 +11,7 @@ use crate::validate::ValidCluster;
 
 use super::group::{Assessment, Finding};
 use super::lifecycle::{self, Formed};
-use super::{Step, findings};
+use super::{Step, archive, findings};
 
 /// Reason when the brokers are stopped because of hibernation.
 pub(super) const HIBERNATED: &str = "Hibernated";
@@ -48,6 +48,7 @@ pub(super) fn assess(formed: Formed<'_>, status: &GroupStatus) -> Assessment {
         unavailable,
         progress,
         trouble: Vec::new(),
+        archive: archive::finding(&group.group, None),
         // New pods are created from the newest template.
         outdated: newest.map(|_| Vec::new()),
         stopped: None,

@@ -8,6 +8,8 @@
 //!
 //! A plan has at most one step, regardless of the number of groups.
 
+mod archive;
+pub(crate) mod backups;
 mod balance;
 mod claims;
 mod conditions;
@@ -28,6 +30,7 @@ mod notices;
 mod objects;
 mod recovery;
 mod removal;
+pub(crate) mod restore;
 mod roll;
 mod seats;
 mod security;
@@ -184,7 +187,7 @@ fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::E
         None => SETTLED_REQUEUE,
     };
     status.security.clone_from(&security.status);
-    let kept = conditions::still_judged(&before.conditions, &security);
+    let kept = conditions::still_judged(&before.conditions, cluster, &security);
     status.conditions = conditions::merge(&kept, verdicts, cluster.generation, input.now);
     status.groups.extend(further.former);
     let step = next_step(input, groups, further.steps, &failures, |group, kinds| {
@@ -228,7 +231,11 @@ fn assess(input: Input<'_>) -> Vec<Assessment> {
     let groups = input.cluster.groups.iter().map(|group| {
         let world = input.world.groups.get(&group.group);
         let world = world.cloned().unwrap_or_default();
-        let before = input.status.group(&group.group);
+        let new = GroupStatus {
+            restore: restore::of_new_group(input.cluster, input.status),
+            ..GroupStatus::default()
+        };
+        let before = input.status.group(&group.group).unwrap_or(&new);
         group::assess(input.cluster, group, &world, before, input.failures)
     });
     groups.collect()
@@ -348,7 +355,9 @@ fn next_step(
             }
             Step::DeleteConfig { group, .. } => is_due(group, &["StatefulSet"]),
             // The broker reads this ConfigMap when it starts.
-            Step::Recover { group, .. } => is_due(group, &["ConfigMap"]),
+            Step::Recover { group, .. } | Step::Restore { group, .. } => {
+                is_due(group, &["ConfigMap"])
+            }
             _ => group.is_rolling && !others_are_whole,
         };
         (!waits).then_some(step)

@@ -2,10 +2,9 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use crate::crd::{GroupStatus, RaftClusterStatus};
+use crate::crd::{GroupStatus, RaftClusterStatus, RestorePhase};
 
-use super::conditions::{INVALID, SECURITY_APPLIED};
-use super::drain;
+use super::conditions::{ARCHIVING, INVALID, SECURITY_APPLIED};
 use super::findings::NOT_READY;
 use super::hibernation::{HIBERNATED, HIBERNATING};
 use super::live::REFUSED;
@@ -16,9 +15,10 @@ use super::roll::{RESIZING, ROLLING, STOPPED};
 use super::security::{CHANGING, ROTATING};
 use super::slaves::{MASTER_DOWN, PROMOTING};
 use super::terms::LATER_LEADER_AWAY;
+use super::{archive, drain, restore};
 
 /// Reasons of condition Progressing that follow from a user's request.
-const LIFECYCLE: [&str; 10] = [
+const LIFECYCLE: [&str; 11] = [
     MOVING,
     "ScalingIn",
     "Joining",
@@ -29,6 +29,16 @@ const LIFECYCLE: [&str; 10] = [
     RECOVERING,
     REMOVING,
     RESIZING,
+    restore::RESTORING,
+];
+
+/// Reasons of condition Progressing with which nothing happens until a person acts.
+const OBSTACLES: [&str; 5] = [
+    NOT_ACCEPTED,
+    TOO_SMALL,
+    restore::NOTHING,
+    restore::REFUSED,
+    restore::UNREACHABLE,
 ];
 
 /// Reasons of condition Available that need a decision.
@@ -111,11 +121,15 @@ pub(super) fn between(before: &RaftClusterStatus, after: &RaftClusterStatus) -> 
     if let Some(condition) = became(SECURITY_APPLIED, "False").filter(is_work) {
         notices.push(normal(&condition.reason, condition.message.clone()));
     }
+    let is_fault = |one: &&Condition| archive::FAULTS.contains(&one.reason.as_str());
+    if let Some(condition) = became(ARCHIVING, "False").filter(is_fault) {
+        notices.push(warning(&condition.reason, condition.message.clone()));
+    }
     match became("Progressing", "True") {
         Some(condition) if LIFECYCLE.contains(&condition.reason.as_str()) => {
             notices.push(normal(&condition.reason, condition.message.clone()));
         }
-        Some(condition) if [NOT_ACCEPTED, TOO_SMALL].contains(&condition.reason.as_str()) => {
+        Some(condition) if OBSTACLES.contains(&condition.reason.as_str()) => {
             notices.push(warning(&condition.reason, condition.message.clone()));
         }
         _ => {}
@@ -129,7 +143,16 @@ fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
 
 fn of_group(before: &GroupStatus, after: &GroupStatus, notices: &mut Vec<Notice>) {
     let name = &after.name;
+    let phase = |group: &GroupStatus| group.restore.as_ref().map(|restore| restore.phase);
+    if (phase(before), phase(after)) == (Some(RestorePhase::Pending), Some(RestorePhase::Skipped)) {
+        let note = format!("the archive has nothing of group {name}, which starts empty");
+        notices.push(normal("RestoreSkipped", note));
+    }
     match (&before.bootstrap, &after.bootstrap) {
+        (None, Some(_)) if phase(after) == Some(RestorePhase::Restored) => {
+            let note = format!("group {name} is restored from the archive");
+            notices.push(normal("GroupRestored", note));
+        }
         (None, Some(new)) if new.formed => {
             let note = format!("group {name} existed before this resource and is taken over");
             notices.push(normal("GroupAdopted", note));

@@ -77,6 +77,7 @@ pub(super) fn desired(
             claim_size: set_of(world, group).and_then(|set| set.claim_size.clone()),
             external: listeners::of_pods(cluster, group, world, recorded, assessment.pods),
             survivor: recorded.and_then(survivor),
+            restorer: recorded.and_then(restorer),
         };
         let config = build::config_map(cluster, &input);
         workloads.push(Desired::new(&config)?);
@@ -122,6 +123,12 @@ fn recorded_ip(status: &GroupStatus) -> Option<IpAddr> {
 fn survivor(status: &GroupStatus) -> Option<(String, String)> {
     let recovery = status.recovery.as_ref()?;
     Some((recovery.pod.clone(), recovery.incarnation.clone()))
+}
+
+/// Returns the pod whose broker restores the group, and its empty data folder, while that is recorded.
+fn restorer(status: &GroupStatus) -> Option<(String, String)> {
+    let restore = status.restore.as_ref()?;
+    restore.pod.clone().zip(restore.incarnation.clone())
 }
 
 fn set_of<'a>(world: &'a World, group: &GroupId) -> Option<&'a SetFacts> {

@@ -223,19 +223,30 @@ fn consent_to_all(view: &NodeView) -> String {
     format!("lose-all-{}", view.incarnation)
 }
 
+/// Returns the text by which a person has the group restored instead. The lost volumes may have more than the archive.
+fn consent_to_restore(view: &NodeView) -> String {
+    format!("restore-{}", view.incarnation)
+}
+
 /// Reports that a group has lost all data, and the options.
-pub(super) fn all_lost(
-    group: &GroupId,
-    recorded: Option<&Bootstrap>,
-    seats: &[Seat],
-) -> Option<Finding> {
+pub(super) fn all_lost(formed: Formed<'_>, recorded: Option<&Bootstrap>) -> Option<Finding> {
+    let (spec, seats) = (&formed.cluster.spec, formed.seats);
     let seat = seats.first().filter(|_| has_lost_all(recorded, seats))?;
-    let (pod, consent) = (&seat.pod, consent_to_all(seat.view.as_ref()?));
+    let (pod, view) = (&seat.pod, seat.view.as_ref()?);
+    let command = |consent| {
+        format!("`kubectl annotate --overwrite pod {pod} {ANNOTATION_RECOVER}={consent}`")
+    };
+    let restore = command(consent_to_restore(view));
+    let restore = match (&spec.restore_from, &spec.backup) {
+        (Some(_), _) => format!("restore it as spec.restoreFrom says with {restore}, "),
+        (None, Some(_)) => format!("set spec.restoreFrom to {{}} and restore it with {restore}, "),
+        (None, None) => String::new(),
+    };
     let message = format!(
         "group {} has lost the volumes of all its brokers, and all messages, topics and offsets \
-         with them: bring one of them back, or start the group again without this data: `kubectl \
-         annotate --overwrite pod {pod} {ANNOTATION_RECOVER}={consent}`",
-        group.group
+         with them: bring one of them back, {restore}or start the group again without this data: {}",
+        formed.group.group,
+        command(consent_to_all(view))
     );
     Some(Finding {
         reason: QUORUM_LOST,
@@ -243,21 +254,35 @@ pub(super) fn all_lost(
     })
 }
 
-/// F3: whether a group that has lost everything is formed again.
+/// How a group that has lost everything is formed again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Restart {
+    Empty,
+    FromArchive,
+}
+
+/// F3: returns how a group that has lost everything is formed again, once a person has decided that.
 pub(super) fn begins_anew(
+    cluster: &ValidCluster,
     world: &GroupWorld,
     recorded: Option<&Bootstrap>,
     seats: &[Seat],
-) -> bool {
-    let is_accepted = |seat: &Seat| {
-        let accepted = world
-            .pods
-            .get(&seat.pod)
-            .and_then(|pod| pod.recover.as_ref());
-        let consent = seat.view.as_deref().map(consent_to_all);
-        accepted.is_some() && consent.as_ref() == accepted
+) -> Option<Restart> {
+    if cluster.spec.paused || !has_lost_all(recorded, seats) {
+        return None;
+    }
+    let is_accepted = |consent: fn(&NodeView) -> String| {
+        seats.iter().any(|seat| {
+            let pod = world.pods.get(&seat.pod);
+            let accepted = pod.and_then(|pod| pod.recover.as_ref());
+            accepted.is_some() && seat.view.as_deref().map(consent).as_ref() == accepted
+        })
     };
-    has_lost_all(recorded, seats) && seats.iter().any(is_accepted)
+    if is_accepted(consent_to_restore) {
+        let restore = cluster.spec.restore_from.as_ref();
+        return restore.map(|_| Restart::FromArchive);
+    }
+    is_accepted(consent_to_all).then_some(Restart::Empty)
 }
 
 /// F1: returns the broker that a person has chosen.

@@ -177,6 +177,12 @@ pub enum Step {
         pod: String,
         uid: String,
     },
+    /// Recreate the pod of a broker whose configuration file tells it to restore the group from an archive.
+    Restore {
+        group: GroupId,
+        pod: String,
+        uid: String,
+    },
     /// Transfer the leadership to spread leaders over nodes. If the other broker cannot take over now, it may be asked
     /// again.
     BalanceLeaders {
@@ -233,6 +239,7 @@ impl Step {
             | Self::Promote { group, .. }
             | Self::ClearPromotion { group, .. }
             | Self::Recover { group, .. }
+            | Self::Restore { group, .. }
             | Self::BalanceLeaders { group, .. }
             | Self::EndGroup { group, .. }
             | Self::DeleteObjects { group, .. }
@@ -285,6 +292,7 @@ impl Step {
             Self::Promote { .. } => "promote",
             Self::ClearPromotion { .. } => "clear_promotion",
             Self::Recover { .. } => "recover",
+            Self::Restore { .. } => "restore",
             Self::BalanceLeaders { .. } => "balance_leaders",
             Self::EndGroup { .. } => "end_group",
             Self::DeleteObjects { .. } => "delete_objects",

@@ -1,5 +1,6 @@
 //! Tests of the plan: the bootstrap step by step, the conditions, and safety in random worlds.
 
+mod archive;
 mod balance;
 mod claims;
 mod drain;
@@ -12,6 +13,7 @@ mod loss;
 mod moving;
 mod recovery;
 mod removal;
+mod restore;
 mod script;
 mod secured;
 mod security;

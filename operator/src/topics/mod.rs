@@ -16,13 +16,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, future};
+use kube::api::ListParams;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::{self, Action, Error as ControllerError};
 use kube::runtime::reflector::{self, Store};
 use kube::{Api, Client, ResourceExt as _};
 use tokio::sync::watch;
+use tokio::time::sleep;
 
-use crate::apply::{ApplyError, Custom};
+use crate::apply::{ApplyError, Custom, answered};
 use crate::brokers::BrokerError;
 use crate::brokers::topics::{Leader, Leaders};
 use crate::crd::{RaftGroup, RaftTopic};
@@ -51,6 +53,9 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Number of attempts before the status reports unreachable brokers for something that was ready. An election is over
 /// sooner, and need not be reported.
 const TRIES_BEFORE_REPORT: u32 = 3;
+
+/// Pause between two looks for a definition that is not installed.
+const DEFINITION_AGAIN: Duration = Duration::from_secs(10);
 
 /// Settings: what is watched, and how often it is compared with the brokers.
 #[derive(Clone)]
@@ -207,8 +212,46 @@ pub async fn run(context: Arc<Context>, signals: Signals, stop: watch::Receiver<
     .await;
 }
 
+/// Like [`attend`], for a kind that earlier releases did not have.
+pub(crate) async fn attend_once_defined<K: Reconciled>(
+    context: &Arc<Context>,
+    signals: &Signals,
+    stop: &watch::Receiver<bool>,
+) {
+    tokio::select! {
+        () = stopped(stop.clone()) => return,
+        () = await_definition::<K>(&context.topics) => {}
+    }
+    let leaders = Arc::new(Leaders::new(context.keyring.clone()));
+    attend::<K>(context, &leaders, signals, stop).await;
+}
+
+/// Waits until a kind can be listed. An installation without its definition is in order, so it should not have a watch
+/// that keeps failing.
+async fn await_definition<K: Reconciled>(Topics { client, scope, .. }: &Topics) {
+    let (kind, one) = (K::kind(&()), ListParams::default().limit(1));
+    let mut is_reported = false;
+    loop {
+        for namespace in scope.parts() {
+            let api: Api<K> = match &namespace {
+                None => Api::all(client.clone()),
+                Some(name) => Api::namespaced(client.clone(), name),
+            };
+            if answered(&kind, "", api.list_metadata(&one)).await.is_ok() {
+                return;
+            }
+        }
+        if !std::mem::replace(&mut is_reported, true) {
+            tracing::info!(
+                "{kind}s cannot be listed: they need the definitions and roles of this release"
+            );
+        }
+        sleep(DEFINITION_AGAIN).await;
+    }
+}
+
 /// Manages the resources of one kind until `stop` turns true.
-pub(crate) async fn attend<K: Reconciled>(
+async fn attend<K: Reconciled>(
     context: &Arc<Context>,
     leaders: &Arc<Leaders>,
     signals: &Signals,
@@ -267,7 +310,7 @@ pub(crate) async fn attend<K: Reconciled>(
     future::join_all(runs).await;
 }
 
-pub(crate) async fn stopped(mut stop: watch::Receiver<bool>) {
+async fn stopped(mut stop: watch::Receiver<bool>) {
     // An error means that the sender is gone, so the process is stopping too.
     let _ = stop.wait_for(|stop| *stop).await;
 }

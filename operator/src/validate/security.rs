@@ -74,7 +74,7 @@ pub(super) fn check(cluster: &RaftCluster, pod: &PodTemplateSpec) -> Result<(), 
         check_tls(&cluster.name_any(), tls)?;
     }
     if spec.tls.is_some() || spec.auth.is_some() {
-        check_pod(pod)?;
+        check_secret_volumes(pod, &[TLS_VOLUME, PEER_TLS_VOLUME, AUTH_VOLUME])?;
     }
     Ok(())
 }
@@ -107,11 +107,12 @@ fn check_tls(cluster: &str, tls: &Tls) -> Result<(), Invalid> {
     }
 }
 
-fn check_pod(pod: &PodTemplateSpec) -> Result<(), Invalid> {
+/// Checks that a pod template leaves these volumes of the operator, and their paths, alone.
+pub(super) fn check_secret_volumes(pod: &PodTemplateSpec, owned: &[&str]) -> Result<(), Invalid> {
     let Some(spec) = &pod.spec else {
         return Ok(());
     };
-    for own in [TLS_VOLUME, PEER_TLS_VOLUME, AUTH_VOLUME] {
+    for &own in owned {
         let path = secret_path(own);
         let brokers = spec
             .containers

@@ -5,7 +5,8 @@ use super::*;
 use crate::brokers::Change;
 use crate::crd::BootstrapMember;
 use crate::names::ANNOTATION_RESTARTED_AT;
-use crate::observe::ClaimFacts;
+use crate::observe::{ArchiveLookup, ClaimFacts};
+use crate::plan::restore::to_ask;
 
 /// A storage class that does not exist.
 pub(super) const NO_CLASS: &str = "missing";
@@ -19,9 +20,21 @@ pub(super) struct Folder {
     has_log: bool,
     /// The members recorded in it.
     pub(super) knows: Vec<Member>,
+    /// Turns until it has the archive, while it receives one.
+    download: Option<u8>,
 }
 
 impl Folder {
+    fn empty(node_id: u64, incarnation: String) -> Self {
+        Self {
+            node_id,
+            incarnation,
+            has_log: false,
+            knows: vec![],
+            download: None,
+        }
+    }
+
     /// Whether this very folder belongs to a member.
     fn is_of(&self, members: &[Member]) -> bool {
         let mut members = members.iter();
@@ -127,6 +140,10 @@ pub(super) struct Sim {
     ids: BTreeMap<u32, u64>,
     /// Data folders of brokers that continue alone, according to their files.
     survivors: BTreeMap<u32, String>,
+    /// Those of brokers that restore the archive.
+    pub(super) restorers: BTreeMap<u32, String>,
+    /// What a broker finds in the archive; `None` while it does not answer.
+    pub(super) bucket: Option<ArchiveLookup>,
     pub(super) pods: BTreeMap<u32, SimPod>,
     pub(super) claims: BTreeMap<u32, Claim>,
     pub(super) members: Vec<Member>,
@@ -167,6 +184,8 @@ impl Sim {
             log_starts: BTreeMap::new(),
             ids: BTreeMap::new(),
             survivors: BTreeMap::new(),
+            restorers: BTreeMap::new(),
+            bucket: None,
             pods: BTreeMap::new(),
             claims: BTreeMap::new(),
             members: vec![],
@@ -237,7 +256,13 @@ impl Sim {
             .pods
             .get(&ordinal)
             .is_some_and(|pod| pod.is_up && !pod.terminating && !pod.is_lost);
-        self.claims.get(&ordinal)?.folder.as_ref().filter(|_| is_up)
+        let folder = self.claims.get(&ordinal)?.folder.as_ref();
+        folder.filter(|folder| is_up && folder.download.is_none())
+    }
+
+    pub(super) fn is_downloading(&self) -> bool {
+        let mut folders = self.claims.values().flat_map(|claim| &claim.folder);
+        folders.any(|folder| folder.download.is_some())
     }
 
     pub(super) fn is_stranded(&self, ordinal: u32) -> bool {
@@ -309,14 +334,11 @@ impl Sim {
                     true => u64::from(ordinal + 1) * 10_000 + u64::from(self.uids),
                     false => self.ids[&ordinal],
                 };
-                claim.folder = Some(Folder {
-                    node_id,
-                    incarnation,
-                    has_log: false,
-                    knows: vec![],
-                });
+                claim.folder = Some(Folder::empty(node_id, incarnation));
             } else if pod.is_up && !has_run {
                 self.start(ordinal, incarnation);
+            } else if pod.is_up {
+                self.download(ordinal, incarnation);
             }
         }
         // Scaled in: the pod is deleted, and its claim with it if requested.
@@ -334,6 +356,9 @@ impl Sim {
         let Some(folder) = claim.folder.as_mut() else {
             return;
         };
+        if self.restorers.get(&ordinal) == Some(&folder.incarnation) && !folder.has_log {
+            folder.download.get_or_insert(3);
+        }
         if self.survivors.get(&ordinal) != Some(&folder.incarnation) {
             return;
         }
@@ -345,6 +370,25 @@ impl Sim {
             ..member.clone()
         }];
         folder.knows.clone_from(&self.members);
+    }
+
+    /// Continues a download. At its end the broker is the only member of a new group.
+    fn download(&mut self, ordinal: u32, incarnation: String) {
+        let claim = self.claims.get_mut(&ordinal).unwrap();
+        let Some(folder) = claim.folder.as_mut().filter(|one| one.download.is_some()) else {
+            return;
+        };
+        folder.download = folder.download.and_then(|turns| turns.checked_sub(1));
+        if folder.download.is_none() {
+            assert!(self.members.is_empty(), "the group exists twice");
+            folder.incarnation.clone_from(&incarnation);
+            self.members = vec![Member {
+                id: folder.node_id,
+                address: address(ordinal),
+                incarnation,
+                votes: true,
+            }];
+        }
     }
 
     /// Slaves join their master by themselves, replacing the former member of their pod.
@@ -513,7 +557,11 @@ impl Sim {
     pub(super) fn pass(&mut self, ends_early: u8) {
         let cluster = self.cluster();
         let group = cluster.groups[0].clone();
-        let world = self.world(&group);
+        let mut world = self.world(&group);
+        let of_group = world.groups.get_mut(&group.group).unwrap();
+        if to_ask(&cluster, &group, of_group, &self.status).is_some() {
+            of_group.archive.clone_from(&self.bucket);
+        }
         let (status, failures) = (self.status.clone(), self.failures.clone());
         let invalid = self.invalid.clone();
         let input = Input {
@@ -618,6 +666,10 @@ impl Sim {
             Some(incarnation) => self.survivors.insert(ordinal, incarnation.to_owned()),
             None => self.survivors.remove(&ordinal),
         };
+        match value("restoreInto=") {
+            Some(incarnation) => self.restorers.insert(ordinal, incarnation.to_owned()),
+            None => self.restorers.remove(&ordinal),
+        };
     }
 
     /// Checks a step and carries it out. Returns false if it is refused.
@@ -659,6 +711,7 @@ impl Sim {
                 pod.unwrap().promote = None;
             }
             Step::Recover { pod, uid, .. } => self.recover(group, &pod, &uid),
+            Step::Restore { pod, uid, .. } => self.restore(group, &pod, &uid),
             Step::Withdraw { .. } => {
                 self.steps.push("withdraw".to_owned());
                 assert!(self.pods.is_empty(), "clients are led to a broker");
@@ -702,7 +755,7 @@ impl Sim {
 
     fn form(&mut self, members: Vec<BootstrapMember>) {
         self.steps.push("form".to_owned());
-        assert!(self.members.is_empty());
+        assert!(self.members.is_empty() && !self.is_downloading());
         let members = members.into_iter().map(|member| Member {
             id: u64::try_from(member.node_id).unwrap(),
             address: member.address,
@@ -735,6 +788,15 @@ impl Sim {
         let folder = self.claims[&ordinal].folder.as_ref().unwrap();
         assert_eq!(self.survivors.get(&ordinal), Some(&folder.incarnation));
         self.end_pod(group, "recover", pod, uid, false);
+    }
+
+    /// The broker restores the archive when its pod is recreated.
+    fn restore(&mut self, group: &GroupId, pod: &str, uid: &str) {
+        assert!(self.members.is_empty(), "the group has data");
+        let ordinal = group.ordinal(pod).unwrap();
+        let folder = self.claims[&ordinal].folder.as_ref().unwrap();
+        assert_eq!(self.restorers.get(&ordinal), Some(&folder.incarnation));
+        self.end_pod(group, "restore", pod, uid, false);
     }
 
     /// The operator gives up a member by itself.

@@ -43,6 +43,7 @@ pub(super) fn fresh(node_id: u64) -> NodeView {
         config_problem: String::new(),
         security: None,
         drain: None,
+        archive: None,
     }
 }
 
@@ -145,6 +146,7 @@ pub(super) fn world(views: &[NodeView]) -> World {
         old_configs: Vec::new(),
         evictions: Some(1),
         slices: vec![],
+        archive: None,
         zones: BTreeMap::new(),
         leader_ip: "10.96.0.7".parse().ok(),
         view: Arc::new(GroupView {

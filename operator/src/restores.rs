@@ -1,0 +1,117 @@
+//! Finds out what the archive has for groups that wait for `spec.restoreFrom`. The operator cannot read buckets, so it
+//! asks a broker.
+//!
+//! A bucket that is down makes a call last for many seconds. So calls run beside the passes, which use the last answer.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use crate::brokers::archive::plan_restore;
+use crate::brokers::{BrokerError, Keyring, Target};
+use crate::crd::RaftClusterStatus;
+use crate::endpoints::BrokerState;
+use crate::names::GroupId;
+use crate::observe::{ArchiveLookup, World};
+use crate::plan::restore::to_ask;
+use crate::validate::ValidCluster;
+
+/// How long a pass waits for the calls that it has started.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Shortest time between an answer and the next call. An answer may change the status, which causes another pass.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// The calls to one pod.
+#[derive(Debug, Default)]
+struct Asked {
+    /// At most one call, which ends when this is dropped.
+    call: JoinSet<ArchiveLookup>,
+    last: Option<(ArchiveLookup, Instant)>,
+}
+
+/// The calls of one cluster, by the uid of the pod: the configuration of a pod never changes.
+type Calls = HashMap<String, Asked>;
+
+/// Asks brokers about archives.
+#[derive(Debug, Default)]
+pub struct Restores(Mutex<HashMap<(String, String), Calls>>);
+
+impl Restores {
+    /// Adds to the world of a cluster what is known about the archives of its pending groups.
+    pub async fn note(
+        &self,
+        keyring: &Keyring,
+        cluster: &ValidCluster,
+        status: &RaftClusterStatus,
+        world: &mut World,
+    ) {
+        let key = (cluster.namespace.clone(), cluster.name.clone());
+        let mut known = self.lock().remove(&key).unwrap_or_default();
+        let mut pending: Vec<(&GroupId, String, Asked)> = Vec::new();
+        for group in &cluster.groups {
+            let Some(world) = world.groups.get(&group.group) else {
+                continue;
+            };
+            let Some((pod, ip)) = to_ask(cluster, group, world, status) else {
+                continue;
+            };
+            let mut asked = known.remove(&pod.uid).unwrap_or_default();
+            let broker = world.view.brokers.get(&pod.name);
+            let runs = broker.is_some_and(|broker| matches!(broker.state, BrokerState::Live(_)));
+            let is_old = asked
+                .last
+                .as_ref()
+                .is_none_or(|(_, at)| at.elapsed() > PAUSE);
+            if runs && is_old && asked.call.is_empty() {
+                asked.call.spawn(look_up(keyring.target(group, ip)));
+            }
+            pending.push((group, pod.uid.clone(), asked));
+        }
+        let (deadline, mut calls) = (Instant::now() + PATIENCE, Calls::new());
+        for (group, uid, mut asked) in pending {
+            if let Ok(Some(Ok(answer))) = timeout_at(deadline, asked.call.join_next()).await {
+                asked.last = Some((answer, Instant::now()));
+            }
+            if let Some(world) = world.groups.get_mut(&group.group) {
+                world.archive = asked.last.as_ref().map(|(answer, _)| answer.clone());
+            }
+            calls.insert(uid, asked);
+        }
+        if !calls.is_empty() {
+            self.lock().insert(key, calls);
+        }
+    }
+
+    /// Drops the answers for a deleted cluster.
+    pub fn forget(&self, key: &(String, String)) {
+        self.lock().remove(key);
+    }
+
+    /// Drops all answers, which may be old by now.
+    pub fn clear(&self) {
+        self.lock().clear();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<(String, String), Calls>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn look_up(broker: Target) -> ArchiveLookup {
+    match plan_restore(broker).await {
+        Ok(Some(found)) => ArchiveLookup::Found(found),
+        Ok(None) => ArchiveLookup::Nothing,
+        Err(BrokerError::Refused { message, .. }) => ArchiveLookup::Refused(message),
+        Err(BrokerError::TooOld { .. }) => ArchiveLookup::Refused(
+            "the brokers' release has no archive, so set spec.image.name to a newer one".to_owned(),
+        ),
+        Err(BrokerError::Unreachable { message, .. } | BrokerError::Otherwise { message, .. }) => {
+            ArchiveLookup::Unreachable(message)
+        }
+        Err(error @ BrokerError::NoLeader) => ArchiveLookup::Unreachable(error.to_string()),
+    }
+}
