@@ -374,6 +374,7 @@ tests:
       - {series: 'raftmq_operator_declared{instance="1", kind="RaftTopic", ready="false"}', values: '2x40'}
       - {series: 'raftmq_operator_declared{instance="1", kind="RaftTopic", ready="true"}', values: '9x40'}
       - {series: 'raftmq_operator_declared{instance="1", kind="RaftGroup", ready="false"}', values: '0x10 1x5 0x25'}
+      - {series: 'raftmq_operator_declared{instance="1", kind="RaftBackup", ready="false"}', values: '1x40'}
     alert_rule_test:
       - {eval_time: 14m, alertname: RaftmqTopicNotReady, exp_alerts: []}
       - eval_time: 30m
@@ -384,3 +385,76 @@ tests:
               summary: 2 resources of kind RaftTopic are not ready
               description: Condition Ready of each says why.
               runbook: broker/docs/monitoring.md#raftmqtopicnotready
+
+  - name: an archive that is behind, also under its next leader; one that was for a moment; one with a gap
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_archive_lag_seconds{raftmq_cluster="c", broker="a", instance="1"}', values: '0+60x4 0x10'}
+      - {series: 'raftmq_archive_lag_seconds{raftmq_cluster="c", broker="a", instance="2"}', values: '0x4 300+60x10'}
+      - {series: 'raftmq_archive_lag_seconds{raftmq_cluster="c", broker="b", instance="3"}', values: '5x6 90x3 5x5'}
+      - {series: 'raftmq_archive_gaps{raftmq_cluster="c", broker="a", instance="2"}', values: '0x15'}
+      - {series: 'raftmq_archive_gaps{raftmq_cluster="c", broker="b", instance="3"}', values: '0x6 1x2 0 1x4'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: RaftmqArchiveLagging, exp_alerts: []}
+      - eval_time: 10m
+        alertname: RaftmqArchiveLagging
+        exp_alerts:
+          - exp_labels: {severity: warning, raftmq_cluster: c, broker: a}
+            exp_annotations:
+              summary: the archive of a of c is behind
+              description: A restore would lack the last 10m 0s.
+              runbook: broker/docs/monitoring.md#raftmqarchivelagging
+      - {eval_time: 6m, alertname: RaftmqArchiveGap, exp_alerts: []}
+      - eval_time: 10m
+        alertname: RaftmqArchiveGap
+        exp_alerts:
+          - exp_labels: {severity: warning, raftmq_cluster: c, broker: b}
+            exp_annotations:
+              summary: the archive of b of c has a gap
+              description: A part of the log was deleted before it was uploaded, and cannot be restored.
+              runbook: broker/docs/monitoring.md#raftmqarchivegap
+
+  - name: deletions from an archive that keep failing; one that failed once; uploads that fail
+    interval: 2m
+    input_series:
+      - {series: 'raftmq_archive_failures_total{operation="delete", raftmq_cluster="c", broker="a", instance="1"}', values: '0+1x90'}
+      - {series: 'raftmq_archive_failures_total{operation="delete", raftmq_cluster="c", broker="b", instance="2"}', values: '0x5 1x85'}
+      - {series: 'raftmq_archive_failures_total{operation="upload", raftmq_cluster="c", broker="b", instance="2"}', values: '0+1x90'}
+    alert_rule_test:
+      - {eval_time: 110m, alertname: RaftmqArchiveDeletionsFailing, exp_alerts: []}
+      - eval_time: 150m
+        alertname: RaftmqArchiveDeletionsFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, raftmq_cluster: c, broker: a}
+            exp_annotations:
+              summary: a of c cannot delete from its archive
+              description: The bucket grows, and keeps messages for longer than it should.
+              runbook: broker/docs/monitoring.md#raftmqarchivedeletionsfailing
+
+  - name: a cluster that never begins to archive, one that does, one that hibernates; an overdue backup
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", condition="Archiving", status="False", reason="ArchiveStarting"}', values: '1x9 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", condition="Archiving", status="False", reason="ArchiveFailing"}', values: '_x10 1x30'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="new", condition="Archiving", status="False", reason="ArchiveStarting"}', values: '1x9 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="asleep", condition="Archiving", status="Unknown", reason="NoLeader"}', values: '1x40'}
+      - {series: 'raftmq_operator_declared{instance="1", kind="RaftBackup", ready="false"}', values: '1x5 0x9 2x25'}
+      - {series: 'raftmq_operator_declared{instance="1", kind="RaftTopic", ready="false"}', values: '7x40'}
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: RaftmqClusterNotArchived
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: n, cluster: c}
+            exp_annotations:
+              summary: RaftCluster c has spec.backup, but does not upload its log
+              description: Condition Archiving says why.
+              runbook: broker/docs/monitoring.md#raftmqclusternotarchived
+      - {eval_time: 25m, alertname: RaftmqBackupOverdue, exp_alerts: []}
+      - eval_time: 35m
+        alertname: RaftmqBackupOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: 2 RaftBackups cannot make a backup that is due
+              description: Condition Ready of each says why.
+              runbook: broker/docs/monitoring.md#raftmqbackupoverdue

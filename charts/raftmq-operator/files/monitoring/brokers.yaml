@@ -161,6 +161,32 @@ groups:
           summary: "{{ $labels.broker }} of {{ $labels.raftmq_cluster }} refuses requests with {{ $labels.result }}"
           description: '{{ printf "%.1f" $value }} requests a second.'
           runbook: broker/docs/monitoring.md#raftmqrequestsrefused
+      # Only the leader reports the archive, hence the maximum.
+      - alert: RaftmqArchiveLagging
+        expr: max by (namespace, raftmq_cluster, broker) (raftmq_archive_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the archive of {{ $labels.broker }} of {{ $labels.raftmq_cluster }} is behind"
+          description: A restore would lack the last {{ humanizeDuration $value }}.
+          runbook: broker/docs/monitoring.md#raftmqarchivelagging
+      - alert: RaftmqArchiveGap
+        expr: max by (namespace, raftmq_cluster, broker) (max_over_time(raftmq_archive_gaps[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "the archive of {{ $labels.broker }} of {{ $labels.raftmq_cluster }} has a gap"
+          description: A part of the log was deleted before it was uploaded, and cannot be restored.
+          runbook: broker/docs/monitoring.md#raftmqarchivegap
+      - alert: RaftmqArchiveDeletionsFailing
+        expr: >-
+          sum by (namespace, raftmq_cluster, broker) (
+          increase(raftmq_archive_failures_total{operation="delete"}[1h])) > 0
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.broker }} of {{ $labels.raftmq_cluster }} cannot delete from its archive"
+          description: The bucket grows, and keeps messages for longer than it should.
+          runbook: broker/docs/monitoring.md#raftmqarchivedeletionsfailing
 
   - name: raftmq-groups
     rules:

@@ -47,10 +47,30 @@ groups:
           description: Condition Ready says why.
           runbook: broker/docs/monitoring.md#raftmqclusternotready
       - alert: RaftmqTopicNotReady
-        expr: max by (kind) (raftmq_operator_declared{ready="false"}) > 0
+        expr: max by (kind) (raftmq_operator_declared{kind!="RaftBackup", ready="false"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} resources of kind {{ $labels.kind }} are not ready"
           description: Condition Ready of each says why.
           runbook: broker/docs/monitoring.md#raftmqtopicnotready
+      # Brokers without an archive report no lag, and neither do idle ones.
+      - alert: RaftmqClusterNotArchived
+        expr: >-
+          max by (namespace, cluster) (
+          raftmq_operator_cluster_condition{condition="Archiving", reason=~"ArchiveStarting|ArchiveFailing"}) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "RaftCluster {{ $labels.cluster }} has spec.backup, but does not upload its log"
+          description: Condition Archiving says why.
+          runbook: broker/docs/monitoring.md#raftmqclusternotarchived
+      # A RaftBackup is not ready from the moment at which a backup is due and cannot be made.
+      - alert: RaftmqBackupOverdue
+        expr: max(raftmq_operator_declared{kind="RaftBackup", ready="false"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} RaftBackups cannot make a backup that is due"
+          description: Condition Ready of each says why.
+          runbook: broker/docs/monitoring.md#raftmqbackupoverdue
