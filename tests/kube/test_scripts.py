@@ -35,6 +35,7 @@ BED = [
     "failover.py --rounds 5",
     "identity.py",
     "copies.py",
+    "backup.py",
     "operator_down.py",
     "crossing.py",
     "faults.py",
