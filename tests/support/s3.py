@@ -177,6 +177,8 @@ def seaweedfs(folder: pathlib.Path, host: str = "127.0.0.1") -> Iterator[Server]
         "actions": ["Admin", "Read", "Write", "List"],
     }
     (folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    # In its first seconds the master adds no second volume. One has room for most tests, and is not preallocated.
+    (folder / "master.toml").write_text("[master.volume_growth]\ncopy_1 = 1\n")
     services = ("master", "volume", "filer", "s3")
     names = [f"{service}.port{kind}" for service in services for kind in ("", ".grpc")]
     ports = dict(zip(names, configured.free_ports(len(names)), strict=True))
@@ -185,9 +187,10 @@ def seaweedfs(folder: pathlib.Path, host: str = "127.0.0.1") -> Iterator[Server]
         "dir": folder,
         "ip": "127.0.0.1",
         "ip.bind": "127.0.0.1",
+        "master.peers": "none",
         "master.telemetry": "false",
-        "master.volumeSizeLimitMB": 256,
-        "volume.max": 200,
+        "master.volumeSizeLimitMB": 4096,
+        "volume.max": 16,
         "volume.minFreeSpace": 0,
         "volume.preStopSeconds": 0,
         # Relative, because the path of a socket has at most 108 bytes.
@@ -199,15 +202,10 @@ def seaweedfs(folder: pathlib.Path, host: str = "127.0.0.1") -> Iterator[Server]
         "s3.port.iceberg": 0,
     }
     command = [program("weed"), "server", *(f"-{name}={value}" for name, value in options.items())]
-    try:
-        with running(command, folder, join(host, ports["s3.port"])) as server:
-            server.await_success("SeaweedFS to create the bucket", lambda: server.call("PUT", ""))
-            server.await_writable()
-            yield server
-    finally:
-        # No option moves these.
-        for service in services:
-            pathlib.Path(f"/tmp/seaweedfs-{service}-grpc-{ports[f'{service}.port.grpc']}.sock").unlink(missing_ok=True)
+    with running(command, folder, join(host, ports["s3.port"])) as server:
+        server.await_success("SeaweedFS to create the bucket", lambda: server.call("PUT", ""))
+        server.await_writable()
+        yield server
 
 
 @contextlib.contextmanager
