@@ -32,6 +32,8 @@ E2E = [
     "greedy.py bursts large_senders refusals repeated_commits",
     "command_line.py",
     "monitoring.py",
+    "archive_load.py seaweedfs --points 4 --rounds 1 --seconds 0",
+    "archive_load.py garage --points 4 --rounds 1 --seconds 0",
     "drain.py",
     "recover.py --kills 8",
     "purge.py",
@@ -83,6 +85,8 @@ RELEASE = [
     "first_hour.py",
     "documents.py",
     "backup.py",
+    "archive_load.py seaweedfs",
+    "archive_load.py garage",
     "recover.py",
     "console_clicks.py",
 ]
@@ -91,6 +95,9 @@ RELEASE = [
 BENCH = [
     "bench.py",
     "security_cost.py",
+    "archive_cost.py cost",
+    "archive_cost.py lag",
+    "archive_cost.py restore",
     "compare_grpc.py",
     "greedy.py",
     "stalls.py",
