@@ -69,6 +69,8 @@ use crate::{
 
 /// Timeout for committing gathered consumer offsets; without a quorum this would never finish.
 const COMMITS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for the last upload to the archive. A bucket that has just begun to hang must not hold up a restart.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for transferring the leadership before the process stops anyway.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for the new leader to commit the entries of the old one, and the interval at which that is
@@ -404,6 +406,7 @@ async fn hand_over(broker: &Broker, clock: &StopClock) {
         .await;
     let voters = consensus.status().borrow().voters.len();
     if broker.is_serving() && voters > 1 {
+        flush_archive(broker, clock).await;
         let transfer = broker.services.membership.resign();
         match clock
             .step("transfer the leadership", HAND_OVER_TIMEOUT, transfer)
@@ -428,6 +431,13 @@ async fn hand_over(broker: &Broker, clock: &StopClock) {
         .await;
 }
 
+async fn flush_archive(broker: &Broker, clock: &StopClock) {
+    let uploaded = broker.services.archive.flush();
+    clock
+        .step("upload the end of the log", ARCHIVE_TIMEOUT, uploaded)
+        .await;
+}
+
 /// Stops the remaining parts, from the ports down to the disk.
 async fn close(
     broker: &Broker,
@@ -439,6 +449,7 @@ async fn close(
     clock
         .step("save the held offsets", COMMITS_TIMEOUT, saved)
         .await;
+    flush_archive(broker, clock).await;
     let consensus = broker.consensus();
     broker.proposer().close();
     close_ports.send_replace(true);

@@ -116,6 +116,13 @@ impl ArchiveService {
         join(archiver.run(), show).await;
     }
 
+    /// Uploads the end of the log at once, if the bucket works. For a broker that stops.
+    pub async fn flush(&self) {
+        if let Ok(Some(archiver)) = &self.archiver {
+            archiver.flush().await;
+        }
+    }
+
     /// Returns the address from which retention should keep the log for the archive; `None` without one.
     pub(crate) fn needed_from(&self) -> Option<u64> {
         self.archiver

@@ -4,6 +4,7 @@
 mod attach;
 mod backups;
 mod expire;
+mod flush;
 mod stream;
 mod upkeep;
 
