@@ -129,7 +129,10 @@ impl Client {
                 Ok(Arc::clone(store))
             }
             _ => {
-                let store = build(&self.url, &credentials).map_err(failed)?;
+                // A machine without certificates can still reach a bucket without TLS, or with a private authority.
+                let store = build(&self.url, &credentials, true)
+                    .or_else(|error| build(&self.url, &credentials, false).map_err(|_| error));
+                let store = store.map_err(failed)?;
                 *known = Some((credentials, Arc::clone(&store)));
                 Ok(store)
             }
@@ -159,7 +162,11 @@ fn check_options(url: &Url) -> Result<(), String> {
 }
 
 /// Options of the URL override the credentials, and those override the environment.
-fn build(url: &Url, credentials: &Options) -> object_store::Result<Arc<dyn ObjectStore>> {
+fn build(
+    url: &Url,
+    credentials: &Options,
+    trusts_system: bool,
+) -> object_store::Result<Arc<dyn ObjectStore>> {
     let of_url = url
         .query_pairs()
         .map(|(name, value)| (name.to_ascii_lowercase(), value.into_owned()));
@@ -169,6 +176,7 @@ fn build(url: &Url, credentials: &Options) -> object_store::Result<Arc<dyn Objec
     // The endpoint is the administrator's choice, and the calls have timeouts that grow with their size.
     let mut client = ClientOptions::new()
         .with_allow_http(true)
+        .with_no_system_certificates(!trusts_system)
         .with_timeout_disabled();
     if let Some(bundle) = credentials.get(AUTHORITIES) {
         for certificate in Certificate::from_pem_bundle(bundle.as_bytes())? {

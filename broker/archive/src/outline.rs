@@ -89,6 +89,10 @@ impl Outline {
                 time_ms: last.until_ms(),
             };
         }
+        // Like a mark, a backup says that the group had no more at its time.
+        for backup in self.backups.iter().filter(|backup| backup.at == head.at) {
+            head.time_ms = head.time_ms.max(backup.time_ms);
+        }
         let is_continued =
             |end: &Boundary| slices.binary_search_by(|next| next.start.cmp(end)).is_ok();
         let ends = slices.iter().map(|slice| slice.end);

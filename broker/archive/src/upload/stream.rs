@@ -24,6 +24,8 @@ const ROUND_SLICES: usize = 32;
 /// Pause between two looks at a log that grows: short enough that full slices are still in memory.
 const BUSY_POLL: Duration = Duration::from_millis(100);
 const IDLE_POLL: Duration = Duration::from_secs(1);
+/// Entries in which the time of the beginning of a log is looked for: Raft's own have none.
+const FIRST_ENTRIES: u64 = 16;
 /// Marks that are kept. A listing of a folder that misses the newest one then has the one before.
 const MARKS_KEPT: usize = 2;
 
@@ -175,6 +177,14 @@ impl Archiver {
                 );
                 drop(restored);
                 object.extend_from_slice(&checkpoint.encode());
+            } else {
+                // Nothing was ever purged, so every moment since the first entry has all its messages.
+                let first = log.read(0, applied.min(FIRST_ENTRIES), u64::MAX)?;
+                base.time_ms = first
+                    .iter()
+                    .filter_map(time_of)
+                    .find(|ms| *ms > 0)
+                    .unwrap_or(time_ms);
             }
             let name = meta_object(&timeline, &Meta::Base(base));
             let content = keys.seal(object, &name);
