@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""backup.py: follows broker/docs/backup.md word for word, with the three brokers of broker/docs/running.md.
+"""backup.py: follows broker/docs/folder-copies.md word for word, with the brokers of broker/docs/running.md.
 
 While messages are sent, a follower is stopped and copied. Messages are read from the copy and sent again. Then all
 disks are lost, and the group is restored from the copy: with every message, topic and consumer offset it had when the
@@ -14,7 +14,7 @@ import pages
 import recover
 import remoting
 
-PAGE = "broker/docs/backup.md"
+PAGE = "broker/docs/folder-copies.md"
 TOPIC, GROUP = "Orders", "billing"
 QUEUES = 4
 # Number of messages sent before the copy is made, and after it.
@@ -138,10 +138,10 @@ def lose_all(brokers):
         brokers.data(name).rename(recover.old_data(brokers, name))
 
 
-def restore_all(checks, brokers, commands, acks):
+def restore_all(checks, brokers, commands, acks, success="done:"):
     """Restores the group from the copy and checks that it tolerates the loss of a broker again."""
     outputs = brokers.follow(commands)
-    checks.check(any("done:" in output for output in outputs), "the copy carries on alone", outputs)
+    checks.check(any(success in output for output in outputs), "the copy carries on alone", outputs)
     brokers.await_ready(*brokers.names())
     leader = e2e.await_that("a leader", e2e.LEADER_TIMEOUT, lambda: brokers.leader(brokers.names()))
     found = set(e2e.consume_all(brokers, TOPIC, QUEUES, brokers.address_of(leader)))
