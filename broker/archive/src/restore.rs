@@ -176,6 +176,11 @@ impl Folder {
         let vacancy =
             blocking(move || Ok(Vacancy::claim(disk, place, identity, keeps_id)?)).await?;
         let begun = vacancy.note().cloned();
+        if begun.as_ref().is_some_and(|note| note.is_import) {
+            let text =
+                "this data folder has an unfinished import; finish that, or empty the folder";
+            return Err(ArchiveError::Refused(text.to_owned()));
+        }
         let mut folder = Self {
             target,
             note: begun.clone().unwrap_or_default(),

@@ -11,15 +11,17 @@
 
 use std::sync::Arc;
 
-use raftmq_state::{Output, State};
+use raftmq_state::{Output, PayloadBuilder, Reply, State};
 use raftmq_store::{
     Boundary, CommitLog, Disk, DiskLock, EntryKind, FlushPolicy, Identity, LogConfig, LogId,
-    NewEntry, Restoring, StoreError, StoredEntry, checkpoint::Checkpoint, has_data,
+    LogPosition, NewEntry, Restoring, StoreError, StoredEntry, checkpoint::Checkpoint, has_data,
     index::QueueIndex, lock_folder, write_formation,
 };
 
 use crate::{
-    checkpoint::{Checkpoints, Job, MembershipRecord, Restored, mark_as_roll, restore},
+    checkpoint::{
+        Checkpoints, Job, MembershipRecord, Restored, checkpoint_at, mark_as_roll, restore,
+    },
     layout::{checkpoint_folder, index_folder},
     machine::Machine,
     raft::recovered_formation,
@@ -31,6 +33,13 @@ use crate::{
 const CHECKPOINT_BYTES: u64 = 128 << 20;
 /// Entries that are applied again at a time, and the newest ones that stay in memory. Unit: bytes.
 const STEP_BYTES: u64 = 1 << 20;
+
+/// The entry after which an imported log begins.
+const FIRST_ID: LogId = LogId {
+    term: 1,
+    node: 0,
+    index: 0,
+};
 
 /// A data folder that is empty or has an unfinished restore, with its lock.
 #[derive(Debug)]
@@ -119,6 +128,7 @@ impl Vacancy {
             checkpoints,
             membership: MembershipRecord::default(),
             applied: None,
+            applied_end: 0,
             checkpoint_physical: 0,
             output: Output::default(),
         };
@@ -135,7 +145,7 @@ fn check_vacant(disk: &dyn Disk, place: &Place) -> Result<Option<Restoring>, Sto
     let folders = (&*place.log.dir, &*checkpoint_folder(&place.root));
     if note.is_none() && has_data(disk, &place.root, folders)? {
         return Err(StoreError::Identity(format!(
-            "the data folder {} has data, which a restore never overwrites; move it away, or restore into another one",
+            "the data folder {} has data, which is never overwritten; move it away, or use another one",
             place.root.display()
         )));
     }
@@ -153,6 +163,8 @@ pub struct Restorer {
     checkpoints: Checkpoints,
     membership: MembershipRecord,
     applied: Option<LogId>,
+    /// Address after that entry.
+    applied_end: u64,
     /// Address up to which the newest checkpoint covers the log.
     checkpoint_physical: u64,
     output: Output,
@@ -197,7 +209,7 @@ impl Restorer {
         let newest_ms = restored.last_store_timestamp_ms;
         self.machine = Machine::new(restored.state, index, log, Arc::default(), newest_ms);
         self.membership = restored.membership;
-        self.applied = Some(position.id);
+        (self.applied, self.applied_end) = (Some(position.id), position.end_physical);
         self.checkpoint_physical = position.end_physical;
         Ok(())
     }
@@ -235,31 +247,95 @@ impl Restorer {
     /// # Errors
     /// When a later release has written one, or the disk fails.
     pub fn apply(&mut self, entries: &[StoredEntry]) -> Result<(), StoreError> {
-        for entry in entries {
-            let (id, physical) = (entry.id, entry.physical_offset);
-            let roll = self.log().is_segment_base(physical);
-            let is_due = physical - self.checkpoint_physical >= CHECKPOINT_BYTES;
-            if is_due || roll && self.checkpoints.is_worth_checkpoint(physical) {
-                self.checkpoint(physical, roll)?;
-            }
-            if entry.kind == EntryKind::Membership {
-                self.membership = MembershipRecord {
-                    id: Some((id.term, id.index)),
-                    json: entry.payload.to_vec().into(),
-                };
-            }
-            let applied = match entry.kind {
-                EntryKind::Blank | EntryKind::Membership => self.machine.skip(id.index),
-                EntryKind::Normal => {
-                    let (at, output) = (entry.payload_physical(), &mut self.output);
-                    let replies = self.machine.apply(id.index, at, &entry.payload, output);
-                    replies.map(drop)
-                }
-            };
-            applied.map_err(|error| StoreError::decode("the log", error.to_string()))?;
-            self.applied = Some(id);
+        entries
+            .iter()
+            .try_for_each(|entry| self.apply_one(entry).map(drop))
+    }
+
+    fn apply_one(&mut self, entry: &StoredEntry) -> Result<Vec<Reply>, StoreError> {
+        let (id, physical) = (entry.id, entry.physical_offset);
+        let roll = self.log().is_segment_base(physical);
+        let is_due = physical - self.checkpoint_physical >= CHECKPOINT_BYTES;
+        if is_due || roll && self.checkpoints.is_worth_checkpoint(physical) {
+            self.checkpoint(physical, roll)?;
         }
-        Ok(())
+        if entry.kind == EntryKind::Membership {
+            self.membership = MembershipRecord {
+                id: Some((id.term, id.index)),
+                json: entry.payload.to_vec().into(),
+            };
+        }
+        let replies = match entry.kind {
+            EntryKind::Blank | EntryKind::Membership => {
+                self.machine.skip(id.index).map(|()| Vec::new())
+            }
+            EntryKind::Normal => {
+                let (at, output) = (entry.payload_physical(), &mut self.output);
+                self.machine.apply(id.index, at, &entry.payload, output)
+            }
+        };
+        let replies = replies.map_err(|error| StoreError::decode("the log", error.to_string()))?;
+        (self.applied, self.applied_end) = (Some(id), entry.end_physical());
+        Ok(replies)
+    }
+
+    /// Makes the empty log begin at an address, with a state that one entry has made.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn begin_with(&mut self, state: &State, physical: u64) -> Result<(), StoreError> {
+        let position = LogPosition {
+            id: FIRST_ID,
+            end_physical: physical,
+            crc: 0,
+            term_starts: vec![FIRST_ID],
+        };
+        self.begin_at(checkpoint_at(
+            &position,
+            (state.encode(), &MembershipRecord::default(), 0),
+        ))
+    }
+
+    /// Appends and applies a new entry after [`Self::begin_with`], without writing it yet. Returns the replies to its
+    /// commands.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn submit(&mut self, payload: PayloadBuilder) -> Result<Vec<Reply>, StoreError> {
+        let last = self.applied.ok_or(StoreError::Closed)?;
+        let entry = StoredEntry {
+            id: LogId {
+                index: last.index + 1,
+                ..FIRST_ID
+            },
+            kind: EntryKind::Normal,
+            count: payload.count(),
+            payload: payload.finish(),
+            physical_offset: self.applied_end,
+        };
+        self.append(std::slice::from_ref(&entry))?;
+        self.apply_one(&entry)
+    }
+
+    /// Returns the state and the consume queue after the entries that were applied.
+    #[must_use]
+    pub fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
+    /// Returns the note in the folder.
+    #[must_use]
+    pub fn note(&self) -> &Restoring {
+        &self.note
+    }
+
+    /// Records where the imported log ends; durable on return.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn note_imported(&mut self, end: u64) -> Result<(), StoreError> {
+        self.note.imported_end = Some(end);
+        self.note.save(&*self.disk, &self.root)
     }
 
     /// Writes a checkpoint of what is applied, which ends at `physical`.

@@ -22,7 +22,8 @@ pub(super) async fn is_wanted(
     let (root, log) = (config.store_root.clone(), config.store_commitlog.clone());
     let (named, disk) = (config.restore.into.clone(), Arc::clone(disk));
     let read = blocking(move || {
-        let is_begun = Restoring::read(&*disk, &root)?.is_some_and(|note| !note.is_standby);
+        let is_begun =
+            Restoring::read(&*disk, &root)?.is_some_and(|note| !note.is_standby && !note.is_import);
         if is_begun && named.is_some() {
             return Ok(true);
         }

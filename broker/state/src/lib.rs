@@ -195,6 +195,25 @@ impl State {
         self.key_values.drain
     }
 
+    /// Makes an empty queue begin at an offset, as if the messages before it had expired. Only for the checkpoint at
+    /// which an imported log begins: no replica has that state yet.
+    ///
+    /// # Errors
+    /// When there is no such queue, it has had messages, or the offset is beyond the limit.
+    pub fn begin_queue_at(
+        &mut self,
+        topic: &str,
+        queue_id: u32,
+        offset: u64,
+    ) -> Result<(), Reject> {
+        let queue = self.topics.queue_mut(topic, queue_id)?;
+        if queue.next_offset > 0 || offset > limits::QUEUE_OFFSET_MAX {
+            return Err(Reject::InvalidCommand);
+        }
+        queue.next_offset = offset;
+        Ok(())
+    }
+
     /// Checks all invariants. Takes time linear in the size of the state: for tests, simulation, and every checkpoint
     /// read.
     pub fn check(&self) -> Result<(), Violation> {

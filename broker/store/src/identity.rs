@@ -159,8 +159,8 @@ fn refuse_rocketmq(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
     // In our folders this is a subfolder, which `list` leaves out.
     if files.iter().any(|name| name == "checkpoint") {
         return Err(StoreError::Identity(format!(
-            "{} is the data folder of a RocketMQ broker, which RaftMQ cannot read; set storePathRootDir and \
-             storePathCommitLog to empty folders",
+            "{} is the data folder of a RocketMQ broker, which RaftMQ cannot run on; set storePathRootDir and \
+             storePathCommitLog to empty folders, and copy its data there with `raftmq import`",
             dir.display()
         )));
     }

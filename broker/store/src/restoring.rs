@@ -1,8 +1,8 @@
-//! Files of a data folder that is being restored from an archive.
+//! Files of a data folder that is being restored from an archive, or imported from RocketMQ.
 //!
 //! ```text
 //!   restore    JSON; exists from before the first entry until the new group is formed, and keeps the broker from starting
-//!   promote    empty; asks the process that keeps a standby up to date to finish the restore
+//!   promote    empty; asks the process that follows the archive, or RocketMQ's log, to finish
 //! ```
 
 use std::path::Path;
@@ -26,6 +26,12 @@ pub struct Restoring {
     pub timeline: String,
     /// Whether it follows the archive until it is promoted.
     pub is_standby: bool,
+    /// Whether the entries are made from RocketMQ's log.
+    #[serde(default)]
+    pub is_import: bool,
+    /// Where that log ended when the import began to write what was pending there. Unit: its physical offset.
+    #[serde(default)]
+    pub imported_end: Option<u64>,
     /// The moment up to which a standby has everything. Unit: ms since 1970; 0 until it has caught up once.
     pub reached_ms: u64,
     /// Incarnation and formation id of the new group, once the download is complete.
@@ -80,6 +86,9 @@ impl Restoring {
 pub fn check_restored(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
     let advice = match Restoring::read(disk, root)? {
         None => return Ok(()),
+        Some(note) if note.is_import => {
+            "has an unfinished import; repeat `raftmq import` to finish it"
+        }
         Some(note) if note.is_standby => "is a standby; promote it with `raftmq restore --promote`",
         Some(_) => "has an unfinished restore; repeat `raftmq restore` to finish it",
     };
