@@ -793,7 +793,7 @@ spec:
             nullable: true
             properties:
               conditions:
-                description: Ready, Available, Progressing, Degraded, ConfigApplied, Paused; with `tls` or `auth` also SecurityApplied, and with `backup` also Archiving.
+                description: Ready, Available, Progressing, Degraded, ConfigApplied, Paused; with `tls` or `auth` also SecurityApplied, with `backup` also Archiving, and with `restoreFrom` also Restored.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

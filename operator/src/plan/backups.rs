@@ -41,6 +41,7 @@ fn times(resource: &RaftBackup, now: Timestamp) -> Result<Times, Problem> {
         });
     };
     let invalid = |why: String| {
+        let why = why.trim_end_matches('.');
         let message = format!(
             "spec.schedule: {why}; it takes minute, hour, day, month and weekday, such as '30 2 * * *'"
         );

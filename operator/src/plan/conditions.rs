@@ -10,18 +10,19 @@
 //! | Paused | `spec.paused` |
 //! | SecurityApplied | `spec.tls` and `spec.auth` are in force, and nothing is being rotated; absent without them |
 //! | Archiving | the archive of every group keeps up; absent without `spec.backup`, and no part of Ready |
+//! | Restored | the groups were formed from the archive; absent without `spec.restoreFrom`, and no part of Ready |
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use crate::validate::{Invalid, ValidCluster};
 
-use super::archive;
 use super::group::{Assessment, Finding};
 use super::hibernation::HIBERNATED;
 use super::objects::Taken;
 use super::roll::ROLLING;
 use super::security::Security;
+use super::{archive, restore};
 
 /// Longest message, well below the API server's limit of 32 KiB to stay readable. Unit: bytes.
 const MESSAGE_BYTES_MAX: usize = 2048;
@@ -201,6 +202,7 @@ pub(super) fn judge(cluster: &ValidCluster, found: &Found<'_>) -> Verdicts {
     verdicts.push(paused(cluster));
     verdicts.extend(security_applied(security));
     verdicts.extend(cluster.spec.backup.as_ref().map(|_| archiving(groups)));
+    verdicts.extend(cluster.spec.restore_from.as_ref().map(|_| restored(groups)));
     Verdicts(verdicts)
 }
 
@@ -249,7 +251,16 @@ fn archiving(groups: &[Assessment]) -> Verdict {
     })
 }
 
-/// Returns the old conditions, without those of security and of the archive once the cluster has none.
+fn restored(groups: &[Assessment]) -> Verdict {
+    let Finding { reason, message } = restore::outcome(groups.iter().map(|group| &group.status));
+    let truth = match reason {
+        restore::RESTORED => ConditionStatus::True,
+        _ => ConditionStatus::False,
+    };
+    verdict(restore::RESTORED, truth, reason, message)
+}
+
+/// Returns the old conditions, without those of security, the archive and the restore once the cluster has none.
 pub(super) fn still_judged(
     before: &[Condition],
     cluster: &ValidCluster,
@@ -258,6 +269,7 @@ pub(super) fn still_judged(
     let is_judged = |one: &&Condition| match one.type_.as_str() {
         SECURITY_APPLIED => security.status.is_some(),
         ARCHIVING => cluster.spec.backup.is_some(),
+        restore::RESTORED => cluster.spec.restore_from.is_some(),
         _ => true,
     };
     before.iter().filter(is_judged).cloned().collect()

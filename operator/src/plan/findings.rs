@@ -8,7 +8,7 @@ use crate::observe::GroupWorld;
 use super::group::Finding;
 use super::lifecycle::Formed;
 use super::seats::{Seat, membership, newest_leader, pod_with_trouble, role};
-use super::{recovery, slaves};
+use super::{recovery, restore, slaves};
 
 /// Reason while Kubernetes does not consider the pod of a healthy broker ready, which is normal for a moment after
 /// every start.
@@ -23,6 +23,12 @@ pub(super) fn unavailable(formed: Formed<'_>, status: &GroupStatus) -> Option<Fi
         ..
     } = formed;
     let Some(leader) = &status.leader else {
+        if restore::holds(status.restore.as_ref()) {
+            return Some(Finding {
+                reason: "NoLeader",
+                message: format!("group {} has no leader until it is restored", group.group),
+            });
+        }
         let lost = recovery::all_lost(formed, status.bootstrap.as_ref());
         let finding = lost.or_else(|| match formed.cluster.spec.mode {
             Mode::Raft => recovery::volumes_copied(group, seats)

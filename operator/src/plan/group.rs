@@ -85,7 +85,7 @@ pub(super) fn assess(
     let (mut seats, mut next_node_id) = seats(cluster, group, world, before);
     let recorded = before.bootstrap.as_ref();
     let restart = recovery::begins_anew(cluster, world, recorded, &seats);
-    let restore = restore::follow(cluster, world, &seats, before, restart);
+    let restore = restore::follow(cluster, group, world, &seats, before, restart);
     let mut bootstrap = bootstrap(cluster, &seats, recorded.filter(|_| restart.is_none()))
         .filter(|bootstrap| bootstrap.formed || !restore::holds(restore.as_ref()));
     mark_lost_disks(&mut seats, bootstrap.as_ref());

@@ -77,7 +77,7 @@ pub(super) fn desired(
             claim_size: set_of(world, group).and_then(|set| set.claim_size.clone()),
             external: listeners::of_pods(cluster, group, world, recorded, assessment.pods),
             survivor: recorded.and_then(survivor),
-            restorer: recorded.and_then(restorer),
+            restorer: recorded.and_then(|status| restorer(cluster, status)),
         };
         let config = build::config_map(cluster, &input);
         workloads.push(Desired::new(&config)?);
@@ -125,8 +125,10 @@ fn survivor(status: &GroupStatus) -> Option<(String, String)> {
     Some((recovery.pod.clone(), recovery.incarnation.clone()))
 }
 
-/// Returns the pod whose broker restores the group, and its empty data folder, while that is recorded.
-fn restorer(status: &GroupStatus) -> Option<(String, String)> {
+/// Returns the pod whose broker restores the group, and its empty data folder, while that is recorded. Without
+/// `spec.restoreFrom`, a new pod would restore the end of the archive of `spec.backup`, which nobody has asked for.
+fn restorer(cluster: &ValidCluster, status: &GroupStatus) -> Option<(String, String)> {
+    cluster.spec.restore_from.as_ref()?;
     let restore = status.restore.as_ref()?;
     restore.pod.clone().zip(restore.incarnation.clone())
 }

@@ -16,7 +16,7 @@
 use k8s_openapi::jiff::Timestamp;
 
 use crate::brokers::{Member, NodeView};
-use crate::crd::{Bootstrap, BootstrapMember, Mode, Recovery};
+use crate::crd::{Bootstrap, BootstrapMember, Mode, Recovery, RestoreFrom};
 use crate::names::{ANNOTATION_RECOVER, GroupId};
 use crate::observe::GroupWorld;
 use crate::validate::ValidCluster;
@@ -237,7 +237,16 @@ pub(super) fn all_lost(formed: Formed<'_>, recorded: Option<&Bootstrap>) -> Opti
         format!("`kubectl annotate --overwrite pod {pod} {ANNOTATION_RECOVER}={consent}`")
     };
     let restore = command(consent_to_restore(view));
+    let newest = |from: &RestoreFrom| RestoreFrom {
+        if_present: from.if_present,
+        ..RestoreFrom::default()
+    };
     let restore = match (&spec.restore_from, &spec.backup) {
+        // It may be left from a restore of long ago, or name the archive of the original of a clone.
+        (Some(from), Some(_)) if *from != newest(from) => format!(
+            "restore it as spec.restoreFrom says with {restore} (for the newest state of its own \
+             archive, first remove all fields of spec.restoreFrom), "
+        ),
         (Some(_), _) => format!("restore it as spec.restoreFrom says with {restore}, "),
         (None, Some(_)) => format!("set spec.restoreFrom to {{}} and restore it with {restore}, "),
         (None, None) => String::new(),

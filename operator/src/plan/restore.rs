@@ -31,7 +31,7 @@ use super::group::Finding;
 use super::lifecycle::{Formed, Next};
 use super::moving::TOO_SMALL;
 use super::recovery::Restart;
-use super::seats::{Seat, pod_with_trouble};
+use super::seats::{Seat, newest_leader, pod_with_trouble};
 
 /// Reason while the archive is read or downloaded.
 pub(super) const RESTORING: &str = "Restoring";
@@ -41,6 +41,15 @@ pub(super) const UNREACHABLE: &str = "ArchiveUnreachable";
 pub(super) const NOTHING: &str = "NothingToRestore";
 /// Reason when the archive cannot be restored as specified.
 pub(super) const REFUSED: &str = "RestoreRefused";
+/// Reason when a group had a log of its own, and so was left as it is.
+const HAS_DATA: &str = "HasData";
+/// Reason when a group was formed without data.
+const STARTED_EMPTY: &str = "StartedEmpty";
+/// Reason when every group was formed from the archive.
+pub(super) const RESTORED: &str = "Restored";
+
+/// Words with which a broker exits if its folder has a part of an archive, and it is not told to restore.
+const UNFINISHED: &str = "has an unfinished restore";
 
 /// Returns the record with which a group begins when it first appears in the status.
 pub(super) fn of_new_group(
@@ -84,6 +93,7 @@ pub(super) fn holds(restore: Option<&RestoreStatus>) -> bool {
 /// Returns the new record of a group. That of a formed group changes only with a `restart`.
 pub(super) fn follow(
     cluster: &ValidCluster,
+    group: &GroupId,
     world: &GroupWorld,
     seats: &[Seat],
     before: &GroupStatus,
@@ -106,8 +116,14 @@ pub(super) fn follow(
         .iter()
         .find(|seat| Some(&seat.pod) == recorded.pod.as_ref());
     let is_replaced = |view: &NodeView| Some(&view.incarnation) != recorded.incarnation.as_ref();
+    let is_unheard =
+        chosen.is_some_and(|seat| seat.view.is_none()) && newest_leader(seats).is_none();
+    let pod = chosen.and_then(|seat| world.pods.get(&seat.pod));
+    let is_redirected = pod.is_some_and(|pod| pod.origin.restore != restore_source(cluster, group));
     match recorded.phase {
         RestorePhase::Restoring if chosen.is_some_and(has_log) => Some(recorded),
+        // A slave joins by itself, and may be heard with the restored log before its master is.
+        RestorePhase::Restoring if is_unheard && seats.iter().any(has_log) => Some(recorded),
         // The volumes have a group already, which is taken over.
         _ if seats.iter().any(has_log) => None,
         RestorePhase::Restoring if chosen.and_then(empty).is_some_and(is_replaced) => is_asked
@@ -115,6 +131,12 @@ pub(super) fn follow(
                 added_later: recorded.added_later,
                 ..RestoreStatus::default()
             }),
+        // What was found for the former specification may not be what the broker restores.
+        RestorePhase::Restoring if is_redirected => Some(RestoreStatus {
+            timeline: None,
+            time: None,
+            ..recorded
+        }),
         RestorePhase::Pending if !is_asked => None,
         RestorePhase::Pending => decide(cluster, world, seats, &recorded).or(Some(recorded)),
         RestorePhase::Restoring | RestorePhase::Restored | RestorePhase::Skipped => Some(recorded),
@@ -169,6 +191,44 @@ pub(super) fn finish(restore: Option<RestoreStatus>, is_formed: bool) -> Option<
     })
 }
 
+/// Says what `spec.restoreFrom` has done. Nothing else would tell a person that it was not applied to a group.
+pub(super) fn outcome<'a>(groups: impl Iterator<Item = &'a GroupStatus>) -> Finding {
+    let (mut reasons, mut parts) = (Vec::new(), Vec::new());
+    for group in groups {
+        let (reason, what) = group.restore.as_ref().map_or_else(
+            || (HAS_DATA, "had data, and is not overwritten".to_owned()),
+            outcome_of,
+        );
+        reasons.push(reason);
+        parts.push(format!("group {} {what}", group.name));
+    }
+    let mut others = [RESTORING, HAS_DATA, STARTED_EMPTY].into_iter();
+    let reason = others.find(|reason| reasons.contains(reason));
+    let mut message = parts.join("; ");
+    if reason != Some(RESTORING) {
+        message += ". spec.restoreFrom applies only to new groups: for another state, restore into a \
+                    second RaftCluster, or delete this one and its claims first";
+    }
+    Finding {
+        reason: reason.unwrap_or(RESTORED),
+        message,
+    }
+}
+
+fn outcome_of(restore: &RestoreStatus) -> (&'static str, String) {
+    match (restore.phase, &restore.timeline) {
+        (RestorePhase::Pending | RestorePhase::Restoring, _) => {
+            (RESTORING, "is not restored yet".to_owned())
+        }
+        (RestorePhase::Restored, Some(id)) => {
+            (RESTORED, format!("was restored from timeline {id}"))
+        }
+        (RestorePhase::Restored, None) => (RESTORED, "was restored".to_owned()),
+        (RestorePhase::Skipped, _) if restore.added_later => (RESTORED, "is new".to_owned()),
+        (RestorePhase::Skipped, _) => (STARTED_EMPTY, "started empty".to_owned()),
+    }
+}
+
 /// Returns what is next for a group that is not formed. R1: a step needs `restore` to be in the status, as `before`.
 pub(super) fn next(
     formed: Formed<'_>,
@@ -207,6 +267,17 @@ fn update(formed: Formed<'_>, restore: &RestoreStatus) -> Option<Next> {
 /// Returns why a group is still pending; `None` while it waits for its brokers, as any new group does.
 fn wait(formed: Formed<'_>) -> Option<Finding> {
     let (group, first) = (&formed.group.group, formed.seats.first()?);
+    let pod = formed.world.pods.get(&first.pod);
+    let trouble = pod.and_then(|pod| pod.trouble.as_ref());
+    if trouble.is_some_and(|trouble| trouble.contains(UNFINISHED)) {
+        let message = format!(
+            "the volume of {} has a download that this RaftCluster did not begin. To begin again: {}",
+            first.pod,
+            start_over(formed.group, &first.pod)
+        );
+        let reason = REFUSED;
+        return Some(Finding { reason, message });
+    }
     if !formed.seats.iter().all(|seat| empty(seat).is_some()) {
         return None;
     }
@@ -243,15 +314,17 @@ fn wait(formed: Formed<'_>) -> Option<Finding> {
     Some(Finding { reason, message })
 }
 
+/// Returns the command that discards the download of a pod.
+fn start_over(group: &GroupId, pod: &str) -> String {
+    let (namespace, claim) = (&group.namespace, group.claim(pod));
+    format!("`kubectl -n {namespace} delete pvc/{claim} pod/{pod}`")
+}
+
 /// Recreates the pod, so that its broker reads that it restores. Repeated as long as the broker reports its empty
 /// folder; during the download it does not report at all.
 fn download(formed: Formed<'_>, restore: &RestoreStatus) -> Option<Next> {
     let (group, name) = (formed.group, restore.pod.as_ref()?);
-    let start_over = format!(
-        "`kubectl -n {} delete pvc/{} pod/{name}`",
-        group.namespace,
-        group.claim(name)
-    );
+    let start_over = start_over(group, name);
     if formed.cluster.spec.restore_from.is_none() {
         let message = format!(
             "spec.restoreFrom was removed while {name} restores group {}: put it back, or start \

@@ -73,6 +73,9 @@ fn one_broker_restores_and_the_others_join_it() {
         assert_eq!(record.timeline.as_deref(), Some("t1"));
         assert!(was_told(&sim, "GroupRestored") && !was_told(&sim, "GroupAdopted"));
         assert!(sim.restorers.is_empty(), "its file still names the folder");
+        let (status, _, message) = condition(&sim.status, "Restored");
+        assert_eq!(status, "True");
+        assert!(message.contains("from timeline t1"), "{message}");
     }
 }
 
@@ -92,6 +95,8 @@ fn a_bucket_that_cannot_be_read_is_not_an_empty_one() {
         assert_eq!((status, reason), ("False", expected));
         assert!(message.contains(words), "{message}");
         assert!(was_told(&sim, expected));
+        let (_, _, message) = condition(&sim.status, "Available");
+        assert!(message.ends_with("until it is restored"), "{message}");
         assert!(sim.steps.is_empty() && sim.status.groups[0].bootstrap.is_none());
         sim.bucket = Some(found(1));
         sim.settle();
@@ -110,6 +115,7 @@ fn without_an_archive_a_group_starts_empty_only_if_that_is_allowed() {
     assert_eq!(sim.steps, ["form"]);
     assert_eq!(record(&sim).phase, RestorePhase::Skipped);
     assert!(was_told(&sim, "RestoreSkipped"));
+    assert_eq!(condition(&sim.status, "Restored").1, "StartedEmpty");
 }
 
 #[test]
@@ -139,6 +145,12 @@ fn a_group_with_data_is_never_restored() {
         sim.settle();
         assert!(sim.steps.is_empty(), "{mode}: {:?}", sim.steps);
         assert_eq!(sim.status.groups[0].restore, None);
+        let (status, reason, _) = condition(&sim.status, "Restored");
+        assert_eq!((status, reason), ("False", "HasData"));
+        sim.spec["restoreFrom"] = Value::Null;
+        sim.settle();
+        let mut conditions = sim.status.conditions.iter();
+        assert!(conditions.all(|one| one.type_ != "Restored"));
     }
 }
 
@@ -153,6 +165,21 @@ fn a_silent_broker_may_have_the_log() {
         assert_eq!(record(&sim).phase, RestorePhase::Pending);
         assert_eq!(condition(&sim.status, "Progressing").1, "Creating");
     }
+}
+
+#[test]
+fn a_restore_stays_recorded_if_the_slave_is_heard_before_its_master() {
+    let mut sim = restoring(2, true, found(1));
+    sim.spec["mode"] = json!("MasterSlave");
+    until_download(&mut sim);
+    for _ in 0..12 {
+        sim.turn();
+    }
+    sim.pods.remove(&0);
+    sim.pass(0);
+    assert_eq!(record(&sim).phase, RestorePhase::Restoring);
+    sim.settle();
+    assert_eq!(record(&sim).phase, RestorePhase::Restored);
 }
 
 #[test]
@@ -175,6 +202,20 @@ fn a_download_that_loses_its_volume_begins_again() {
 }
 
 #[test]
+fn a_moment_that_changes_during_the_download_is_not_reported_as_restored() {
+    let mut sim = restoring(1, true, found(1));
+    until_download(&mut sim);
+    sim.spec["restoreFrom"]["time"] = json!("2026-01-31T12:00:00Z");
+    sim.pass(0);
+    sim.settle();
+    let record = record(&sim);
+    assert_eq!(
+        (record.phase, &record.time),
+        (RestorePhase::Restored, &None)
+    );
+}
+
+#[test]
 fn a_download_is_given_up_only_with_its_volume() {
     let mut sim = restoring(1, true, found(1));
     until_download(&mut sim);
@@ -182,6 +223,7 @@ fn a_download_is_given_up_only_with_its_volume() {
     sim.pass(0);
     let (_, reason, message) = condition(&sim.status, "Progressing");
     assert_eq!(reason, "RestoreRefused");
+    assert!(sim.restorers.is_empty(), "it would restore spec.backup");
     assert!(
         message.contains("delete pvc/data-orders-broker-a-0 pod/"),
         "{message}"
@@ -211,6 +253,25 @@ fn a_group_that_has_lost_all_disks_is_restored_or_emptied_as_a_person_decides() 
             sim.settle();
             assert_eq!(sim.steps[0], step, "{mode}");
         }
+    }
+}
+
+#[test]
+fn after_a_loss_a_person_is_warned_of_a_specification_that_names_an_old_state() {
+    for (from, is_warned) in [
+        (json!({"ifPresent": true}), false),
+        (json!({"backupName": "first"}), true),
+        (json!({"clusterName": "original"}), true),
+    ] {
+        let mut sim = restoring(1, true, found(1));
+        sim.spec["restoreFrom"] = from;
+        sim.settle();
+        sim.claims.get_mut(&0).unwrap().folder = None;
+        sim.members = vec![];
+        pass_by(&mut sim);
+        let (_, reason, message) = condition(&sim.status, "Available");
+        assert_eq!(reason, "QuorumLost");
+        assert_eq!(message.contains("newest state"), is_warned, "{message}");
     }
 }
 
