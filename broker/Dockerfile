@@ -22,7 +22,12 @@ COPY raftmq /raftmq
 
 FROM ${BINARY} AS binary
 
+# The base image has no certificate authorities, which a bucket behind HTTPS needs. They are copied, not installed, so
+# that an image for another architecture needs no emulator.
+FROM buildpack-deps:bookworm-curl AS authorities
+
 FROM debian:bookworm-slim
+COPY --from=authorities /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=binary --chmod=0755 /raftmq /usr/local/bin/raftmq
 USER 65532:65532
 # Creates the folder with this user as its owner, which a volume created by Docker inherits. WORKDIR does so even in a

@@ -17,6 +17,9 @@ PROGRAMS = "/usr/local/bin"
 # Programs of other images than the one under test, in one folder for each image.
 IMAGES = capsule.INSIDE / "images"
 
+# The certificate authorities, which the broker's image has too.
+AUTHORITIES = "/etc/ssl/certs/ca-certificates.crt"
+
 USER = 65532
 
 
@@ -58,6 +61,7 @@ def root_lines(root, mounts, pod, container):
     search = f"{namespace}.svc.cluster.local svc.cluster.local cluster.local"
     lines.append(f"sed 's/^search .*/search {search}/' /etc/resolv.conf >{root}/etc/resolv.conf")
     lines.append(f"cp /etc/hosts /etc/passwd /etc/group /etc/nsswitch.conf {root}/etc/")
+    lines.append(f"install -D -m 644 {AUTHORITIES} {root}{AUTHORITIES}")
     for source, path, writable in mounts:
         inside = shlex.quote(f"{root}{path}")
         make = "mkdir -p" if os.path.isdir(source) else "install -D /dev/null"

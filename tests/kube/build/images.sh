@@ -5,7 +5,7 @@
 #   images.sh BROKER OPERATOR [BROKER [OPERATOR]]      paths of the programs; the second pair gets the tag `released`
 #
 # The base image of a Dockerfile's last stage is created from Debian packages of the same release, under the
-# same name. Its root file system is cached.
+# same name. Its root file system is cached. The image with the certificate authorities is created likewise.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -52,6 +52,16 @@ base() { # DOCKERFILE: creates the base image of its last stage
   build commit --quiet --rm "$container" "$name"
 }
 
+authorities() { # DOCKERFILE: creates the image of its stage `authorities`, with only their file
+  local name container folder=$storage/authorities
+  name=$(awk 'toupper($1) == "FROM" && $NF == "authorities" { print $2 }' "$1")
+  mkdir "$folder"
+  tar -xOf "$(tree "$(suite "$name")")" --wildcards './usr/share/ca-certificates/mozilla/*.crt' >"$folder/ca-certificates.crt"
+  container=$(buildah --storage-driver vfs --root "$storage/root" --runroot "$storage/run" from scratch)
+  build add --quiet "$container" "$folder" /etc/ssl/certs
+  build commit --quiet --rm "$container" "docker.io/library/$name"
+}
+
 image() { # NAME PROGRAM DOCKERFILE [TAG]: prints the path of the archive
   local version=${4:-$version} kept=$home/images/$1${4:+-$4}.tar
   local context=$storage/$1 archive=$storage/$1.tar
@@ -67,6 +77,7 @@ image() { # NAME PROGRAM DOCKERFILE [TAG]: prints the path of the archive
 [ $# -ge 2 ] || { sed -n '2,/^set -e/{/^#/p}' "${BASH_SOURCE[0]}" | sed 's/^# \{0,1\}//' >&2; exit 2; }
 "$here/tools.sh" node >/dev/null
 mkdir -p "$home/images"
+authorities "$repo/broker/Dockerfile"
 image raftmq "$1" "$repo/broker/Dockerfile"
 image raftmq-operator "$2" "$repo/operator/Dockerfile"
 [ -z "${3:-}" ] || image raftmq "$3" "$repo/broker/Dockerfile" released
