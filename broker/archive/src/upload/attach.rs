@@ -9,9 +9,8 @@ use raftmq_store::{Boundary, CommitLog, StoreError};
 use super::Archiver;
 use crate::{
     error::ArchiveError,
-    object::{Gap, Mark, Meta},
+    object::{Base, Gap, Mark, Meta},
     outline::Outline,
-    repository::meta_object,
     task::blocking,
     timeline::Timeline,
 };
@@ -104,7 +103,8 @@ impl Archiver {
         let candidates = self.candidates(&formation).await?;
         // After the listing: a deposed leader would take the slices of its successor for another log.
         self.confirm(term).await?;
-        let salt = if candidates.is_empty() {
+        // A timeline that replaces another one needs another id, even if nothing is left of that.
+        let salt = if candidates.is_empty() && self.broken().is_none() {
             String::new()
         } else {
             random_id()
@@ -114,12 +114,10 @@ impl Archiver {
             None => self.begin_timeline(formation, &salt).await?,
         };
         *self.broken() = None;
+        self.pass_open_gap(&mut outline).await?;
         let first = self.machine.log().first_index();
-        match outline.head {
-            Some(head) if head.at.next_index >= first => {
-                self.forget_open_gaps(&mut outline).await?
-            }
-            _ => self.begin_chain(&mut outline).await?,
+        if outline.head.is_none_or(|head| head.at.next_index < first) {
+            self.begin_chain(&mut outline).await?;
         }
         Ok(outline)
     }
@@ -154,12 +152,8 @@ impl Archiver {
             to: base.at.physical,
             time_ms: head.time_ms,
         });
-        let mark = Mark {
-            at: base.at,
-            time_ms: base.newest_ms,
-        };
         // The mark moves the head, so it comes last.
-        for meta in gap.map(Meta::Gap).into_iter().chain([Meta::Mark(mark)]) {
+        for meta in gap.map(Meta::Gap).into_iter().chain([mark_at(&base)]) {
             self.archive.put_meta(&id, &meta).await?;
             outline.extend([meta]);
         }
@@ -174,11 +168,24 @@ impl Archiver {
         Ok(())
     }
 
-    /// Deletes the record of a gap that an earlier leader had not passed, and that this one can fill.
-    async fn forget_open_gaps(&self, outline: &mut Outline) -> Result<(), ArchiveError> {
-        let (head, id) = (outline.end().0, &outline.timeline.id);
-        let open = outline.gaps.extract_if(.., |gap| gap.to > head);
-        let objects = open.map(|gap| meta_object(id, &Meta::Gap(gap))).collect();
-        self.archive.delete(objects).await
+    /// Moves the head over a gap that an earlier leader has recorded. This one may have the missing log, but must not
+    /// take the record back: the other's mark may still arrive, and would then hide a hole.
+    async fn pass_open_gap(&self, outline: &mut Outline) -> Result<(), ArchiveError> {
+        let ends_gap = |base: &&Base| outline.gaps.iter().any(|gap| gap.to == base.at.physical);
+        let after = outline.bases.iter().rfind(ends_gap);
+        if let Some(base) = after.filter(|base| base.at.physical > outline.end().0) {
+            let mark = mark_at(base);
+            self.archive.put_meta(&outline.timeline.id, &mark).await?;
+            outline.extend([mark]);
+        }
+        Ok(())
     }
+}
+
+/// Returns the mark from which the log goes on after a base.
+fn mark_at(base: &Base) -> Meta {
+    Meta::Mark(Mark {
+        at: base.at,
+        time_ms: base.newest_ms,
+    })
 }

@@ -7,7 +7,9 @@ use crate::{object::Meta, outline::Outline};
 /// The work of one pass.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Expired {
-    /// Small objects. They go first, so that none outlives the log that it promises.
+    /// Backups. They go in a call of their own: one that fails may have deleted a base, and not its backup.
+    pub(super) backups: Vec<Meta>,
+    /// Other small objects. They go next, so that none outlives the log that it promises.
     pub(super) meta: Vec<Meta>,
     /// The slices within these addresses.
     pub(super) log: Vec<Range<u64>>,
@@ -23,7 +25,7 @@ pub(super) fn expired(outline: &Outline, clock_ms: u64, retention_ms: u64) -> Ex
     let mut needed = Vec::new();
     for backup in &outline.backups {
         if (1..=now_ms).contains(&backup.expires_ms) {
-            expired.meta.push(Meta::Backup(backup.clone()));
+            expired.backups.push(Meta::Backup(backup.clone()));
         } else if let Some(base) = outline.base_at(backup.at.physical) {
             needed.push(base.at.physical..backup.at.physical);
         }
@@ -82,7 +84,8 @@ mod tests {
         assert_eq!((first.floor, first.log.len()), (Some(400), 0));
         outline.extend([Meta::Floor(400)]);
         let second = Expired {
-            meta: vec![Meta::Backup(backup(50, 900)), Meta::Base(base(0, 0))],
+            backups: vec![Meta::Backup(backup(50, 900))],
+            meta: vec![Meta::Base(base(0, 0))],
             log: vec![0..100, 350..400],
             floor: None,
         };

@@ -55,7 +55,10 @@ impl Archiver {
         loop {
             sleep(pause).await;
             let known = self.known.borrow().outline.clone();
-            let Some(outline) = known.filter(|_| self.known.borrow().term.is_some()) else {
+            // What is known from an earlier term may have expired since, which would look like a loss.
+            let term = self.consensus.role_now().serving_term();
+            let is_current = term.is_some() && self.known.borrow().term == term;
+            let Some(outline) = known.filter(|_| is_current) else {
                 continue;
             };
             if let Err(error) = self.tidy(&outline).await {
@@ -84,6 +87,16 @@ impl Archiver {
             *self.broken() = Some(id.clone());
             return Ok(());
         };
+        let timelines = self.archive.timelines().await?;
+        if timelines.iter().all(|timeline| timeline.id != *id) {
+            tracing::warn!(
+                timeline = id,
+                "the description of the timeline is missing; writing it again"
+            );
+            self.archive
+                .begin_timeline(outline.timeline.clone())
+                .await?;
+        }
         self.expire(&outline).await?;
         self.merge(id, &chain.slices).await
     }
@@ -91,8 +104,10 @@ impl Archiver {
     async fn expire(&self, outline: &Outline) -> Result<(), ArchiveError> {
         let id = &outline.timeline.id;
         let expired = expired(outline, self.clock.now_ms(), self.retention_ms);
-        let objects = expired.meta.iter().map(|meta| meta_object(id, meta));
-        self.archive.delete(objects.collect()).await?;
+        for batch in [&expired.backups, &expired.meta] {
+            let objects = batch.iter().map(|meta| meta_object(id, meta));
+            self.archive.delete(objects.collect()).await?;
+        }
         for range in expired.log {
             let slices = self.archive.slices(id, range.clone()).await?;
             let within = slices.iter();
