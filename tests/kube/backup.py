@@ -1,24 +1,30 @@
 #!/usr/bin/env python3
 """backup.py [CASE...]: archives in a real S3 server, and clusters that come back from them. Runs only in the bed.
 
-  disaster   a secured cluster with two groups loses its namespace, and the same manifest brings it back, also if the
-             bucket is unreachable at first; RaftBackups; a clone beside the running original
-  disks      a single broker, and a master with its slave, lose all their volumes
+  disaster     a secured cluster loses its namespace, and the same manifest brings it back
+  clone        a clone archives to the URL of its running original, which is then restored itself
+  points       clones of a backup and of a time; what cannot be restored; volumes with data are kept
+  outage       the bucket fails under a running cluster, a schedule of backups, and a restore of two groups
+  interrupted  a clone of three brokers, which are killed with the operators while they download and join
+  shapes       a single broker, and a master with its slave, lose their namespace and then all their volumes
 """
 
 import base64
-import contextlib
+import datetime
 import json
 import os
 import pathlib
 import re
 import subprocess
 import sys
+import time
+import urllib.request
 
 import control_plane
 import mq
 import operators
 import plugin
+from addresses import host
 from application import APPLIED, Resource, User, leader_address
 from mq import e2e
 
@@ -26,24 +32,29 @@ from mq import e2e
 import remoting
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from support import s3
+from support import s3, s3_faults
+from support.s3_faults import Fault
 
-NAMESPACE, CLONES, TOPIC, CONSUMERS = "shop", "staging", "paid", "billing"
+TOPIC, FILLER, CONSUMERS = "paid", "filler", "billing"
 ENCRYPTION_KEY = base64.b64encode(os.urandom(32)).decode()
+OFTEN, SELDOM = {"archiveIntervalMillis": "500"}, {"archiveIntervalMillis": "60000"}
 SENT, CONSUMED = 30, 12
+BALLAST_MIB = 64
+UNREAD = list(range(CONSUMED, SENT))
 
 
-def manifest(server, namespace, name, **spec):
+def manifest(bucket, namespace, name, **spec):
     """Returns everything that a cluster with an archive needs, for one `kubectl apply`."""
-    backup = {"url": server.url("mq"), "credentialsSecretName": "bucket", "encryptionKeySecretName": "keys"}
+    backup = {"url": bucket.url("mq"), "credentialsSecretName": "bucket", "encryptionKeySecretName": "keys"}
     cluster = {"storage": {"size": "1Gi"}, "backup": backup, "restoreFrom": {"ifPresent": True}, **spec}
     of_cluster = {"clusterRef": {"name": name}}
     ours = "raftmq.io/v1alpha1"
     items = [
-        ("v1", "Secret", "bucket", {"stringData": server.credentials}),
+        ("v1", "Secret", "bucket", {"stringData": bucket.credentials}),
         ("v1", "Secret", "keys", {"stringData": {"keys": ENCRYPTION_KEY}}),
         (ours, "RaftCluster", name, {"spec": cluster}),
         (ours, "RaftTopic", TOPIC, {"spec": {**of_cluster, "readQueueNums": 1, "writeQueueNums": 1}}),
+        (ours, "RaftTopic", FILLER, {"spec": {**of_cluster, "readQueueNums": 1, "writeQueueNums": 1}}),
         (ours, "RaftGroup", CONSUMERS, {"spec": of_cluster}),
         (ours, "RaftUser", "app", {"spec": {**of_cluster, "super": True}}),
     ]
@@ -58,8 +69,8 @@ def manifest(server, namespace, name, **spec):
 class Shop:
     """A cluster from a manifest, and an application that uses it."""
 
-    def __init__(self, server, namespace, name="orders", **spec):
-        self.manifest = manifest(server, namespace, name, **spec)
+    def __init__(self, bucket, namespace, name, **spec):
+        self.manifest = manifest(bucket, namespace, name, **spec)
         self.cluster = mq.RaftCluster(namespace, name)
         self.security = {}
 
@@ -78,12 +89,17 @@ class Shop:
         return [f"--namespace={self.cluster.namespace}", f"--timeout={APPLIED}s"]
 
     def await_reason(self, kind, reason):
-        """Waits until a condition has this reason, and returns its message."""
+        """Waits until a condition has this reason for the newest generation, and returns its message."""
+        generation = self.cluster.resource()["metadata"]["generation"]
+
+        def message():
+            found = self.cluster.condition(kind)
+            return (found.get("reason"), found.get("observedGeneration")) == (reason, generation) and found["message"]
+
         try:
-            e2e.await_that(reason, mq.READY_TIMEOUT, lambda: self.cluster.condition(kind).get("reason") == reason)
+            return e2e.await_that(reason, mq.READY_TIMEOUT, message)
         except e2e.Broken as error:
             raise e2e.Broken(f"{error}; {self.cluster.status()}") from error
-        return self.cluster.condition(kind)["message"]
 
     def addresses(self):
         return [leader_address(group) for group in self.cluster.groups().values()]
@@ -94,6 +110,11 @@ class Shop:
             client = remoting.Client([address], **self.security)
             offsets = [client.send(TOPIC, 0, key(number))[1] for number in range(first, first + count)]
         return offsets
+
+    def fill(self):
+        self.send(0, SENT)
+        self.commit(CONSUMED)
+        return self
 
     def commit(self, offset):
         for address in self.addresses():
@@ -121,138 +142,230 @@ class Shop:
 
         return e2e.await_that("the archives in the status", APPLIED, reported)
 
+    def await_archived(self):
+        """Waits until the metrics say that the present moment can be restored, and returns it."""
+        now = time.time()
+
+        def has_passed(group):
+            # The window of an idle group moves only twice a minute.
+            remoting.Client([leader_address(group)], **self.security).send(FILLER, 0, key(0))
+            return highest(group, "archive_restorable_until_timestamp_seconds") > now
+
+        for group in self.cluster.groups().values():
+            e2e.await_that(f"the archive of {group.name}", APPLIED, lambda group=group: has_passed(group))
+        return now
+
     def back_up(self, name):
         """Makes a backup, after which everything is in the bucket. Returns its name."""
         return Resource(self.cluster, "RaftBackup", name).await_reason("Completed").status()["backups"][0]["name"]
 
+    def page(self):
+        command = ["kubectl", "raft", "status", self.cluster.name, f"--namespace={self.cluster.namespace}"]
+        return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+    def is_formed(self):
+        return any("bootstrap" in group for group in self.cluster.status()["groups"])
+
     def delete(self):
         mq.delete_namespace(self.cluster.client, self.cluster.namespace)
+
+    def check_restored(self, checks, what, sent=SENT):
+        groups = len(self.addresses())
+        checks.check(self.phases() == {"Restored"}, f"{what}: the status says so", self.cluster.status())
+        unread = self.unread()
+        is_same = unread == [list(range(CONSUMED, sent))] * groups
+        checks.check(is_same, f"{what}: consumers continue at their offsets", unread)
+        checks.check(self.send(sent, 1) == [sent], f"{what}: producers continue at the next queue offset")
 
 
 def key(number):
     return f"BAC{number:029}"
 
 
-@contextlib.contextmanager
-def unreachable(server):
-    """Makes the bed's network refuse connections to the S3 server."""
-    port = re.search(r"endpoint=http://[^&]*:(\d+)", server.url(""))[1]
-    rule = f"type filter hook input priority 0; tcp dport {port} reject with tcp reset;"
-    table = f"table inet bucket {{ chain input {{ {rule} }}; }}\n"
-    subprocess.run(["nft", "-f", "-"], input=table, text=True, check=True)
-    try:
-        yield
-    finally:
-        subprocess.run(["nft", "delete", "table", "inet", "bucket"], check=True)
+def highest(group, metric):
+    """Returns the highest value that a broker of the group has for a metric."""
+    values = []
+    for pod in group.pods().values():
+        url = f"http://{host(pod['status']['podIP'])}:{mq.PORT_HTTP}/metrics"
+        with urllib.request.urlopen(url, timeout=10) as answer:
+            values += re.findall(rf"\nraftmq_{metric} (\S+)", answer.read().decode())
+    return max(map(float, values))
 
 
-def disaster(checks, server, running):
-    groups = [{"name": "a"}, {"name": "b"}]
-    shop = Shop(server, NAMESPACE, groups=groups, tls={}, auth={}, networkPolicy={}).apply().await_serving()
+def disaster(checks, bucket, _running, namespace, _clones):
+    shop = Shop(bucket, namespace, "orders", tls={}, auth={}, networkPolicy={}, config=OFTEN).apply().await_serving()
     checks.check(shop.phases() == {"Skipped"}, "with an empty bucket, the manifest starts an empty cluster")
-    shop.send(0, SENT - 10)
-    shop.commit(CONSUMED - 10)
-    early = shop.back_up("early")
-    shop.send(SENT - 10, 10)
-    shop.commit(CONSUMED)
-    shop.back_up("late")
-    shop.await_reason("Archiving", "Archiving")
-    old_timelines, old_objects = shop.timelines(), set(server.objects())
+    shop.fill().await_archived()
+    timelines = shop.timelines()
     shop.delete()
-    checks.check(old_objects <= set(server.objects()), "the archive outlasts its namespace")
-
-    with unreachable(server):
-        print(shop.apply().await_reason("Ready", "ArchiveUnreachable"))
-        running.kill()
-        running.await_working()
-        pods = [(group, pod) for group in shop.cluster.groups().values() for pod in group.pods()]
-        is_formed = any("bootstrap" in group for group in shop.cluster.status()["groups"])
-        checks.check(len(pods) == 6 and not is_formed, "no group is formed while the bucket is unreachable")
-    shop.await_serving()
-    checks.check(shop.phases() == {"Restored"}, "the same manifest restores both groups", shop.cluster.status())
-    unread = shop.unread()
-    checks.check(unread == [list(range(CONSUMED, SENT))] * 2, "consumers continue at their offsets", unread)
-    checks.check(shop.send(SENT, 1) == [SENT], "producers continue at the next queue offset")
-    checks.check(not shop.timelines() & old_timelines, "the restored groups archive to new timelines")
-
-    schedule = Resource(shop.cluster, "RaftBackup", "often", schedule="* * * * *", keepHours=1)
-    clone(checks, server, shop, early)
-    schedule.await_status("two backups", lambda status: len(status.get("backups", [])) > 1)
-    backups = schedule.status()["backups"]
-    is_named = re.fullmatch(r"often-\d{8}-\d{4}00", backups[0]["name"])
-    checks.check(is_named and "expires" in backups[0], "a schedule makes backups that expire", backups)
-    schedule.delete().await_gone()
-    outage(checks, server, shop)
-    shop.delete()
+    shop.apply().await_serving().check_restored(checks, "a deleted namespace")
+    checks.check(not shop.timelines() & timelines, "it archives to a new timeline")
 
 
-def clone(checks, server, shop, backup):
-    """Restores a backup of the timeline before the disaster, and then the original's newest state."""
-    timelines, objects = shop.timelines(), set(server.objects())
-    shape = {"groups": [{"name": "a"}, {"name": "b"}], "replicas": 1}
-    copy = Shop(server, CLONES, restoreFrom={"clusterName": "misspelt"}, **shape).apply()
-    print(copy.await_reason("Ready", "NothingToRestore"))
-    copy = Shop(server, CLONES, restoreFrom={"backupName": backup}, **shape).apply().await_serving()
-    unread = copy.unread()
-    checks.check(unread == [list(range(CONSUMED - 10, SENT - 10))] * 2, "a clone has the state of its backup", unread)
+def clone(checks, bucket, _, namespace, clones):
+    shop = Shop(bucket, namespace, "carts", config=OFTEN).apply().await_serving()
+    shop.fill().await_archived()
+    timelines = shop.timelines()
+    copy = Shop(bucket, clones, "carts", replicas=1, restoreFrom={}).apply().await_serving()
+    copy.check_restored(checks, "a clone")
     copy.send(1000, 5)
+    copy.commit(SENT)
     copy.back_up("own")
-    checks.check(not copy.timelines() & timelines, "it archives to the same URL, in timelines of its own")
-    copy.delete()
-    shop.send(SENT + 1, 1)
-    shop.back_up("after-clone")
-    expected = [list(range(CONSUMED, SENT + 2))] * 2
-    checks.check(shop.unread() == expected and shop.timelines() == timelines, "the original goes on unchanged")
-    checks.check(objects <= set(server.objects()), "its archive has lost no object")
+    checks.check(not copy.timelines() & timelines, "it archives to the same URL, in a timeline of its own")
+    checks.check(shop.unread() == [UNREAD] and shop.timelines() == timelines, "the original is unchanged")
+
+    shop.send(SENT, 2)
+    shop.await_archived()
     shop.delete()
-    unread = shop.apply().await_serving().unread()
-    checks.check(unread == expected, "the original is restored from its own timeline, not the clone's", unread)
+    shop.apply().await_serving().check_restored(checks, "the original, beside its clone", SENT + 2)
+    told = shop.cluster.condition("Restored")
+    is_own = told["status"] == "True" and all(timeline in told["message"] for timeline in timelines)
+    checks.check(is_own, "it comes from its own timeline", told)
+    checks.check(copy.unread() == [[SENT, *range(1000, 1005)]], "the clone goes on")
 
 
-def outage(checks, server, shop):
-    with unreachable(server):
-        shop.send(SENT + 2, 1)
+def points(checks, bucket, _, namespace, clones):
+    shop = Shop(bucket, namespace, "ledger", replicas=1).apply().await_serving().fill()
+    backup = shop.back_up("early")
+    shop.send(SENT, 2)
+    moment = datetime.datetime.fromtimestamp(shop.await_archived(), datetime.UTC).isoformat()
+    shop.send(SENT + 2, 2)
+    shop.await_archived()
+
+    def drill(**source):
+        return Shop(bucket, clones, "drill", replicas=1, restoreFrom={"clusterName": "ledger", **source}).apply()
+
+    drill(clusterName="misspelt").await_reason("Ready", "NothingToRestore")
+    message = drill(backupName="none", ifPresent=True).await_reason("Ready", "RestoreRefused")
+    checks.check("there is no backup 'none'" in message, "a missing backup is no empty archive", message)
+    drill(backupName=backup).await_serving().check_restored(checks, "a backup, after two corrections")
+    mq.delete_namespace(shop.cluster.client, clones)
+    drill(time=moment).await_serving().check_restored(checks, "a time", SENT + 2)
+
+    shop.cluster.delete()
+    e2e.await_that("the pods to end", mq.GONE_TIMEOUT, lambda: not mq.Group(shop.cluster, "broker-a").pods())
+    shop = Shop(bucket, namespace, "ledger", replicas=1, restoreFrom={"backupName": backup}).apply().await_serving()
+    is_kept = shop.unread() == [list(range(CONSUMED, SENT + 4))]
+    told = shop.cluster.condition("Restored")
+    checks.check(is_kept and told["reason"] == "HasData", "a volume with data is kept, and the status says so", told)
+
+
+def outage(checks, bucket, running, namespace, _):
+    shop = Shop(bucket, namespace, "stock", groups=[{"name": "a"}, {"name": "b"}]).apply().await_serving()
+    schedule = Resource(shop.cluster, "RaftBackup", "often", schedule="* * * * *", keepHours=1)
+    schedule.await_reason("Completed")
+    with bucket.failing(Fault.RESET):
+        shop.fill()
         backup = Resource(shop.cluster, "RaftBackup", "during-outage")
-        print(shop.await_reason("Archiving", "ArchiveFailing"))
+        shop.await_reason("Archiving", "ArchiveFailing")
         backup.await_reason("BrokersUnreachable")
         checks.check(shop.cluster.condition("Ready")["status"] == "True", "a cluster stays ready without its bucket")
-        command = ["kubectl", "raft", "status", "orders", f"--namespace={NAMESPACE}"]
-        page = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+        page = shop.page()
         checks.check("restorable from" in page and "ArchiveFailing" in page, "the plugin shows the archive", page)
     shop.await_reason("Archiving", "Archiving")
-    checks.check(backup.await_reason("Completed"), "archive and backup catch up when the bucket is back")
+    backup.await_reason("Completed")
+    schedule.await_status("two backups", lambda status: len(status.get("backups", [])) > 1)
+    newest = schedule.status()["backups"][0]
+    is_named = re.fullmatch(r"often-\d{8}-\d{4}00", newest["name"])
+    checks.check(is_named and "expires" in newest, "a schedule makes backups that expire", newest)
+    shop.delete()
+
+    with bucket.failing(Fault.RESET):
+        shop.apply().await_reason("Ready", "ArchiveUnreachable")
+        running.kill()
+        running.await_working()
+        # Only an operator that has begun to work reports the next generation.
+        shop.cluster.client.patch(shop.cluster.path, {"spec": {"replaceLostAfterMinutes": 60}})
+        shop.await_reason("Ready", "ArchiveUnreachable")
+        checks.check(not shop.is_formed(), "no group is formed while the bucket is unreachable")
+    shop.await_serving().check_restored(checks, "two groups, once the bucket is back")
 
 
-def disks(checks, server, _):
-    for name, shape in [("single", {"replicas": 1}), ("pair", {"replicas": 2, "mode": "MasterSlave"})]:
-        shop = Shop(server, NAMESPACE, name, **shape).apply().await_serving()
-        shop.send(0, SENT)
-        shop.commit(CONSUMED)
-        shop.back_up("all")
+def interrupted(checks, bucket, running, namespace, clones):
+    original = Shop(bucket, namespace, "large").apply().await_serving().fill()
+    # The first and the last object are small, so that a slow bucket delays only the middle of the download.
+    original.back_up("beginning")
+    client = remoting.Client(original.addresses())
+    for number in range(BALLAST_MIB):
+        header = client.try_send(FILLER, 0, key(number), os.urandom(1 << 20))
+        if header["code"] != remoting.SUCCESS:
+            raise e2e.Broken(f"the ballast is refused: {header}")
+    original.back_up("ballast")
+    original.send(SENT, 1)
+    original.back_up("all")
+    before = original.cluster.status()["groups"][0]
+    shop = Shop(bucket, clones, "large")
+    with bucket.failing(Fault.SLOW_BYTES):
+        shop.apply()
+        group = shop.cluster.group()
+
+        def await_download(words="restoring from the archive"):
+            e2e.await_that("the download", mq.READY_TIMEOUT, lambda: words in shop.page())
+
+        await_download("% of")
+        shop.cluster.delete()
+        e2e.await_that("the pods to end", mq.GONE_TIMEOUT, lambda: not group.pods())
+        message = shop.apply().await_reason("Ready", "RestoreRefused")
+        checks.check(not shop.is_formed(), "a new RaftCluster does not take over a part of a download")
+        mq.kubectl(*re.search(r"`kubectl ([^`]*)`", message)[1].split())
+        await_download("% of")
+        running.kill()
+        group.signal(f"{group.base}-0")
+        running.await_working()
+        shop.cluster.client.patch(shop.cluster.path, {"spec": {"replaceLostAfterMinutes": 60}})
+        shop.await_reason("Ready", "Restoring")
+        mq.kubectl("delete", "pods", "--all", *shop.flags())
+        await_download()
+        checks.check(not shop.is_formed() and shop.phases() == {"Restoring"}, "the group waits for its download")
+    # The beginning of the log names the members of the original.
+    joiner = f"{group.base}-1"
+    e2e.await_that("a part of the log", APPLIED, lambda: (group.broker_status(joiner) or {}).get("appliedIndex"))
+    group.signal(joiner)
+    shop.await_serving().check_restored(checks, "an interrupted restore", SENT + 1)
+    bounds = {remoting.queue_bounds(address, FILLER, 0)[1] for address in group.addresses()}
+    checks.check(bounds == {BALLAST_MIB}, "every broker has the whole log", bounds)
+    after = original.cluster.await_ready().status()["groups"][0]
+    is_same = all(after[field] == before[field] for field in ("term", "members"))
+    checks.check(is_same and original.unread() == [[*UNREAD, SENT]], "the original is unchanged", after)
+    refused = highest(original.cluster.group(), "raft_refused_peers_total")
+    checks.check(refused == 0, "no broker of the clone has called the original", refused)
+
+
+def shapes(checks, bucket, _running, namespace, _clones):
+    pair = {"replicas": 2, "mode": "MasterSlave"}
+    for name, shape in [("single", {"replicas": 1}), ("master", {**pair, "replicas": 1}), ("pair", pair)]:
+        shop = Shop(bucket, namespace, name, config=SELDOM, **shape).apply().await_serving()
+        shop.back_up("empty")
+        # The leader uploads these when it stops.
+        shop.fill().delete()
+        shop.apply().await_serving().check_restored(checks, f"{name}, a deleted namespace")
+        shop.back_up("second")
         mq.kubectl("delete", "pvc", "--all", "--wait=false", *shop.flags())
         mq.kubectl("delete", "pods", "--all", *shop.flags())
         message = shop.await_reason("Available", "QuorumLost")
         mq.kubectl(*re.search(r"`kubectl ([^`]*=restore-[^`]*)`", message)[1].split(), *shop.flags()[:1])
-        e2e.await_that("the restore", mq.READY_TIMEOUT, lambda shop=shop: shop.phases() == {"Restored"})
-        shop.cluster.await_ready()
-        unread = shop.unread()
-        checks.check(unread == [list(range(CONSUMED, SENT))], f"{name}: lost volumes are restored on request", unread)
-        checks.check(shop.send(SENT, 1) == [SENT], f"{name}: it takes messages again")
+        shop.await_serving().check_restored(checks, f"{name}, lost volumes", SENT + 1)
         shop.delete()
 
 
 def run(checks):
     if not mq.IS_BED:
-        raise e2e.Broken("this changes the firewall, so it runs only in the bed")
-    cases = {"disaster": disaster, "disks": disks}
+        raise e2e.Broken("the S3 server listens on the address of the bed")
+    cases = {case.__name__: case for case in (disaster, clone, points, outage, interrupted, shapes)}
     with (
         e2e.temporary_folder() as folder,
-        s3.seaweedfs(folder, host=control_plane.NODE_IP) as server,
+        s3.seaweedfs(folder) as server,
+        s3_faults.proxy(server, host=control_plane.NODE_IP) as bucket,
         plugin.installed(),
         operators.running() as running,
     ):
         for name in sys.argv[1:] or cases:
-            cases[name](checks, server, running)
+            namespaces = (f"backup-{name}", f"backup-{name}-clone")
+            cases[name](checks, bucket, running, *namespaces)
+            # Only finalizers need the operators, and a namespace takes long to go.
+            for namespace in namespaces:
+                mq.kubectl("delete", "mq", "--all", f"--namespace={namespace}", f"--timeout={mq.GONE_TIMEOUT}s")
+                mq.kubectl("delete", "namespace", namespace, "--ignore-not-found", "--wait=false")
 
 
 if __name__ == "__main__":
