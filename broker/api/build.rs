@@ -8,7 +8,10 @@ use std::path::PathBuf;
 const PROTO_ROOT: &str = "proto";
 
 /// Files to compile, relative to [`PROTO_ROOT`].
-const PROTO_FILES: [&str; 1] = ["raftmq/admin/v1/admin.proto"];
+const PROTO_FILES: [&str; 2] = [
+    "raftmq/admin/v1/admin.proto",
+    "raftmq/admin/v1/import.proto",
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={PROTO_ROOT}");

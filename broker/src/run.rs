@@ -6,6 +6,7 @@ mod error;
 #[cfg(test)]
 mod errors_test;
 mod grpc_port;
+mod import;
 mod peer_tls;
 mod ports;
 mod registration;
@@ -153,8 +154,22 @@ async fn start_and_serve(
     let waiting = Waiting::new(&config, &net, tls, &shutdown);
     let mut early_http = None;
     if restore::is_wanted(&config, &disk).await? {
-        let (_, http) = early_http.insert(serve_startup(&config, &net, tls, &metrics).await?);
-        let restored = Box::pin(restore::run(&config, &disk, http.as_ref()));
+        let (routes, reception) = match config.restore.from_import {
+            true => {
+                let (routes, reception) =
+                    import::open(&config, &disk, store_host(&config).await?).await?;
+                (routes, Some(reception))
+            }
+            false => (Router::new(), None),
+        };
+        let (_, http) =
+            early_http.insert(serve_startup(&config, &net, tls, routes, &metrics).await?);
+        let restored = Box::pin(async {
+            match reception {
+                Some(reception) => import::wait(reception, http.as_ref()).await,
+                None => Ok(restore::run(&config, &disk, http.as_ref()).await?),
+            }
+        });
         if waiting
             .unless_stopped(restored)
             .await
@@ -179,7 +194,7 @@ async fn start_and_serve(
     let client_ports = ClosedPorts::bind(&config, &net).await?;
     let (http_address, http) = match early_http {
         Some(serving) => serving,
-        None => serve_startup(&config, &net, tls, &metrics).await?,
+        None => serve_startup(&config, &net, tls, Router::new(), &metrics).await?,
     };
     let grpc = GrpcPort::claim(&config, &net).await?;
     let report = |step| http.iter().for_each(|http| http.report(step));
@@ -228,7 +243,8 @@ async fn start_and_serve(
     }
     let parts = BrokerParts {
         namesrv: own_namesrv(&config, &consensus, tls).await?,
-        routes: Routes::of_broker(tls.outgoing(&net), &config),
+        routes: Routes::of_broker(tls.outgoing(&net), &config)
+            .with_extra(Arc::clone(&net), &config),
         node: start_node(config, store_host, clock, machine, consensus, metrics),
         authorizer,
         long_poll,
@@ -238,8 +254,16 @@ async fn start_and_serve(
     forwards.begin(&broker);
     host.admin
         .send_replace(Some(Arc::new(http::Admin::local(&broker))));
-    let net = tls.outgoing(&net);
-    serve_until(broker, net, disk, client_ports, grpc, http, shutdown).await
+    serve_until(
+        broker,
+        (tls.outgoing(&net), net),
+        disk,
+        client_ports,
+        grpc,
+        http,
+        shutdown,
+    )
+    .await
 }
 
 /// Opens the HTTP port, if there is one, for probes and the progress of the start.
@@ -247,12 +271,13 @@ async fn serve_startup(
     config: &BrokerConfig,
     net: &Arc<dyn Net>,
     tls: &Arc<Tls>,
+    routes: Router,
     metrics: &Arc<Metrics>,
 ) -> Result<(Option<SocketAddr>, Option<StartupServer>), RunError> {
     let http = HttpPort::bind(config, net).await?;
     Ok((
         http.address(),
-        http.serve_startup(tls::of_http_port(config, tls), metrics),
+        http.serve_startup(tls::of_http_port(config, tls), routes, metrics),
     ))
 }
 
@@ -276,7 +301,7 @@ fn start_node(
 /// Starts the ports and background tasks of a broker that has joined its group, and stops them at `shutdown`.
 async fn serve_until(
     broker: Arc<Broker>,
-    net: Arc<dyn Net>,
+    (net, plain_net): (Arc<dyn Net>, Arc<dyn Net>),
     disk: Arc<dyn Disk>,
     client_ports: ClosedPorts,
     grpc: GrpcPort,
@@ -312,7 +337,7 @@ async fn serve_until(
     let (unregister, unregistering) = watch::channel(false);
     let registrar = tokio::spawn(register(
         Arc::clone(&broker),
-        Arc::clone(&net),
+        (Arc::clone(&net), plain_net),
         unregistering.clone(),
     ));
     let (served, leaving) = (Arc::clone(&broker), clients_leaving.clone());

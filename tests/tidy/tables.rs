@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::source::SourceFile;
 
 /// Each of our crates, with those of our crates that it may use.
-pub(crate) const CRATES: [(&str, &[&str]); 27] = [
+pub(crate) const CRATES: [(&str, &[&str]); 28] = [
     ("broker/no-histogram", &[]),
     ("broker/filter", &[]),
     ("broker/remoting", &[]),
@@ -82,6 +82,15 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
+        "broker/import",
+        &[
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-state",
+            "raftmq-store",
+        ],
+    ),
+    (
         "broker/service",
         &[
             "raftmq-archive",
@@ -117,6 +126,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
             "raftmq-config",
             "raftmq-console",
             "raftmq-host",
+            "raftmq-import",
             "raftmq-namesrv",
             "raftmq-remoting",
             "raftmq-replica",
@@ -151,6 +161,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
             "raftmq-client",
             "raftmq-config",
             "raftmq-host",
+            "raftmq-import",
             "raftmq-remoting",
             "raftmq-replica",
             "raftmq-state",
@@ -181,6 +192,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
             "raftmq-frontend",
             "raftmq-grpc",
             "raftmq-host",
+            "raftmq-import",
             "raftmq-namesrv",
             "raftmq-remoting",
             "raftmq-replica",
@@ -337,6 +349,7 @@ pub(crate) const SEAMS: [Seam; 4] = [
                 "broker/config/",
                 "reads the configuration before there is a disk",
             ),
+            ("broker/import/", "reads the files of RocketMQ"),
             (
                 "broker/namesrv/src/kv_config.rs",
                 "a small file of the name server, not of the log",

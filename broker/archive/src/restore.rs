@@ -6,13 +6,10 @@ use std::{
 };
 
 use futures::future::try_join;
-use raftmq_config::{BrokerConfig, GroupFormation};
+use raftmq_config::BrokerConfig;
 use raftmq_host::process::random_id;
-use raftmq_replica::{
-    restore::{Restorer, Vacancy},
-    survivor::Place,
-};
-use raftmq_store::{Boundary, Disk, FORMAT_VERSION, Identity, LogConfig, Restoring, StoreError};
+use raftmq_replica::restore::{Destination, Restorer, Vacancy};
+use raftmq_store::{Boundary, Disk, Restoring, StoreError};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -35,12 +32,7 @@ const USED_BY_CHOICE_MAX: u64 = 70;
 #[derive(Debug, Clone)]
 pub struct Target {
     pub disk: Arc<dyn Disk>,
-    pub place: Place,
-    identity: Identity,
-    /// Whether the node id of the data folder takes precedence, as at a start.
-    keeps_id: bool,
-    /// Its Raft address.
-    address: String,
+    pub destination: Destination,
 }
 
 /// What a restore is doing.
@@ -77,32 +69,13 @@ impl Target {
     /// Returns the broker with this configuration.
     #[must_use]
     pub fn of(config: &BrokerConfig, disk: Arc<dyn Disk>) -> Self {
-        let log = LogConfig {
-            segment_bytes: config.log.segment_bytes,
-            ..LogConfig::new(&config.store_commitlog)
-        };
-        Self {
-            disk,
-            place: Place {
-                root: config.store_root.clone(),
-                log,
-            },
-            identity: Identity {
-                cluster: config.cluster_name.clone(),
-                group: config.raft.group.clone(),
-                node_id: config.raft.self_id,
-                incarnation: String::new(),
-                format_version: FORMAT_VERSION,
-            },
-            keeps_id: config.raft.formation == GroupFormation::Admin
-                || !config.enable_dledger_commit_log,
-            address: config.ha_address(),
-        }
+        let destination = Destination::of(config);
+        Self { disk, destination }
     }
 
     /// Returns how many more bytes fit until this share of the disk is used.
     pub(crate) fn room(&self, percent: u64) -> Result<u64, StoreError> {
-        let dir = &self.place.log.dir;
+        let dir = &self.destination.place.log.dir;
         let space = self
             .disk
             .space(dir)
@@ -166,15 +139,8 @@ pub(crate) struct Folder {
 
 impl Folder {
     pub(crate) async fn claim(target: Target, is_standby: bool) -> Result<Self, ArchiveError> {
-        let Target {
-            disk,
-            place,
-            identity,
-            keeps_id,
-            ..
-        } = target.clone();
-        let vacancy =
-            blocking(move || Ok(Vacancy::claim(disk, place, identity, keeps_id)?)).await?;
+        let Target { disk, destination } = target.clone();
+        let vacancy = blocking(move || Ok(Vacancy::claim(disk, destination)?)).await?;
         let begun = vacancy.note().cloned();
         if begun.as_ref().is_some_and(|note| note.is_import) {
             let text =
@@ -282,16 +248,18 @@ impl Folder {
             self.with(|restorer| restorer.begin_at(checkpoint)).await?;
         }
         let log = self.with(|restorer| Ok(Arc::clone(restorer.log()))).await?;
-        let mut flushed = from.physical;
+        let (mut flushed, mut appended) = (from.physical, from.physical);
         while let Some(entries) = reader.next().await? {
-            let entries = self
-                .with(|restorer| restorer.append(&entries).map(|()| entries))
-                .await?;
             let (at, log) = (reader.at().physical, Arc::clone(&log));
-            let is_due = at - flushed >= SLICE_BYTES_MAX / 2;
-            flushed = if is_due { at } else { flushed };
+            let is_due = appended - flushed >= SLICE_BYTES_MAX / 2;
+            (flushed, appended) = (if is_due { appended } else { flushed }, at);
+            // The disk writes the slice before, while this one is applied.
             let flush = blocking(move || Ok(if is_due { log.flush() } else { Ok(()) }?));
-            try_join(flush, self.with(move |restorer| restorer.apply(&entries))).await?;
+            let apply = self.with(move |restorer| {
+                restorer.append(&entries)?;
+                restorer.apply(&entries)
+            });
+            try_join(flush, apply).await?;
             report(Progress::Copied {
                 done: at - start,
                 all,
@@ -312,9 +280,10 @@ impl Folder {
         };
         let room = self.target.room(USED_MAX)?;
         if needed > room {
-            let (dir, mib) = (self.target.place.log.dir.display(), |bytes: u64| {
-                bytes.div_ceil(1 << 20)
-            });
+            let (dir, mib) = (
+                self.target.destination.place.log.dir.display(),
+                |bytes: u64| bytes.div_ceil(1 << 20),
+            );
             return Err(ArchiveError::Refused(format!(
                 "the log needs {} MiB, and the disk of {dir} has {} MiB until it is {USED_MAX} % full",
                 mib(needed),
@@ -325,7 +294,7 @@ impl Folder {
     }
 
     fn mismatch(&self, what: &str) -> ArchiveError {
-        let root = self.target.place.root.display();
+        let root = self.target.destination.place.root.display();
         ArchiveError::Refused(format!(
             "the data folder {root} {what}; empty it, and begin again"
         ))
@@ -338,7 +307,7 @@ impl Folder {
                 "nothing has been restored yet".to_owned(),
             ));
         };
-        let address = self.target.address.clone();
+        let address = self.target.destination.address.clone();
         self.with(move |restorer| restorer.finish(&address, random_id))
             .await?;
         Ok(Restored {

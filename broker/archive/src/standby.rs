@@ -62,7 +62,10 @@ pub async fn follow(
 }
 
 async fn is_promoted(target: &Target) -> Result<bool, ArchiveError> {
-    let (disk, root) = (Arc::clone(&target.disk), target.place.root.clone());
+    let (disk, root) = (
+        Arc::clone(&target.disk),
+        target.destination.place.root.clone(),
+    );
     blocking(move || Ok(Restoring::is_promoted(&*disk, &root)?)).await
 }
 

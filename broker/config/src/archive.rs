@@ -61,6 +61,8 @@ pub struct RestoreConfig {
     pub time: Option<String>,
     /// `restoreBackup`.
     pub backup: Option<String>,
+    /// `restoreFromImport`: the log comes from `raftmq import --to`, not from an archive.
+    pub from_import: bool,
     /// `restoreInto`: incarnation of the empty data folder that is restored at the next start.
     pub into: Option<String>,
 }
@@ -143,7 +145,7 @@ impl RestoreConfig {
                 "set restoreTime or restoreBackup, not both",
             );
         }
-        if self.into.is_some() && self.location_or(archive).url.is_none() {
+        if self.into.is_some() && !self.from_import && self.location_or(archive).url.is_none() {
             report.problem("restoreInto", "restoreInto needs restoreUrl or archiveUrl");
         }
     }

@@ -8,9 +8,10 @@ use super::field::Field;
 use super::peers::{self, is_host_port};
 use super::quota::QuotaConfig;
 use super::{
-    ArchiveConfig, AuthConfig, ClientAddresses, CommitLogConfig, ConfigError, HaConfig, HostInfo,
-    LiteConfig, PopConfig, Properties, RaftConfig, RaftTlsConfig, Report, RestoreConfig,
-    RetentionConfig, Source, TimerConfig, TlsConfig, TransactionConfig, Warning, hash_of, keys,
+    ArchiveConfig, AuthConfig, ClientAddresses, CommitLogConfig, ConfigError, ExtraNamesrv,
+    HaConfig, HostInfo, LiteConfig, PopConfig, Properties, RaftConfig, RaftTlsConfig, Report,
+    RestoreConfig, RetentionConfig, Source, TimerConfig, TlsConfig, TransactionConfig, Warning,
+    hash_of, keys,
 };
 use raftmq_host::budget::{BUDGET_BYTES_MAX, BUDGET_BYTES_MIN};
 
@@ -32,6 +33,7 @@ pub struct BrokerConfig {
     pub send_through_followers_topics: Vec<String>,
     /// `namesrvAddr`: `host:port` each; empty when the file has none.
     pub namesrv_addrs: Vec<String>,
+    pub extra_namesrv: ExtraNamesrv,
     /// `storePathRootDir`.
     pub store_root: PathBuf,
     /// `storePathCommitLog`; default `commitlog` in `store_root`.
@@ -255,6 +257,7 @@ impl BrokerConfig {
             send_through_followers: false,
             send_through_followers_topics: Vec::new(),
             namesrv_addrs: Vec::new(),
+            extra_namesrv: ExtraNamesrv::default(),
             store_root: host_info.home.join("store"),
             store_commitlog: PathBuf::new(),
             enable_dledger_commit_log: false,
@@ -342,6 +345,7 @@ impl BrokerConfig {
         self.archive.check(report);
         self.restore.check(&self.archive, report);
         self.auth.check(report);
+        self.extra_namesrv.check(&self.namesrv_addrs, report);
         self.ha.check(report);
         self.raft_tls.check(report);
         for address in &self.namesrv_addrs {

@@ -18,6 +18,7 @@ mod broker;
 mod change;
 mod compare;
 mod convert;
+mod extra_namesrv;
 mod field;
 mod follow;
 #[doc(hidden)]
@@ -46,6 +47,7 @@ pub use broker::BrokerConfig;
 pub use change::ChangeError;
 pub use compare::{Difference, differences};
 pub use convert::{Conversion, Converted, Fate, FileKind};
+pub use extra_namesrv::ExtraNamesrv;
 pub use follow::{Followed, load_and_follow, with_files, with_listeners_of_files};
 pub use ha::{BrokerRole, HaConfig, InSyncRule, slave_node_id, slave_of_node};
 pub use lenient::is_critical;

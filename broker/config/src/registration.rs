@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use super::BrokerConfig;
+use super::{AuthConfig, BrokerConfig};
 
 /// Returns the name servers to register with: the configured ones, or else the embedded one.
 #[must_use]
@@ -20,6 +20,22 @@ pub fn name_servers(config: &BrokerConfig) -> Vec<String> {
         addresses.push(SocketAddr::new(host, port).to_string());
     }
     addresses
+}
+
+impl BrokerConfig {
+    /// Returns the configuration with which the broker calls its extra name servers; `None` if it has none.
+    #[must_use]
+    pub fn for_extra_namesrv(&self) -> Option<Self> {
+        let extra = &self.extra_namesrv;
+        (!extra.addresses.is_empty()).then(|| Self {
+            namesrv_addrs: extra.addresses.clone(),
+            cluster_name: (extra.cluster_name.as_ref())
+                .unwrap_or(&self.cluster_name)
+                .clone(),
+            auth: AuthConfig::default(),
+            ..self.clone()
+        })
+    }
 }
 
 #[cfg(test)]

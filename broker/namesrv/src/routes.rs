@@ -2,7 +2,7 @@
 //! broker that divides queues among consumers must know those of other broker names too.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
@@ -14,8 +14,8 @@ use futures::future::join_all;
 use raftmq_config::{AuthConfig, BrokerConfig, name_servers};
 use raftmq_host::net::Net;
 use raftmq_remoting::{
-    RemotingCommand, RequestCode, ResponseCode,
-    body::{self, QueueData, TopicRouteData},
+    LanguageCode, RemotingCommand, RequestCode, ResponseCode,
+    body::{self, ClusterInfo, QueueData, TopicRouteData},
 };
 use tokio::{
     sync::Semaphore,
@@ -51,6 +51,8 @@ pub struct Routes {
     lookups: Semaphore,
     /// Has the credentials that requests are signed with.
     auth: AuthConfig,
+    /// The extra name servers, and the name of the cluster there.
+    extra: Option<(Box<Self>, String)>,
 }
 
 impl Routes {
@@ -64,6 +66,7 @@ impl Routes {
             kept: Mutex::default(),
             lookups: Semaphore::new(LOOKUPS_MAX),
             auth: AuthConfig::default(),
+            extra: None,
         }
     }
 
@@ -76,9 +79,31 @@ impl Routes {
         }
     }
 
+    /// Adds the broker's extra name servers, if it has any. `net` has no TLS.
+    #[must_use]
+    pub fn with_extra(mut self, net: Arc<dyn Net>, config: &BrokerConfig) -> Self {
+        let extra = config.for_extra_namesrv();
+        self.extra =
+            extra.map(|config| (Box::new(Self::of_broker(net, &config)), config.cluster_name));
+        self
+    }
+
     /// Returns the queues of the topic on all brokers, none when no name server knows it. `None` means that no name
     /// server answers and nothing is cached, which is no reason to take queues away from consumers.
     pub async fn queues(&self, topic: &str) -> Option<Queues> {
+        // They also know the brokers of the other installation, whose queues consumers must get too.
+        if let Some((extra, _)) = &self.extra
+            && let Some(queues) = extra
+                .look_up(topic)
+                .await
+                .filter(|queues| !queues.is_empty())
+        {
+            return Some(queues);
+        }
+        self.look_up(topic).await
+    }
+
+    async fn look_up(&self, topic: &str) -> Option<Queues> {
         let now = Instant::now();
         let known = {
             let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -136,12 +161,48 @@ impl Routes {
         join_all(asked).await
     }
 
+    /// Returns the addresses of the running RocketMQ brokers that are registered under this broker name; `None` when no
+    /// name server answers.
+    pub async fn rocketmq_brokers(&self, broker_name: &str) -> Option<Vec<String>> {
+        let request = &RemotingCommand::request(RequestCode::GET_BROKER_CLUSTER_INFO);
+        let answers = self.ask_all(request).await.into_iter();
+        let mut known = answers
+            .filter_map(|(_, answer)| body::decode::<ClusterInfo>(&answer?.body).ok())
+            .peekable();
+        known.peek()?;
+        let brokers = known.filter_map(|mut known| known.broker_addr_table.remove(broker_name));
+        let addresses: BTreeSet<String> = brokers
+            .flat_map(|broker| broker.broker_addrs.into_values())
+            .collect();
+        // No broker serves this request, but its refusal says what the broker is written in.
+        let asked = addresses.into_iter().map(|address| async move {
+            let answer = self.ask_at(&address, request.clone()).await?;
+            (answer.language == LanguageCode::JAVA).then_some(address)
+        });
+        Some(join_all(asked).await.into_iter().flatten().collect())
+    }
+
     /// Makes the name servers forget a topic that this broker name has deleted; otherwise they keep its route. `own`
     /// has the names of the cluster and of this broker. A name server forgets the topic for the whole cluster, and
     /// another broker name that has it would be without a route until it registers again, so the others are asked
     /// first. Returns whether none of them has the topic and it was forgotten; `None` when that could not be
     /// determined, or a name server has refused.
     pub async fn forget(&self, topic: &str, own: (&str, &str)) -> Option<bool> {
+        // Brokers there may not answer this one, which must not make a deletion fail.
+        if let Some((extra, cluster)) = &self.extra
+            && Box::pin(extra.forget_here(topic, (cluster, own.1)))
+                .await
+                .is_none()
+        {
+            tracing::warn!(
+                topic,
+                "the extra name servers may keep the route of a deleted topic"
+            );
+        }
+        self.forget_here(topic, own).await
+    }
+
+    async fn forget_here(&self, topic: &str, own: (&str, &str)) -> Option<bool> {
         if self.addresses.is_empty() {
             return Some(true);
         }

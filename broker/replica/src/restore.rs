@@ -11,11 +11,12 @@
 
 use std::sync::Arc;
 
+use raftmq_config::{BrokerConfig, GroupFormation};
 use raftmq_state::{Output, PayloadBuilder, Reply, State};
 use raftmq_store::{
-    Boundary, CommitLog, Disk, DiskLock, EntryKind, FlushPolicy, Identity, LogConfig, LogId,
-    LogPosition, NewEntry, Restoring, StoreError, StoredEntry, checkpoint::Checkpoint, has_data,
-    index::QueueIndex, lock_folder, write_formation,
+    Boundary, CommitLog, Disk, DiskLock, EntryKind, FORMAT_VERSION, FlushPolicy, Identity,
+    LogConfig, LogId, LogPosition, NewEntry, Restoring, StoreError, StoredEntry,
+    checkpoint::Checkpoint, has_data, index::QueueIndex, lock_folder, write_formation,
 };
 
 use crate::{
@@ -41,6 +42,44 @@ const FIRST_ID: LogId = LogId {
     index: 0,
 };
 
+/// The broker that gets a log.
+#[derive(Debug, Clone)]
+pub struct Destination {
+    pub place: Place,
+    pub identity: Identity,
+    /// Whether the node id of the data folder takes precedence, as at a start.
+    pub keeps_id: bool,
+    /// Its Raft address.
+    pub address: String,
+}
+
+impl Destination {
+    /// Returns the broker with this configuration.
+    #[must_use]
+    pub fn of(config: &BrokerConfig) -> Self {
+        let log = LogConfig {
+            segment_bytes: config.log.segment_bytes,
+            ..LogConfig::new(&config.store_commitlog)
+        };
+        Self {
+            place: Place {
+                root: config.store_root.clone(),
+                log,
+            },
+            identity: Identity {
+                cluster: config.cluster_name.clone(),
+                group: config.raft.group.clone(),
+                node_id: config.raft.self_id,
+                incarnation: String::new(),
+                format_version: FORMAT_VERSION,
+            },
+            keeps_id: config.raft.formation == GroupFormation::Admin
+                || !config.enable_dledger_commit_log,
+            address: config.ha_address(),
+        }
+    }
+}
+
 /// A data folder that is empty or has an unfinished restore, with its lock.
 #[derive(Debug)]
 pub struct Vacancy {
@@ -52,16 +91,17 @@ pub struct Vacancy {
 }
 
 impl Vacancy {
-    /// Locks the data folder of the broker `identity`. With `keeps_id`, a folder that has a node id keeps it.
+    /// Locks the data folder of a broker.
     ///
     /// # Errors
     /// When the folder has data, belongs to another broker, or is in use.
-    pub fn claim(
-        disk: Arc<dyn Disk>,
-        place: Place,
-        mut identity: Identity,
-        keeps_id: bool,
-    ) -> Result<Self, StoreError> {
+    pub fn claim(disk: Arc<dyn Disk>, destination: Destination) -> Result<Self, StoreError> {
+        let Destination {
+            place,
+            mut identity,
+            keeps_id,
+            ..
+        } = destination;
         // Before the lock too, which is a file in the folder.
         check_vacant(&*disk, &place)?;
         let lock = lock_folder(&*disk, &place.log.dir)?;
@@ -284,16 +324,33 @@ impl Restorer {
     /// # Errors
     /// When the disk fails.
     pub fn begin_with(&mut self, state: &State, physical: u64) -> Result<(), StoreError> {
+        let state = state.encode();
         let position = LogPosition {
             id: FIRST_ID,
             end_physical: physical,
-            crc: 0,
+            // So that logs with equal boundaries have begun with equal states.
+            crc: crc32c::crc32c(&state),
             term_starts: vec![FIRST_ID],
         };
         self.begin_at(checkpoint_at(
             &position,
-            (state.encode(), &MembershipRecord::default(), 0),
+            (state, &MembershipRecord::default(), 0),
         ))
+    }
+
+    /// Returns the checkpoint that [`Self::begin_with`] has made.
+    ///
+    /// # Errors
+    /// When it is missing or damaged.
+    pub fn first_checkpoint(&self) -> Result<Checkpoint, StoreError> {
+        let index = FIRST_ID.index;
+        let found = self.checkpoints.intact_checkpoint(index, index..=index);
+        found.ok_or_else(|| {
+            StoreError::decode(
+                "the first checkpoint",
+                "it is missing or damaged".to_owned(),
+            )
+        })
     }
 
     /// Appends and applies a new entry after [`Self::begin_with`], without writing it yet. Returns the replies to its

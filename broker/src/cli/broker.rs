@@ -3,7 +3,7 @@
 use std::{env, io, os::unix::process::CommandExt as _, path::PathBuf, process::Command};
 
 use clap::Args;
-use raftmq_tools::{ConfigArgs, print, shutdown_signal};
+use raftmq_tools::{ConfigArgs, check_first_start, print, shutdown_signal};
 
 use super::proxy::ProxyArgs;
 use crate::{
@@ -111,6 +111,8 @@ pub(crate) async fn run(mut args: BrokerArgs) -> Result<(), ServerError> {
     if let Some(problem) = hidden(&config) {
         tracing::warn!("{problem}: set namesrvAddr, {NAMESRV_VARIABLE} or -n");
     }
+    let checked = check_first_start(&config).await;
+    checked.map_err(|error| RunError::Import(error.to_string()))?;
     let shutdown = shutdown_signal()?;
     match crate::run_broker(config, shutdown.clone()).await {
         Err(RunError::Restart(reason)) if !*shutdown.borrow() => {

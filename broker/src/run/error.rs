@@ -50,6 +50,9 @@ pub enum RunError {
     /// The archive is not configured correctly, or cannot be restored.
     #[error("archive: {0}")]
     Archive(#[from] raftmq_archive::ArchiveError),
+    /// The log of `raftmq import --to` cannot be stored, or the old brokers of an import still serve.
+    #[error("import: {0}")]
+    Import(String),
     /// Raft could not be started.
     #[error("start raft: {0}")]
     Raft(io::Error),

@@ -21,6 +21,7 @@ fn words(error: &RunError) -> Option<&'static str> {
         RunError::Raft(_) => Some("start raft"),
         RunError::Tls(_) => Some("set up TLS"),
         RunError::Archive(_) => Some("archive:"),
+        RunError::Import(_) => Some("import:"),
         RunError::Accounts(_) => Some("read accounts"),
         RunError::Serve(_) => Some("serve:"),
         RunError::Namesrv(error) => match error {

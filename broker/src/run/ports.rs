@@ -205,14 +205,17 @@ impl HttpPort {
         self.0.as_ref().map(|(_, address)| *address)
     }
 
-    /// Starts answering probes.
+    /// Starts answering probes and `routes`.
     pub(super) fn serve_startup(
         self,
         tls: HttpTls,
+        routes: axum::Router,
         metrics: &Arc<Metrics>,
     ) -> Option<StartupServer> {
         let (listener, address) = self.0?;
-        Some(StartupServer::with_tls(listener, address, tls, metrics))
+        Some(StartupServer::with_routes(
+            listener, address, tls, routes, metrics,
+        ))
     }
 }
 

@@ -1,12 +1,15 @@
 //! Registration with the name servers: as a member of the group and, with `sendThroughFollowers`, also as a
-//! second way for producers to reach the leader (see [`super::send_only`]).
+//! second way for producers to reach the leader (see [`super::send_only`]). `extraNamesrvAddr` gets the first only.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use raftmq_frontend::broker::Broker;
 use raftmq_remoting::body::{RegisterBrokerBody, TopicConfigSerializeWrapper};
 use raftmq_service::settings::BrokerName;
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use super::send_only;
 use crate::{
@@ -14,17 +17,22 @@ use crate::{
     limits::NAMESRV_TOPICS_PAUSE,
     namesrv::{
         Announcements, LEADER_BROKER_ID, ReadTopics, RegisteredRole, Registrar, RegistrarInput,
-        Told,
+        Routes, Told,
     },
     net::Net,
     raft::Role,
 };
+
+/// Pause between two looks at the brokers of the extra name servers.
+const RIVAL_POLL: Duration = Duration::from_secs(1);
 
 /// How a broker is registered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Appearance {
     /// A member of its group, in its current role.
     Member,
+    /// The same for the extra name servers, which know no external listeners.
+    Extra,
     /// The master of a broker name that only accepts sends.
     SendOnly,
 }
@@ -33,11 +41,70 @@ enum Appearance {
 /// not its leader's stays out of the routes: consumers would get each message once under each name.
 pub(super) async fn register(
     broker: Arc<Broker>,
+    (net, plain_net): (Arc<dyn Net>, Arc<dyn Net>),
+    stopping: watch::Receiver<bool>,
+) {
+    let config = Arc::clone(&broker.config());
+    let own = register_as(
+        Appearance::Member,
+        &config,
+        &broker,
+        net,
+        Arc::clone(&broker.told),
+        stopping.clone(),
+    );
+    let extra = async {
+        if let Some(config) = config.for_extra_namesrv() {
+            let mut stop = stopping.clone();
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => return,
+                () = until_name_is_free(&config, &plain_net) => {}
+            }
+            // No request waits for these name servers.
+            register_as(
+                Appearance::Extra,
+                &config,
+                &broker,
+                plain_net,
+                Arc::default(),
+                stopping.clone(),
+            )
+            .await;
+        }
+    };
+    futures::future::join(own, extra).await;
+}
+
+/// Returns when no RocketMQ broker runs under this broker name. Otherwise both would claim the same queues, and clients
+/// would take turns between two logs.
+async fn until_name_is_free(config: &BrokerConfig, net: &Arc<dyn Net>) {
+    let (routes, mut told) = (Routes::of_broker(Arc::clone(net), config), Some(Vec::new()));
+    loop {
+        let rivals = routes.rocketmq_brokers(&config.broker_name).await;
+        match &rivals {
+            Some(rivals) if rivals.is_empty() => return,
+            _ if rivals == told => {}
+            Some(rivals) => tracing::error!(
+                ?rivals,
+                "this broker stays out of the extra name servers while RocketMQ's brokers have its broker name there"
+            ),
+            None => tracing::warn!("no extra name server answers"),
+        }
+        told = rivals;
+        sleep(RIVAL_POLL).await;
+    }
+}
+
+async fn register_as(
+    appearance: Appearance,
+    config: &BrokerConfig,
+    broker: &Arc<Broker>,
     net: Arc<dyn Net>,
+    told: Arc<Told>,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let (input, _) = input(&broker, Appearance::Member, Arc::clone(&broker.told));
-    let config = Arc::clone(&broker.config());
+    let (input, _) = input(broker, appearance, Arc::clone(&told));
     loop {
         tokio::select! {
             biased;
@@ -45,7 +112,7 @@ pub(super) async fn register(
             () = broker.services.settings.until_name_is(BrokerName::Shared) => {}
         }
         let (withdraw, withdrawing) = watch::channel(false);
-        let registrar = start(&config, &broker, &net, &input, &withdrawing, &broker.told);
+        let registrar = start(config, broker, &net, &input, &withdrawing, &told);
         tokio::select! {
             biased;
             _ = stopping.wait_for(|stop| *stop) => {}
@@ -200,15 +267,26 @@ fn input(
 impl Appearance {
     fn role(self, broker: &Broker, role: &Role) -> Option<RegisteredRole> {
         let config = broker.config();
-        let is_leader = role.serving && self == Self::Member;
+        let is_leader = role.serving && self != Self::SendOnly;
         let leader = role.leader.as_ref().map(|(id, _)| *id);
         // A slave serves the data it has, even if its master has been gone since before it started.
         let has_log = || !broker.consensus().members().0.is_empty();
         let is_known = role.serving || leader.is_some() || config.is_slave() && has_log();
-        let broker_address = match is_leader {
+        let mut broker_address = match is_leader {
             true => config.addresses.leader(),
             false => config.addresses.broker(),
         };
+        let mut external_addresses = config.addresses.external(is_leader);
+        let mut address_is_shared = is_leader && config.addresses.leader_service_address.is_some();
+        if self == Self::Extra {
+            let mut external = std::mem::take(&mut external_addresses);
+            if let Some(listener) = &config.extra_namesrv.listener {
+                // Clients must not get an address that they cannot reach.
+                broker_address = external.remove(listener)?;
+                address_is_shared =
+                    config.addresses.external(false).get(listener) != Some(&broker_address);
+            }
+        }
         is_known.then(|| RegisteredRole {
             broker_id: if is_leader || self == Self::SendOnly {
                 LEADER_BROKER_ID
@@ -219,9 +297,9 @@ impl Appearance {
                 true => broker_address.clone(),
                 false => config.ha_address(),
             },
-            external_addresses: config.addresses.external(is_leader),
+            external_addresses,
             broker_address,
-            address_is_shared: is_leader && config.addresses.leader_service_address.is_some(),
+            address_is_shared,
             role_epoch: role.term,
             allowed_perm: broker.services.metadata.registered_perm(),
         })

@@ -21,9 +21,13 @@ pub(super) async fn is_wanted(
 ) -> Result<bool, RunError> {
     let (root, log) = (config.store_root.clone(), config.store_commitlog.clone());
     let (named, disk) = (config.restore.into.clone(), Arc::clone(disk));
+    let is_import = config.restore.from_import;
     let read = blocking(move || {
-        let is_begun =
-            Restoring::read(&*disk, &root)?.is_some_and(|note| !note.is_standby && !note.is_import);
+        // A note with `imported_end` is that of the command, whose folder only it can finish.
+        let is_own = |note: Restoring| {
+            !note.is_standby && note.is_import == is_import && note.imported_end.is_none()
+        };
+        let is_begun = Restoring::read(&*disk, &root)?.is_some_and(is_own);
         if is_begun && named.is_some() {
             return Ok(true);
         }

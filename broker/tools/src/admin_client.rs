@@ -52,7 +52,10 @@ pub(crate) enum AdminClientError {
 }
 
 /// A connection to the admin service.
-pub(super) type Admin = AdminClient<InterceptedService<Channel, Authorization>>;
+pub(super) type Admin = AdminClient<Signed>;
+
+/// A connection to the HTTP port whose calls have credentials.
+pub(super) type Signed = InterceptedService<Channel, Authorization>;
 
 /// Adds the credentials, if any, to every call.
 #[derive(Debug, Clone)]
@@ -75,6 +78,16 @@ pub(super) async fn connect(
     connector: &Connector,
     address: &str,
 ) -> Result<Admin, AdminClientError> {
+    signed_channel(connector, address)
+        .await
+        .map(AdminClient::new)
+}
+
+/// Connects to the HTTP port at `address`, for any of its services.
+pub(super) async fn signed_channel(
+    connector: &Connector,
+    address: &str,
+) -> Result<Signed, AdminClientError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|_| AdminClientError::Address(address.to_owned()))?;
     // TLS 1.3 refuses a client's certificate after the handshake, and the HTTP/2 client loses the reason.
@@ -98,7 +111,7 @@ pub(super) async fn connect(
         .connect_with_connector(dial)
         .await;
     let channel = channel.map_err(|error| not_connected(connector, address, &error))?;
-    Ok(AdminClient::with_interceptor(
+    Ok(InterceptedService::new(
         channel,
         Authorization(connector.credentials().cloned()),
     ))

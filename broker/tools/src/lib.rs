@@ -5,6 +5,7 @@
 //! | a running group, through its admin service | `status`, `admin`, `hand-over` |
 //! | the data folder of a stopped broker | `log`, `recover`, `end-guard` |
 //! | the archive in object storage | `backup`, `restore` |
+//! | the data folders of RocketMQ | `import` |
 //! | a machine and its configuration | `doctor`, `config`, `tls`, `local` |
 //!
 //! The commands that need only RocketMQ's protocol, and so work on its clusters too, are in [`raftmq_cli`].
@@ -20,6 +21,7 @@ mod doctor;
 mod end_guard;
 mod form;
 mod hand_over;
+mod import;
 pub mod local;
 mod log;
 mod progress;
@@ -38,11 +40,12 @@ use clap::Subcommand;
 
 use self::{
     admin::AdminCommand, backup::BackupCommand, certificates::TlsCommand, config::ConfigCommand,
-    doctor::DoctorArgs, end_guard::EndGuardArgs, hand_over::HandOverArgs, log::LogCommand,
-    recover::RecoverArgs, restore::RestoreArgs, status::StatusArgs,
+    doctor::DoctorArgs, end_guard::EndGuardArgs, hand_over::HandOverArgs, import::ImportArgs,
+    log::LogCommand, recover::RecoverArgs, restore::RestoreArgs, status::StatusArgs,
 };
 pub use self::{
-    config_args::ConfigArgs, recover::Survivors, shutdown::shutdown_signal, terminal::print,
+    config_args::ConfigArgs, import::check_first_start, recover::Survivors,
+    shutdown::shutdown_signal, terminal::print,
 };
 
 /// Commands for groups, machines and data folders.
@@ -64,6 +67,8 @@ pub enum ToolCommand {
     Backup(BackupCommand),
     /// Restore a broker from an archive, keep a standby, or send the messages of a topic again.
     Restore(Box<RestoreArgs>),
+    /// Copy the messages, offsets and pending work of RocketMQ brokers into an empty data folder.
+    Import(Box<ImportArgs>),
     /// Check the machine, the configuration and the group of a broker, and say what to change.
     Doctor(DoctorArgs),
     /// Read the log of a stopped broker.
@@ -90,6 +95,7 @@ pub async fn run(command: &ToolCommand, survivors: &impl Survivors) -> Result<()
         ToolCommand::Recover(args) => recover::run(args, survivors).await?,
         ToolCommand::Backup(command) => backup::run(command).await?,
         ToolCommand::Restore(args) => Box::pin(restore::run(args)).await?,
+        ToolCommand::Import(args) => Box::pin(import::run(args)).await?,
         ToolCommand::Doctor(args) => doctor::run(args).await?,
         ToolCommand::Log(command) => log::run(command)?,
         ToolCommand::Config(command) => config::run(command)?,

@@ -10,6 +10,7 @@ mod authentication;
 mod browsers;
 mod change;
 mod drain;
+mod import;
 mod listener;
 mod promotion;
 mod security;
@@ -43,6 +44,7 @@ use tokio::sync::{oneshot, watch};
 pub use self::adapter::Admin;
 pub use self::admin::{AdminError, AdminOps, DrainStatus, LogEnd, Promotion};
 pub use self::change::MetadataChange;
+pub use self::import::Reception;
 pub use self::startup::StartupServer;
 pub use self::tls::HttpTls;
 
@@ -156,6 +158,7 @@ fn router(
         ));
         router = router
             .route("/status", status)
+            .merge(import::refusal())
             .route(&format!("/{SERVICE_NAME}/{{method}}"), calls);
     }
     router

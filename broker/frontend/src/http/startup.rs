@@ -49,10 +49,21 @@ impl StartupServer {
         tls: HttpTls,
         metrics: &Arc<Metrics>,
     ) -> Self {
+        Self::with_routes(listener, address, tls, Router::new(), metrics)
+    }
+
+    /// Like [`Self::with_tls`], and also serves `routes`.
+    pub fn with_routes(
+        listener: Box<dyn Listener>,
+        address: SocketAddr,
+        tls: HttpTls,
+        routes: Router,
+        metrics: &Arc<Metrics>,
+    ) -> Self {
         let listener = SharedListener(Arc::new(Mutex::new(listener)), address);
         let (step, steps) = watch::channel(Step::from(Self::FIRST_STEP));
         let (http, _) = HttpListener::new(Box::new(listener.clone()), Arc::clone(metrics), || true);
-        let router = router(steps.clone());
+        let router = router(steps.clone()).merge(routes);
         tokio::spawn(async move {
             if timeout(QUIET, ended(steps.clone())).await.is_err() {
                 // A broken listener is reported by the server that takes over.

@@ -1,0 +1,224 @@
+//! Decides which topics and queues the new group gets, from the log, the consume queues and the table of topics.
+
+use std::collections::BTreeMap;
+
+use raftmq_remoting::{
+    body::{PERM_READ, PERM_WRITE, TopicConfig},
+    name,
+};
+use raftmq_state::limits::QUEUES_PER_TOPIC_MAX;
+use serde::Serialize;
+
+use crate::{
+    error::ImportError,
+    java::{queues::Queues, tables::Tables},
+    pending::is_bookkeeping,
+    survey::{Run, Survey},
+};
+
+/// What an import copies, and what it leaves out.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    /// The folders that the log and the tables are read from.
+    pub log_folder: String,
+    pub tables_folder: String,
+    /// Without system topics and groups.
+    pub topics: usize,
+    pub groups: usize,
+    /// Those of ACL 2.0, which only a running broker can list.
+    pub users: usize,
+    pub consumer_offsets: usize,
+    pub messages: u64,
+    /// Disk space for them.
+    pub bytes: u64,
+    /// What is still to be delivered.
+    pub delayed_messages: usize,
+    pub timer_messages: usize,
+    pub open_transactions: usize,
+    pub popped_messages: usize,
+    pub warnings: Vec<String>,
+}
+
+/// Space that a message takes besides its record: the heads of an entry and a command, and both indexes. Unit: bytes.
+const MESSAGE_OVERHEAD: u64 = 128;
+
+/// A topic of the new group.
+#[derive(Debug, Clone)]
+pub(crate) struct Topic {
+    pub(crate) config: TopicConfig,
+    /// The queues that have had messages. One whose messages have all expired has an empty run.
+    pub(crate) runs: BTreeMap<u32, Run>,
+}
+
+impl Topic {
+    /// Returns the configuration that creates all queues, also those that a smaller count has hidden.
+    pub(crate) fn widened(&self) -> TopicConfig {
+        let count = self
+            .runs
+            .last_key_value()
+            .map_or(0, |(queue_id, _)| queue_id + 1);
+        TopicConfig {
+            read_queue_nums: self.config.read_queue_nums.max(count),
+            ..self.config.clone()
+        }
+    }
+}
+
+/// The topics of the new group.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Catalog {
+    pub(crate) topics: BTreeMap<String, Topic>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Catalog {
+    /// The log that was surveyed must reach as far as the consume queues.
+    pub(crate) fn of(
+        survey: &Survey,
+        tables: &Tables,
+        queues: &Queues,
+        without: &[String],
+    ) -> Result<Self, ImportError> {
+        let (mut catalog, mut refusals) = (Self::default(), Vec::new());
+        let unlisted = survey
+            .runs
+            .keys()
+            .filter(|name| !tables.topics.contains_key(*name));
+        for name in tables
+            .topics
+            .keys()
+            .chain(unlisted)
+            .filter(|name| !is_bookkeeping(name) && !without.contains(name))
+        {
+            let (mut runs, deleted) = runs_of(name, survey, queues);
+            let shown = name.escape_debug();
+            if deleted > 0 {
+                catalog.warnings.push(format!(
+                    "{deleted} messages of {shown} are left out: the topic was deleted after them"
+                ));
+            }
+            let Some(config) = tables
+                .topics
+                .get(name)
+                .cloned()
+                .or_else(|| catalog.invent(name, &runs))
+            else {
+                continue;
+            };
+            for (queue_id, end) in queues.ends.get(name).into_iter().flatten() {
+                runs.entry(*queue_id).or_insert_with(|| Run {
+                    first: end.next,
+                    next: end.next,
+                    ..Run::default()
+                });
+            }
+            let topic = Topic {
+                config: TopicConfig {
+                    topic_name: name.clone(),
+                    ..config
+                },
+                runs,
+            };
+            refusals.extend(flaw(&topic, tables).map(|flaw| format!("\n  {shown}: {flaw}")));
+            catalog.topics.insert(name.clone(), topic);
+        }
+        match refusals.concat() {
+            none if none.is_empty() => Ok(catalog),
+            some => Err(ImportError::Refused(format!(
+                "these topics cannot be imported; leave them out with --without:{some}"
+            ))),
+        }
+    }
+
+    /// Returns the configuration of a topic with messages that the table lacks: a leader created it, and died before
+    /// its followers had copied the table.
+    fn invent(&mut self, name: &str, runs: &BTreeMap<u32, Run>) -> Option<TopicConfig> {
+        let count = runs.last_key_value()?.0.saturating_add(1);
+        let shown = name.escape_debug();
+        self.warnings.push(format!(
+            "{shown} has messages but no settings; it is created with {count} queues"
+        ));
+        Some(TopicConfig::new(name, count, PERM_READ | PERM_WRITE))
+    }
+
+    /// Returns what it can say of the report.
+    pub(crate) fn report(&self) -> Report {
+        let runs = || self.topics.values().flat_map(|topic| topic.runs.values());
+        let messages = runs().map(|run| run.next - run.first).sum();
+        Report {
+            topics: self
+                .topics
+                .keys()
+                .filter(|name| !name::is_system_topic(name))
+                .count(),
+            messages,
+            bytes: runs().map(|run| run.bytes).sum::<u64>() + messages * MESSAGE_OVERHEAD,
+            warnings: self.warnings.clone(),
+            ..Report::default()
+        }
+    }
+}
+
+/// Returns the queues of a topic that have messages, and the number of messages of deleted ones.
+fn runs_of(name: &str, survey: &Survey, queues: &Queues) -> (BTreeMap<u32, Run>, u64) {
+    let (mut runs, mut deleted) = (BTreeMap::new(), 0);
+    for (queue_id, run) in survey.runs.get(name).into_iter().flatten() {
+        deleted += run.former;
+        // Deleting a topic deletes the folders of its queues.
+        let has_folder = queues
+            .ends
+            .get(name)
+            .is_some_and(|ends| ends.contains_key(queue_id));
+        if has_folder || run.last_address >= queues.indexed {
+            runs.insert(*queue_id, run.clone());
+        } else {
+            deleted += run.next.saturating_sub(run.first);
+        }
+    }
+    (runs, deleted)
+}
+
+/// Returns why a topic cannot be imported.
+fn flaw(topic: &Topic, tables: &Tables) -> Option<String> {
+    let TopicConfig {
+        topic_name,
+        attributes,
+        read_queue_nums,
+        write_queue_nums,
+        ..
+    } = &topic.config;
+    let has = |name: &str, value: &str| {
+        attributes
+            .get(name)
+            .is_some_and(|own| own.eq_ignore_ascii_case(value))
+    };
+    let last = topic
+        .runs
+        .last_key_value()
+        .map_or(0, |(queue_id, _)| queue_id.saturating_add(1));
+    let has_messages = topic.runs.values().any(|run| run.bytes > 0);
+    let lower = topic_name.to_ascii_lowercase();
+    let flaws = [
+        (
+            tables.static_topics.contains(topic_name),
+            "it is a static topic",
+        ),
+        (has("cleanup.policy", "COMPACTION"), "it is compacted"),
+        (
+            has_messages
+                && lower.starts_with(name::SYSTEM_TOPIC_PREFIX)
+                && lower.contains("rocksdb"),
+            "its messages wait in RocksDB",
+        ),
+        (
+            last.max(*read_queue_nums).max(*write_queue_nums) > QUEUES_PER_TOPIC_MAX,
+            "it has too many queues",
+        ),
+    ];
+    let own = flaws
+        .into_iter()
+        .find(|(applies, _)| *applies)
+        .map(|(_, text)| text.to_owned());
+    own.or_else(|| topic.runs.values().find_map(|run| run.flaw.clone()))
+}

@@ -1,0 +1,578 @@
+//! Imports of folders that these tests write. They have the cases that real brokers leave only by accident;
+//! `tests/e2e/java_import.py` imports the folders of real ones.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use bytes::{BufMut as _, BytesMut};
+use raftmq_remoting::{
+    message::MessageRecord, name, properties::Properties, sys_flag::TRANSACTION_COMMIT,
+};
+use raftmq_replica::{restore::Destination, survivor::Place};
+use raftmq_store::{FORMAT_VERSION, Identity, LogConfig, RealDisk};
+use tempfile::TempDir;
+
+use crate::{Import, ImportError, LeaderState, Options, Receiver, Report, Target};
+
+const FILE_BYTES: usize = 1_000;
+const NOW_MS: u64 = 1_800_000_000_000;
+
+/// The folder of a DLedger member.
+#[derive(Clone)]
+struct Folder {
+    root: PathBuf,
+    log: Vec<u8>,
+    next_index: u64,
+    term: u64,
+}
+
+fn message(topic: &str, queue_offset: u64, key: &str, more: &[(&str, &str)]) -> MessageRecord {
+    MessageRecord {
+        topic: topic.to_owned(),
+        queue_offset,
+        store_timestamp_ms: NOW_MS,
+        body: key.as_bytes().to_vec().into(),
+        properties: [("UNIQ_KEY", key)]
+            .iter()
+            .chain(more)
+            .copied()
+            .collect::<Properties>(),
+        ..MessageRecord::default()
+    }
+}
+
+fn waiting(topic: &str, queue_offset: u64, key: &str, more: &[(&str, &str)]) -> MessageRecord {
+    message(
+        topic,
+        queue_offset,
+        key,
+        &[&[("REAL_TOPIC", "T"), ("REAL_QID", "0")], more].concat(),
+    )
+}
+
+impl Folder {
+    fn new(dir: &TempDir, id: &str) -> Self {
+        let folder = Self {
+            root: dir.path().join(id),
+            log: Vec::new(),
+            next_index: 0,
+            term: 1,
+        };
+        folder.write(
+            "config/topics.json",
+            r#"{"topicConfigTable":{"T":{"topicName":"T","readQueueNums":1,"writeQueueNums":1}}}"#,
+        );
+        folder
+    }
+
+    fn twin(&self, dir: &TempDir, id: &str) -> Self {
+        Self {
+            root: Self::new(dir, id).root,
+            ..self.clone()
+        }
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        let id = self.root.file_name().unwrap().to_str().unwrap();
+        let path = self
+            .root
+            .join(name.replace("dledger/", &format!("dledger-{id}/")));
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    }
+
+    fn append(&mut self, message: &MessageRecord) -> &mut Self {
+        let mut record = BytesMut::new();
+        message.encode(&mut record).unwrap();
+        let left = FILE_BYTES - self.log.len() % FILE_BYTES;
+        if 48 + record.len() + 8 > left {
+            self.log.put_u64(0xFFFF_FFFF << 32 | left as u64);
+            self.log.put_bytes(0, left - 8);
+        }
+        let address = self.log.len() as u64;
+        for field in [
+            1 << 32 | (48 + record.len() as u64),
+            self.next_index,
+            self.term,
+            address,
+            0,
+            record.len() as u64,
+        ] {
+            self.log.put_u64(field);
+        }
+        self.log.put_slice(&record);
+        self.next_index += 1;
+        self
+    }
+
+    fn send(&mut self, offsets: std::ops::Range<u64>) -> &mut Self {
+        for offset in offsets {
+            self.append(&message(
+                "T",
+                offset,
+                &format!("{offset} of term {}", self.term),
+                &[],
+            ));
+        }
+        self
+    }
+
+    /// Writes the log, and says that all of it is committed if `commits`.
+    fn save(&self, commits: bool) -> PathBuf {
+        for (number, part) in self.log.chunks(FILE_BYTES).enumerate() {
+            let mut part = part.to_vec();
+            part.resize(FILE_BYTES, 0);
+            self.write(&format!("dledger/data/{:020}", number * FILE_BYTES), part);
+        }
+        if commits {
+            self.write(
+                "dledger/checkpoint",
+                format!("committedIndex={}\n", self.next_index - 1),
+            );
+        }
+        self.root.clone()
+    }
+}
+
+fn options(folders: &[PathBuf]) -> Options {
+    Options {
+        folders: folders.to_vec(),
+        group_size: 2 * folders.len() - 1,
+        without: Vec::new(),
+        delays_ms: vec![1_000],
+        accepts_loss: false,
+    }
+}
+
+fn target(root: &Path) -> Target {
+    let log = LogConfig {
+        segment_bytes: 1 << 20,
+        preallocate_bytes: 0,
+        ..LogConfig::new(root.join("commitlog"))
+    };
+    let identity = Identity {
+        cluster: "c".to_owned(),
+        group: "g".to_owned(),
+        node_id: 1,
+        incarnation: String::new(),
+        format_version: FORMAT_VERSION,
+    };
+    let place = Place {
+        root: root.to_owned(),
+        log,
+    };
+    let destination = Destination {
+        place,
+        identity,
+        keeps_id: false,
+        address: "127.0.0.1:1".to_owned(),
+    };
+    Target {
+        disk: Arc::new(RealDisk),
+        destination,
+        store_host: None,
+    }
+}
+
+fn begin(options: Options, root: &Path) -> Result<Import, ImportError> {
+    Import::begin(options, target(root))
+}
+
+fn finish(mut import: Import) -> Result<Report, ImportError> {
+    let report = import.complete(&LeaderState::default(), &mut |_, _, _| {})?;
+    import.form_group(|| "fresh".to_owned()).map(|()| report)
+}
+
+fn import(options: Options) -> Result<Report, ImportError> {
+    finish(begin(options, TempDir::new().unwrap().path())?)
+}
+
+fn refusal(options: Options) -> String {
+    import(options).unwrap_err().to_string()
+}
+
+#[test]
+fn the_log_with_the_highest_term_wins_although_another_is_longer() {
+    let dir = TempDir::new().unwrap();
+    let mut deposed = Folder::new(&dir, "n0");
+    let mut successor = deposed.send(5..25).twin(&dir, "n1");
+    deposed.send(25..35);
+    successor.term = 2;
+    successor.send(25..27);
+    let folders = [deposed.save(false), successor.save(false)];
+    // Its retention has gone further.
+    fs::remove_file(folders[1].join(format!("dledger-n1/data/{:020}", 0))).unwrap();
+    let report = import(options(&folders)).unwrap();
+    assert_eq!(
+        (report.messages, Path::new(&report.log_folder)),
+        (22, &*folders[1])
+    );
+    assert!(
+        refusal(Options {
+            group_size: 3,
+            ..options(&folders[..1])
+        })
+        .contains("at least 2")
+    );
+    assert!(
+        refusal(options(&[folders[0].clone(), folders[0].clone()])).contains("different members")
+    );
+}
+
+#[test]
+fn members_of_different_groups_are_refused() {
+    let dir = TempDir::new().unwrap();
+    let folders = [
+        Folder::new(&dir, "n0").send(0..3).save(true),
+        Folder::new(&dir, "n1").send(7..12).save(true),
+    ];
+    assert!(refusal(options(&folders)).contains("different groups"));
+}
+
+#[test]
+fn damage_is_refused_with_its_file_unless_it_is_a_torn_end() {
+    let dir = TempDir::new().unwrap();
+    let mut folder = Folder::new(&dir, "n0");
+    folder.send(0..20);
+    let (intact, last_body) = (folder.log.clone(), folder.log.len() - 30);
+    folder.log[last_body] ^= 1;
+    assert_eq!(import(options(&[folder.save(false)])).unwrap().messages, 19);
+    assert!(refusal(options(&[folder.save(true)])).contains("has lost the committed entry 19"));
+    folder.log.clone_from(&intact);
+    folder.log[FILE_BYTES + 48 + 90] ^= 1;
+    let second = format!("dledger-n0/data/{FILE_BYTES:020}");
+    assert!(refusal(options(&[folder.save(true)])).contains(&format!(
+        "{second}: the log cannot be read at physical offset 1000"
+    )));
+    fs::remove_file(folder.root.join(second)).unwrap();
+    assert!(
+        refusal(options(&[folder.root]))
+            .contains("offset 1000: the file with that offset is missing")
+    );
+}
+
+#[test]
+fn a_queue_is_imported_from_its_last_beginning_and_never_with_a_hole() {
+    let dir = TempDir::new().unwrap();
+    let mut folder = Folder::new(&dir, "n0");
+    let report = import(options(&[folder.send(3..9).send(0..2).save(true)])).unwrap();
+    assert_eq!(report.messages, 2);
+    assert!(report.warnings[0].starts_with("6 messages of T are left out"));
+    let folders = [folder.send(5..6).save(true)];
+    assert!(refusal(options(&folders)).contains("T: in queue 0, offset 5 follows 1"));
+    assert_eq!(
+        import(Options {
+            without: vec!["T".to_owned()],
+            ..options(&folders)
+        })
+        .unwrap()
+        .messages,
+        0
+    );
+}
+
+#[test]
+fn a_torn_table_is_replaced_by_its_backup() {
+    let dir = TempDir::new().unwrap();
+    let mut folder = Folder::new(&dir, "n0");
+    let folders = [folder.send(0..3).save(true)];
+    folder.write("config/consumerOffset.json", r#"{"offsetTable":{"T@g":{0:"#);
+    assert!(refusal(options(&folders)).contains("consumerOffset.json"));
+    folder.write(
+        "config/consumerOffset.json.bak",
+        r#"{"offsetTable":{"T@g":{0:2,9:1},"gone@g":{0:1}}}"#,
+    );
+    assert_eq!(import(options(&folders)).unwrap().consumer_offsets, 1);
+}
+
+#[test]
+fn work_whose_result_is_in_the_log_is_done_whatever_the_saved_progress_says() {
+    let dir = TempDir::new().unwrap();
+    let mut folder = Folder::new(&dir, "n0");
+    let due = [("TIMER_OUT_MS", "1900000000000")];
+    let rolled = [due[0], ("TIMER_ROLL_TIMES", "1")];
+    let checked = [("TRANSACTION_CHECK_TIMES", "1")];
+    let committed = MessageRecord {
+        sys_flag: TRANSACTION_COMMIT,
+        ..message("T", 2, "committed", &[])
+    };
+    let op = MessageRecord {
+        body: "1,".into(),
+        ..message(name::TRANSACTION_OP_TOPIC, 0, "op", &[])
+    };
+    let records = [
+        waiting(name::SCHEDULE_TOPIC, 0, "delivered", &[]),
+        waiting(name::SCHEDULE_TOPIC, 1, "delayed", &[]),
+        waiting("T", 0, "delivered", &[]),
+        waiting(name::TIMER_TOPIC, 0, "fired", &due),
+        waiting(name::TIMER_TOPIC, 1, "rolled", &due),
+        waiting(name::TIMER_TOPIC, 2, "recalled", &due),
+        waiting(
+            name::TIMER_TOPIC,
+            3,
+            "recalled",
+            &[due[0], ("TIMER_DEL_UNIQKEY", "T+recalled")],
+        ),
+        waiting(name::TIMER_TOPIC, 4, "rolled", &rolled),
+        waiting("T", 1, "fired", &due),
+        waiting(name::TRANSACTION_HALF_TOPIC, 0, "committed", &[]),
+        waiting(name::TRANSACTION_HALF_TOPIC, 1, "rolled back", &[]),
+        waiting(name::TRANSACTION_HALF_TOPIC, 2, "open", &[]),
+        waiting(name::TRANSACTION_HALF_TOPIC, 3, "rolled back", &checked),
+        waiting(name::TRANSACTION_HALF_TOPIC, 4, "open", &checked),
+        committed,
+        waiting(name::TRANSACTION_HALF_TOPIC, 5, "committed", &checked),
+        op,
+    ];
+    for record in &records {
+        folder.append(record);
+    }
+    let report = import(options(&[folder.save(true)])).unwrap();
+    assert_eq!(
+        (
+            report.messages,
+            report.delayed_messages,
+            report.timer_messages,
+            report.open_transactions
+        ),
+        (3, 1, 1, 1)
+    );
+}
+
+#[test]
+fn a_pop_is_in_flight_until_it_is_acknowledged_or_revived() {
+    const REVIVE: &str = "rmq_sys_REVIVE_LOG_c";
+    let dir = TempDir::new().unwrap();
+    let mut folder = Folder::new(&dir, "n0");
+    let note = |(topic, offset), tag, fields: &str| MessageRecord {
+        body: format!(r#"{{"c":"g","t":"T","q":0,"pt":5,"it":9,{fields}}}"#).into(),
+        ..message(
+            topic,
+            offset,
+            "note",
+            &[
+                ("TAGS", tag),
+                ("REAL_TOPIC", REVIVE),
+                ("TIMER_OUT_MS", "14"),
+            ],
+        )
+    };
+    folder.send(0..9);
+    folder.append(&note((name::TIMER_TOPIC, 0), "ack", r#""so":0,"ao":1"#));
+    folder.append(&note(
+        (name::TIMER_TOPIC, 1),
+        "ck",
+        r#""so":0,"n":5,"bm":4,"d":[0,1,2,3,5]"#,
+    ));
+    folder.append(&note(
+        (name::TIMER_TOPIC, 2),
+        "bAck",
+        r#""so":0,"ao":0,"aol":[3]"#,
+    ));
+    folder.append(&note((REVIVE, 0), "ck", r#""so":6,"n":1,"bm":0"#));
+    folder.append(&note((REVIVE, 1), "ck", r#""so":7,"n":2,"bm":0"#));
+    let offsets = format!(
+        r#"{{"offsetTable":{{"T@g":{{0:8}},"{REVIVE}@CID_RMQ_SYS_REVIVE_GROUP":{{0:0}}}}}}"#
+    );
+    folder.write("config/consumerOffset.json", offsets);
+    // 0, 5 and 7; the saved offset is not past 8.
+    assert_eq!(
+        import(options(&[folder.save(true)]))
+            .unwrap()
+            .popped_messages,
+        3
+    );
+}
+
+#[test]
+fn following_takes_only_what_is_committed_and_continues_in_another_process() {
+    let (dir, new) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let mut followed = Folder::new(&dir, "n0");
+    followed.send(4..20).save(true);
+    let mut other = followed.twin(&dir, "n1");
+    other.term = 2;
+    other.send(20..31).append(&message("New", 0, "new", &[]));
+    let folders = [followed.send(20..29).save(false), other.save(true)];
+    for _ in 0..2 {
+        let mut following = begin(options(&folders), new.path()).unwrap();
+        assert_eq!(following.follow(&mut |_, _, _| {}).unwrap(), NOW_MS);
+    }
+    assert_eq!(
+        finish(begin(options(&folders), new.path()).unwrap())
+            .unwrap()
+            .messages,
+        28
+    );
+    assert!(
+        begin(options(&folders), new.path())
+            .unwrap_err()
+            .to_string()
+            .contains("has data")
+    );
+}
+
+#[test]
+fn an_import_does_not_continue_with_other_messages_at_the_same_offsets() {
+    let (dir, new) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let mut folder = Folder::new(&dir, "n0");
+    let folders = [folder.send(0..4).save(true)];
+    begin(options(&folders), new.path())
+        .unwrap()
+        .follow(&mut |_, _, _| {})
+        .unwrap();
+    folder.term = 2;
+    folder.send(0..6).save(true);
+    let error = finish(begin(options(&folders), new.path()).unwrap()).unwrap_err();
+    assert!(
+        error.to_string().starts_with("queue 0 of T differs"),
+        "{error}"
+    );
+    assert!(
+        begin(options(&folders), &folders[0].join("new"))
+            .unwrap_err()
+            .to_string()
+            .contains("this is RocketMQ's")
+    );
+}
+
+#[test]
+fn folders_that_end_before_the_old_leader_did_are_refused() {
+    let (dir, new) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let mut folder = Folder::new(&dir, "n0");
+    let stale = [folder.send(0..3).save(true)];
+    let told = LeaderState {
+        users: Some([("u".to_owned(), "{}".to_owned())].into()),
+        offsets: Some([("T@g".to_owned(), [(0, 2)].into())].into()),
+        log_end: folder.send(3..4).log.len() as u64,
+    };
+    let complete = || {
+        begin(options(&stale), new.path())
+            .unwrap()
+            .complete(&told, &mut |_, _, _| {})
+    };
+    assert!(
+        complete()
+            .unwrap_err()
+            .to_string()
+            .contains("copy them again")
+    );
+    folder.save(true);
+    for _attempt in 0..2 {
+        let report = complete().unwrap();
+        assert_eq!(
+            (report.messages, report.users, report.consumer_offsets),
+            (4, 1, 1)
+        );
+    }
+}
+
+#[test]
+fn a_receiver_takes_each_slice_once_and_finishes_only_with_the_whole_log() {
+    let dirs = [(); 4].map(|()| TempDir::new().unwrap());
+    let completed = |id, offsets, dir: &TempDir| {
+        let folders = [Folder::new(&dirs[0], id).send(offsets).save(true)];
+        let mut import = begin(options(&folders), dir.path()).unwrap();
+        import
+            .complete(&LeaderState::default(), &mut |_, _, _| {})
+            .unwrap();
+        import
+    };
+    let (import, other) = (
+        completed("n0", 5..25, &dirs[1]),
+        completed("n1", 6..25, &dirs[2]),
+    );
+    let (fresh, (_, end)) = (|| "fresh".to_owned(), import.extent().unwrap().unwrap());
+    let open = || Receiver::open(target(dirs[3].path()), fresh);
+    let mut receiver = open().unwrap();
+    assert!(matches!(
+        receiver.begin("no checkpoint".into()),
+        Err(ImportError::Damaged(_))
+    ));
+    for source in [&import, &other] {
+        receiver.begin(source.first_checkpoint().unwrap()).unwrap();
+    }
+    while let Some(from) = receiver.end().filter(|own| *own != end) {
+        assert_eq!(other.slice(from, 1).unwrap(), None);
+        assert!(matches!(
+            receiver.finish(end, fresh),
+            Err(ImportError::Refused(_))
+        ));
+        let slice = import.slice(from, 1).unwrap().unwrap();
+        let cut = slice[..slice.len() - 1].to_vec();
+        assert!(matches!(
+            receiver.append(from, cut.into()),
+            Err(ImportError::Damaged(_))
+        ));
+        for _attempt in 0..2 {
+            receiver.append(from, slice.clone().into()).unwrap();
+        }
+        drop(receiver);
+        receiver = open().unwrap();
+        assert_eq!(
+            receiver.end().unwrap().physical,
+            from.physical + slice.len() as u64
+        );
+    }
+    for _attempt in 0..2 {
+        receiver.finish(end, fresh).unwrap();
+    }
+    assert!(open().unwrap_err().to_string().contains("has data"));
+}
+
+#[test]
+fn the_tables_are_those_of_the_winner_of_the_last_election() {
+    let dir = TempDir::new().unwrap();
+    let mut first = Folder::new(&dir, "n0");
+    first.send(0..9);
+    let members = [first.twin(&dir, "n1"), first.twin(&dir, "n2"), first];
+    for (votes, offsets, given, keeper, is_sure) in [
+        (["n1", "n1", "n0"], [1, 0, 5], 3, 0, true),
+        (["n1", "n2", "n2"], [5, 1, 0], 3, 1, true),
+        (["n1", "n2", "n2"], [1, 5, 0], 2, 1, true),
+        (["n1", "n2", "n1"], [5, 1, 0], 2, 0, true),
+        (["n0", "n0", "n0"], [1, 5, 9], 2, 1, false),
+    ] {
+        for ((member, vote), offset) in members.iter().zip(votes).zip(offsets) {
+            member.write(
+                "dledger/currterm",
+                format!("currTerm=1\nvoteLeader={vote}\n"),
+            );
+            member.write(
+                "config/consumerOffset.json",
+                format!(r#"{{"offsetTable":{{"T@g":{{0:{offset}}}}}}}"#),
+            );
+        }
+        let folders: Vec<_> = members[..given]
+            .iter()
+            .map(|member| member.save(true))
+            .collect();
+        let report = import(Options {
+            group_size: 3,
+            ..options(&folders)
+        })
+        .unwrap();
+        assert_eq!(
+            Path::new(&report.tables_folder),
+            folders[keeper],
+            "{votes:?}"
+        );
+        assert_eq!(report.warnings.is_empty(), is_sure, "{votes:?}");
+    }
+}
+
+#[test]
+fn following_ends_as_soon_as_a_topic_is_created_again() {
+    let (dir, new) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let mut folder = Folder::new(&dir, "n0");
+    let mut following = begin(options(&[folder.send(0..5).save(true)]), new.path()).unwrap();
+    following.follow(&mut |_, _, _| {}).unwrap();
+    folder.send(0..2).save(true);
+    let error = following.follow(&mut |_, _, _| {}).unwrap_err().to_string();
+    assert!(
+        error.starts_with("T was deleted and created again"),
+        "{error}"
+    );
+}

@@ -1,0 +1,74 @@
+//! What an import says: its progress, and its report.
+
+use std::{
+    fmt::{self, Display, Formatter},
+    io::{self, Write as _},
+};
+
+use raftmq_import::{Report, Step};
+
+use crate::progress::Progress;
+
+pub(super) fn say(line: impl Display) {
+    let _ = writeln!(io::stderr(), "{line}");
+}
+
+/// Returns a function that shows a bar for each step that takes a while.
+pub(super) fn shown() -> impl FnMut(Step, u64, u64) {
+    const STEP_BYTES: u64 = 4 << 20;
+    const LONG_BYTES: u64 = 64 << 20;
+    let mut present: Option<(Step, Progress, u64)> = None;
+    move |step, done, all| match &mut present {
+        Some((own, _, next)) if *own == step && done < *next => {}
+        Some((own, bar, next)) if *own == step => {
+            bar.show(done);
+            *next = done + STEP_BYTES;
+        }
+        _ => {
+            present = None;
+            let is_long = all - done.min(all) >= LONG_BYTES;
+            let verb = match step {
+                Step::Read => "reading",
+                Step::Copy => "copying",
+                Step::Verify => "verifying",
+                Step::Send => "sending",
+            };
+            if is_long {
+                say(format_args!("{verb} {} MiB", (all - done) >> 20));
+            }
+            present = Some((step, Progress::new(done..all, is_long), done + STEP_BYTES));
+        }
+    }
+}
+
+pub(super) struct Told<'a>(pub(super) &'a Report);
+
+impl Display for Told<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Report {
+            topics,
+            groups,
+            consumer_offsets,
+            messages,
+            delayed_messages,
+            timer_messages,
+            users,
+            log_folder,
+            tables_folder,
+            open_transactions,
+            popped_messages,
+            ..
+        } = self.0;
+        write!(
+            f,
+            "log: {log_folder}\nsettings: {tables_folder}; {topics} topics, {groups} groups, {users} users, {consumer_offsets} consumer offsets\n\
+             messages: {messages}, which take {} MiB\n\
+             pending: {delayed_messages} delayed, {timer_messages} timers, {open_transactions} transactions, {popped_messages} popped",
+            self.0.bytes.div_ceil(1 << 20)
+        )?;
+        self.0
+            .warnings
+            .iter()
+            .try_for_each(|warning| write!(f, "\nwarning: {warning}"))
+    }
+}
