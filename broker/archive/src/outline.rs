@@ -127,6 +127,15 @@ impl Outline {
         bases.find(|base| (start..=end).contains(&base.at.physical) && base.valid_from <= end)
     }
 
+    /// Like [`Self::base_at`], if the log from there is kept: below the floor, only up to the backups that need it.
+    pub(crate) fn kept_base_at(&self, end: u64) -> Option<&Base> {
+        let base = self.base_at(end)?;
+        let mut later = self.backups.iter().map(|backup| backup.at.physical);
+        let is_kept = base.at.physical >= self.floor()
+            || later.any(|at| at >= end && self.base_at(at) == Some(base));
+        is_kept.then_some(base)
+    }
+
     fn after_gaps(&self, end: u64) -> u64 {
         let before = self.gaps.iter().filter(|gap| gap.from < end);
         before.map(|gap| gap.to).max().unwrap_or(0)

@@ -183,7 +183,7 @@ impl Source {
                     "timeline {id} ends at physical offset {head}"
                 )));
             }
-            Goal::Offset(physical) => (outline.base_at(*physical))
+            Goal::Offset(physical) => (outline.kept_base_at(*physical))
                 .or(outline.bases_before(*physical).next())
                 .map(|base| (base, *physical)),
         };
@@ -231,10 +231,12 @@ impl Source {
                 .rfind(|base| base.newest_ms < since_ms);
             return late
                 .or(outline.bases_before(end).next())
-                .or(outline.base_at(end))
+                .or(outline.kept_base_at(end))
                 .copied();
         }
-        let mut base = outline.base_at(end).or(outline.bases_before(end).next())?;
+        let mut base = outline
+            .kept_base_at(end)
+            .or(outline.bases_before(end).next())?;
         for older in outline.bases_before(end).rev() {
             let has_expired = base.newest_ms.saturating_add(self.keep_ms) <= plan.end.time_ms;
             if older.at < base.at && !has_expired && end - older.at.physical <= room {
@@ -251,7 +253,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        object::{Meta, sample::at},
+        object::{Backup, Meta, sample::at},
         outline::sample::outline,
     };
 
@@ -289,8 +291,15 @@ mod tests {
         source.since_ms = Some(350);
         assert_eq!(start(&source, &plan, u64::MAX), 300);
         source.since_ms = None;
-        // Below the floor, a backup keeps only what the leader had.
         plan.outline.extend([Meta::Floor(300)]);
+        assert_eq!(start(&source, &plan, u64::MAX), 300);
+        // Below the floor, a backup keeps only what the leader had.
+        plan.outline.extend([Meta::Backup(Backup {
+            at: at(500),
+            time_ms: 500,
+            name: "b".to_owned(),
+            expires_ms: 0,
+        })]);
         assert_eq!(start(&source, &plan, u64::MAX), 200);
     }
 }

@@ -515,4 +515,19 @@ mod tests {
         };
         assert_eq!(decide(kept, &rolls, None), None);
     }
+
+    #[test]
+    fn what_the_archive_lacks_goes_only_under_pressure_and_one_segment_at_a_time() {
+        let rolls = [1, 2, 3].map(|index| roll(index, 1));
+        let spare = |purged, archived, is_pressed| {
+            let spare = spare_for_archive(rolls.to_vec(), purged, archived, is_pressed);
+            spare.iter().map(|roll| roll.id.index).collect::<Vec<_>>()
+        };
+        let second = rolls[1].physical_offset;
+        assert_eq!(spare(None, second - 1, false), [1]);
+        assert_eq!(spare(None, second, false), [1, 2]);
+        assert_eq!(spare(None, second, true), [1, 2]);
+        assert_eq!(spare(Some(1), 0, false), [0; 0]);
+        assert_eq!(spare(Some(1), 0, true), [2]);
+    }
 }
