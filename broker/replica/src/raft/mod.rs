@@ -123,7 +123,7 @@ pub use self::{
     forward::{ForwardError, ForwardHandler, ForwardOutcome},
     watch_role::Role,
 };
-use crate::{checkpoint::Checkpoints, status::RaftStatus};
+use crate::{checkpoint::Checkpoints, machine::Machine, status::RaftStatus};
 
 /// Log filter for openraft, which logs every step at info level.
 pub const RAFT_LOG_FILTER: &str = "openraft=error";
@@ -137,6 +137,7 @@ pub struct Consensus {
     raft: Raft<TypeConfig, RaftMachine>,
     local: Local,
     log: Arc<CommitLog>,
+    machine: Arc<Machine>,
     runtime: Handle,
     role: watch::Receiver<Role>,
     status: watch::Receiver<Arc<RaftStatus>>,
@@ -177,7 +178,7 @@ impl Consensus {
         let transport = transport_of(&parts, Patience::new(&runtime, &heard, &parts.raft));
         let local = transport.local.clone();
         let (boundary, stopping) = (SnapshotBoundary::default(), Arc::<AtomicBool>::default());
-        let log = Arc::clone(parts.machine.log());
+        let (log, applied) = (Arc::clone(parts.machine.log()), Arc::clone(&parts.machine));
         local.read_first_entry(&log).await;
         let (machine, snapshot_target) = raft_machine(&parts, &boundary)?;
         mend::start(&runtime, &transport, &parts);
@@ -222,6 +223,7 @@ impl Consensus {
             raft,
             local,
             log,
+            machine: applied,
             guard,
             forwarder: Forwarder::new(transport, runtime.clone()),
             runtime: runtime.clone(),
@@ -378,14 +380,25 @@ impl Consensus {
         let mut role = self.role.clone();
         let leader = role.borrow_and_update().leader.clone();
         // The leader that a copy remembers is that of the original.
-        let Some((leader, address)) = leader.filter(|_| !self.local.members.fence.is_closed())
-        else {
+        let is_own = |_: &_| !self.local.members.fence.is_closed() && !self.replays_former_group();
+        let Some((leader, address)) = leader.filter(is_own) else {
             return Err(ForwardError::NotLeader);
         };
         let superseded = superseded(role, leader);
         self.forwarder
             .forward((leader, &address), (peer, command), superseded, deadline)
             .await
+    }
+
+    /// Whether this node has joined a restored or recovered group, and has only applied the part of the log that the
+    /// former group wrote. The members and addresses that it knows are then those of that group, which may still run.
+    fn replays_former_group(&self) -> bool {
+        let joined = self.formation().filter(|joined| is_recovered(joined));
+        joined.is_some_and(|joined| {
+            self.machine
+                .formation()
+                .is_some_and(|applied| applied != joined)
+        })
     }
 
     /// Sends a request to one member, leader or not, and waits for its answer until `deadline`. The
