@@ -14,8 +14,11 @@ use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, future::BoxFuture, stream};
 use object_store::{
     Certificate, ClientOptions, ObjectStore, ObjectStoreExt as _, RetryConfig,
-    aws::AmazonS3Builder, azure::MicrosoftAzureBuilder, gcp::GoogleCloudStorageBuilder,
-    local::LocalFileSystem, path::Path,
+    aws::{AmazonS3Builder, AmazonS3ConfigKey},
+    azure::MicrosoftAzureBuilder,
+    gcp::GoogleCloudStorageBuilder,
+    local::LocalFileSystem,
+    path::Path,
 };
 use raftmq_config::{ArchiveLocation, url_problem};
 use raftmq_host::bucket::{Bucket, Listed};
@@ -121,7 +124,7 @@ impl CloudBucket {
 impl Client {
     /// Returns the store for the credentials as they are now.
     fn store(&self) -> io::Result<Arc<dyn ObjectStore>> {
-        let credentials = self.location.read_credentials().map_err(io::Error::other)?;
+        let credentials = credentials(&self.location, &self.url)?;
         let mut known = self.store.lock().unwrap_or_else(PoisonError::into_inner);
         match &*known {
             // A folder that has gone is noticed by opening it again.
@@ -144,21 +147,48 @@ impl Client {
     }
 }
 
-/// Refuses options in the URL that the store does not know, since a misspelt endpoint would lead to another service.
-fn check_options(url: &Url) -> Result<(), String> {
-    let is_known = |name: &str| match url.scheme() {
-        "s3" => object_store::aws::AmazonS3ConfigKey::from_str(name).is_ok(),
+fn is_option(url: &Url, name: &str) -> bool {
+    match url.scheme() {
+        "s3" => AmazonS3ConfigKey::from_str(name).is_ok(),
         "gs" => object_store::gcp::GoogleConfigKey::from_str(name).is_ok(),
         "az" => object_store::azure::AzureConfigKey::from_str(name).is_ok(),
         _ => false,
-    };
+    }
+}
+
+/// Refuses options in the URL that the store does not know, since a misspelt endpoint would lead to another service.
+fn check_options(url: &Url) -> Result<(), String> {
     match url
         .query_pairs()
-        .find(|(name, _)| !is_known(&name.to_ascii_lowercase()))
+        .find(|(name, _)| !is_option(url, &name.to_ascii_lowercase()))
     {
         Some((name, _)) => Err(format!("unknown option '{}'", name.escape_debug())),
         None => Ok(()),
     }
+}
+
+/// Reads the credentials. Misspelt ones must not make the client fall back to the identity of the machine.
+fn credentials(location: &ArchiveLocation, url: &Url) -> io::Result<Options> {
+    let mut found = location.read_credentials().map_err(io::Error::other)?;
+    let is_usable = |name: &String| name == AUTHORITIES || is_option(url, name);
+    if let Some(path) = &location.credentials_path
+        && url.scheme() != "file"
+        && !found.keys().any(is_usable)
+    {
+        let text = format!(
+            "{} has no credentials for this store, such as AWS_ACCESS_KEY_ID=...",
+            path.display()
+        );
+        return Err(io::Error::other(text));
+    }
+    // As in the files that shells read.
+    for value in found.values_mut() {
+        let inner = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+        if let Some(inner) = inner('"').or(inner('\'')) {
+            *value = inner.to_owned();
+        }
+    }
+    Ok(found)
 }
 
 /// Options of the URL override the credentials, and those override the environment.
@@ -197,19 +227,44 @@ fn build(
                     builder = builder.with_config(key, value);
                 }
             }
-            Arc::new(builder.with_url(bucket).with_retry(retry).build()?)
+            builder.with_url(bucket).with_retry(retry)
         }};
     }
     Ok(match url.scheme() {
-        "s3" => built!(AmazonS3Builder),
-        "gs" => built!(GoogleCloudStorageBuilder),
-        "az" => built!(MicrosoftAzureBuilder),
+        "s3" => {
+            let is_chosen = options
+                .iter()
+                .any(|(name, _)| name.ends_with("unsigned_payload"));
+            let builder = built!(AmazonS3Builder);
+            Arc::new(
+                if is_chosen {
+                    builder
+                } else {
+                    unsigned_over_tls(builder)
+                }
+                .build()?,
+            )
+        }
+        "gs" => Arc::new(built!(GoogleCloudStorageBuilder).build()?),
+        "az" => Arc::new(built!(MicrosoftAzureBuilder).build()?),
         // The folder must exist: a volume that is not mounted is not an empty archive.
         _ => {
             let folder = url.to_file_path().unwrap_or_default();
             Arc::new(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true))
         }
     })
+}
+
+/// Hashing the content for its signature takes more than half of an upload's CPU time. TLS protects it already.
+fn unsigned_over_tls(builder: AmazonS3Builder) -> AmazonS3Builder {
+    let endpoints = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint];
+    let mut endpoints = endpoints
+        .iter()
+        .filter_map(|key| builder.get_config_value(key));
+    match endpoints.all(|endpoint| endpoint.starts_with("https:")) {
+        true => builder.with_unsigned_payload(true),
+        false => builder,
+    }
 }
 
 /// Describes an error in one line, with its first cause.
@@ -369,6 +424,44 @@ mod tests {
     }
 
     #[test]
+    fn content_is_signed_unless_tls_protects_it() {
+        let is_unsigned = |builder| {
+            unsigned_over_tls(builder).get_config_value(&AmazonS3ConfigKey::UnsignedPayload)
+        };
+        let at = |endpoint| AmazonS3Builder::new().with_endpoint(endpoint);
+        let found = [
+            AmazonS3Builder::new(),
+            at("https://s3.example"),
+            at("http://s3.example"),
+        ]
+        .map(is_unsigned);
+        assert_eq!(found.map(Option::unwrap), ["true", "true", "false"]);
+    }
+
+    #[test]
+    fn credentials_may_be_quoted_but_not_misspelt() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |text: &str| {
+            let location = ArchiveLocation {
+                credentials_path: Some(dir.path().join("credentials")),
+                ..ArchiveLocation::default()
+            };
+            std::fs::write(dir.path().join("credentials"), text).unwrap();
+            credentials(&location, &Url::parse("s3://b").unwrap())
+        };
+        let quoted = read("AWS_ACCESS_KEY_ID=\"a\"\nAWS_SECRET_ACCESS_KEY='b\"'\n").unwrap();
+        assert_eq!(quoted.into_values().collect::<Vec<_>>(), ["a", "b\""]);
+        for text in ["", "accessKey=a\n", "export AWS_ACCESS_KEY_ID=a\n"] {
+            assert!(
+                read(text)
+                    .unwrap_err()
+                    .to_string()
+                    .contains("has no credentials")
+            );
+        }
+    }
+
+    #[test]
     fn a_misspelt_option_is_refused() {
         let error = open("s3://b/p?endpiont=http://127.0.0.1:1".to_owned()).unwrap_err();
         assert_eq!(error, "s3://b/p: unknown option 'endpiont'");
@@ -401,7 +494,7 @@ mod tests {
             let owned = credentials
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            let store = build(&Url::parse(url).unwrap(), &owned.collect()).unwrap();
+            let store = build(&Url::parse(url).unwrap(), &owned.collect(), false).unwrap();
             assert_eq!(store.to_string(), shown);
         }
     }
