@@ -183,6 +183,9 @@ fn write(report: &Report, took: Duration) {
     for (fault, times) in &report.faults {
         println!("fault {fault} {times}");
     }
+    for (what, times) in &report.archive {
+        println!("archive {what} {times}");
+    }
     for (reason, times) in &report.ends {
         println!("end {times} {reason}");
     }
@@ -277,12 +280,13 @@ fn add(sums: &mut BTreeMap<String, u64>, lines: &[String]) {
             continue;
         };
         let (times, name) = match kind {
-            "fault" => rest.rsplit_once(' ').map_or(("0", rest), |(a, b)| (b, a)),
+            "fault" | "archive" => rest.rsplit_once(' ').map_or(("0", rest), |(a, b)| (b, a)),
             "end" => rest.split_once(' ').unwrap_or(("0", rest)),
             _ => continue,
         };
         let name = match kind {
             "fault" => format!("fault {name}"),
+            "archive" => format!("archive, {name}"),
             _ => format!("process ended: {}", without_path(name)),
         };
         *sums.entry(name).or_default() += times.parse().unwrap_or(0);

@@ -157,7 +157,7 @@ CHECKS = {
     "broker": cargo_test("raftmq"),
     **{
         name: cargo_test("raftmq-tests", "--test", name)
-        for name in ("crash_points", "hand_over", "lost_ends", "master_slave")
+        for name in ("archive", "crash_points", "hand_over", "lost_ends", "master_slave")
     },
     "mishaps": Command([*PROGRAM, "raftmq"], [sys.executable, "tests/e2e/mishaps.py"]),
     "repair": Command([*PROGRAM, "raftmq"], [sys.executable, "tests/e2e/repair.py"]),

@@ -51,11 +51,13 @@ pub enum Class {
     Cloned,
     /// One node deletes messages that the others keep, and then leads.
     UnevenPurge,
+    /// The brokers have an archive, whose bucket fails.
+    Archive,
 }
 
 /// Every class with its name, and whether it is on by default. A new class, or one that has found a defect, may be off
 /// for a while.
-pub const CLASSES: [(Class, &str, bool); 22] = [
+pub const CLASSES: [(Class, &str, bool); 23] = [
     (Class::Drops, "drops", true),
     (Class::DroppedChanges, "dropped-changes", true),
     (Class::Members, "members", true),
@@ -78,6 +80,7 @@ pub const CLASSES: [(Class, &str, bool); 22] = [
     (Class::Wiped, "wiped", true),
     (Class::Cloned, "cloned", true),
     (Class::UnevenPurge, "uneven-purge", true),
+    (Class::Archive, "archive", true),
 ];
 
 /// Separates the random choice of classes from everything else that a seed decides.
@@ -148,6 +151,7 @@ impl Classes {
             Class::Drift,
             Class::Refused,
             Class::Resumed,
+            Class::Archive,
         ];
         let borne = borne
             .into_iter()

@@ -13,6 +13,7 @@ use raftmq::net::Net;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
+use super::archive::Archiving;
 use super::image::Crash;
 use super::log;
 use super::master_slave;
@@ -84,6 +85,7 @@ pub struct Cluster {
     pub problems: Vec<String>,
     /// Record of what all processes did to the log.
     pub ledger: SharedLedger,
+    archiving: Option<Archiving>,
 }
 
 impl Cluster {
@@ -132,7 +134,17 @@ impl Cluster {
             membership: Membership::default(),
             problems: Vec::new(),
             ledger,
+            archiving: None,
         }
+    }
+
+    /// Gives an archive to all nodes, which must not have started yet.
+    pub fn archive_to(&mut self, archiving: Archiving) {
+        for node in &mut self.nodes {
+            node.archiving = Some(archiving.clone());
+        }
+        self.archiving = Some(archiving);
+        lock(&self.ledger).keeps_payloads = true;
     }
 
     /// Replaces a machine by a new one with an empty disk and another id; returns false when no id is left.
@@ -197,6 +209,7 @@ impl Cluster {
         let shared = (&self.network, &self.ledger);
         let mut node = Node::new(id, self.settings, shared, self.random.number());
         node.waits = true;
+        node.archiving.clone_from(&self.archiving);
         Some(node)
     }
 
@@ -277,6 +290,9 @@ impl Cluster {
         let now_ms = self.now_ms;
         lock(&self.ledger).now_ms = now_ms;
         self.network.advance_to(now_ms);
+        if let Some(archiving) = &self.archiving {
+            archiving.bucket.advance_to(now_ms);
+        }
         for at in 0..self.nodes.len() {
             log::at(now_ms, self.nodes[at].id.into());
             if self.restarts_ms[at].is_some_and(|due| due <= now_ms) {

@@ -6,10 +6,13 @@
 //! ends where the slave reported the end of its log (R9). After it, each log is checked by itself.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
+use bytes::Bytes;
 use raftmq::host::AppliedEntry;
 use raftmq_store::{EntryKind, LogId};
 
+use super::cost;
 use super::net::HostId;
 use super::vote_file::Vote;
 
@@ -40,6 +43,10 @@ pub struct Ledger {
     membership: Option<((usize, u64), bool)>,
     /// Number of guards whose end was checked.
     pub guards_ended: u64,
+    /// Whether the payloads of applied entries are kept, to compare restores with.
+    pub keeps_payloads: bool,
+    /// Highest address at which the payload of an applied entry ends.
+    pub end_physical: u64,
     problems: Vec<String>,
 }
 
@@ -55,12 +62,16 @@ struct Fork {
 }
 
 /// The entry at an index, as the first process applied it.
-#[derive(Debug)]
-struct Line {
-    term: u64,
+#[derive(Debug, Clone)]
+pub struct Line {
+    pub term: u64,
+    pub kind: EntryKind,
+    /// Empty unless payloads are kept.
+    pub payload: Bytes,
     crc: u32,
     node: HostId,
-    at_ms: u64,
+    /// Simulated time. Unit: ms.
+    pub at_ms: u64,
 }
 
 /// An entry that a node may have acknowledged, and lacked when it began to vote again.
@@ -101,7 +112,27 @@ impl Ledger {
         self.logs.insert(node, self.forks.len());
     }
 
-    fn log_of(&self, node: HostId) -> usize {
+    /// Returns the numbers of all logs.
+    pub fn logs(&self) -> RangeInclusive<usize> {
+        0..=self.forks.len()
+    }
+
+    /// Returns the entry at an index of a log, if a process has applied it.
+    pub fn entry(&self, log: usize, index: u64) -> Option<&Line> {
+        self.lines.get(&(self.origin(log, index), index))
+    }
+
+    /// Returns the ledger of another group, whose log begins with this many entries of the first log here.
+    pub fn beginning(&self, entries: u64) -> Self {
+        let lines = self.lines.range(..(0, entries));
+        Self {
+            lines: lines.map(|(place, line)| (*place, line.clone())).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the number of the log that a node has.
+    pub fn log_of(&self, node: HostId) -> usize {
         self.logs.get(&node).copied().unwrap_or(0)
     }
 
@@ -112,7 +143,10 @@ impl Ledger {
 
     /// Returns the number of the log that an entry of a node belongs to; before a fork, that is the original one.
     fn log_at(&self, node: HostId, index: u64) -> usize {
-        let mut log = self.log_of(node);
+        self.origin(self.log_of(node), index)
+    }
+
+    fn origin(&self, mut log: usize, index: u64) -> usize {
         while let Some(fork) = self.fork(log).filter(|fork| index < fork.index) {
             log = fork.from;
         }
@@ -153,8 +187,18 @@ impl Ledger {
             self.note_membership(place, entry.payload);
         }
         let Some(line) = self.lines.get(&place) else {
+            let end = entry.physical_offset + entry.payload.len() as u64;
+            self.end_physical = self.end_physical.max(end);
+            // The process does not pay for the copy.
+            cost::aside(true);
+            let payload = self
+                .keeps_payloads
+                .then(|| Bytes::copy_from_slice(entry.payload));
+            cost::aside(false);
             let line = Line {
                 term: entry.term,
+                kind: entry.kind,
+                payload: payload.unwrap_or_default(),
                 crc,
                 node,
                 at_ms: self.now_ms,

@@ -1,6 +1,8 @@
 //! Simulated network, disks and machines, for tests that control what fails and when, and an oracle
 //! that checks the history recorded by their clients.
 
+pub mod archive;
+pub mod bucket;
 pub mod classes;
 pub mod client;
 pub mod cluster;

@@ -16,13 +16,16 @@ use raftmq::config::{BrokerConfig, BrokerRole, FlushDiskType, HostInfo};
 use raftmq::host::{Host, Simulation, simulate};
 use raftmq::http::AdminOps;
 use raftmq::status::RaftStatus;
+use raftmq_host::bucket::Bucket;
 use raftmq_store::{Disk, synced_watermark};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+pub use self::kernel::BEGIN_MS;
 use self::kernel::{Kernel, WallClock};
+use super::archive::{Archiving, RETENTION_MS, promises::URL};
 use super::client::BROKER_NAME;
 use super::cost;
 use super::disk::{Change, SimDisk};
@@ -118,6 +121,8 @@ pub struct Node {
     pub file: Option<(BrokerRole, u64)>,
     /// Additional lines of its configuration file.
     pub lines: Vec<String>,
+    /// Its archive, if it has one.
+    pub archiving: Option<Archiving>,
 }
 
 /// The ledger of the cluster.
@@ -201,6 +206,7 @@ impl Node {
             asked_to_stop: false,
             file,
             lines: Vec::new(),
+            archiving: None,
         }
     }
 
@@ -211,6 +217,7 @@ impl Node {
         let mut clone = Self::new(host, self.settings, shared, self.random.number());
         clone.restore(self.disk.files());
         clone.lines = self.group_lines();
+        clone.archiving.clone_from(&self.archiving);
         clone
     }
 
@@ -321,6 +328,10 @@ impl Node {
             ),
             format!("cleanFileForciblyEnable={}", self.settings.deletes),
         ]);
+        if let Some(archiving) = &self.archiving {
+            lines.push(format!("archiveUrl={URL}"));
+            lines.push(format!("archiveIntervalMillis={}", archiving.interval_ms));
+        }
         lines.extend(self.lines.iter().cloned());
         let host_info = HostInfo {
             home: PathBuf::from("/"),
@@ -333,11 +344,24 @@ impl Node {
         config.log.segment_bytes = self.settings.segment_bytes;
         config.log.preallocate_bytes = self.settings.segment_bytes / 2;
         config.log.flush = self.settings.flush;
+        if self.archiving.is_some() {
+            config.archive.retention.ms = RETENTION_MS;
+        }
         config
     }
 
-    /// Starts the process.
+    /// Starts the broker.
     pub fn start(&mut self) {
+        self.start_program(raftmq::run_broker_on);
+    }
+
+    /// Starts a process, which gets what a broker gets.
+    pub fn start_program<F>(
+        &mut self,
+        program: impl FnOnce(Host, BrokerConfig, watch::Receiver<bool>) -> F,
+    ) where
+        F: Future<Output = Result<(), RunError>> + Send + 'static,
+    {
         assert!(self.process.is_none(), "a process runs");
         self.missed_ms = 0;
         let builder = &mut tokio::runtime::Builder::new_current_thread();
@@ -351,6 +375,8 @@ impl Node {
             host: self.id,
             ledger: Arc::clone(&self.ledger),
             part_bytes: self.settings.part_bytes,
+            bucket: (self.archiving.as_ref())
+                .map(|archiving| Arc::new(archiving.bucket.seen_from(self.id)) as Arc<dyn Bucket>),
             ended: RefCell::new(None),
         });
         let host = Host {
@@ -364,7 +390,7 @@ impl Node {
         let config = self.config();
         let (main, now) = simulate(Rc::clone(&kernel) as Rc<dyn Simulation>, || {
             let _entered = runtime.enter();
-            let main = runtime.spawn(raftmq::run_broker_on(host, config, stopping));
+            let main = runtime.spawn(program(host, config, stopping));
             (main, Instant::now())
         });
         self.process = Some(Process {
@@ -389,6 +415,11 @@ impl Node {
         let status = admin.as_ref()?.status();
         let status = Arc::clone(&status.borrow());
         Some(status)
+    }
+
+    /// Returns the administrative interface of the process, once it serves.
+    pub fn admin(&self) -> Option<Arc<dyn AdminOps>> {
+        self.process.as_ref()?.admin.borrow().clone()
     }
 
     /// Runs an administrative task on the process, ignoring the result.

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use raftmq_store::checkpoint::{Checkpoint, CheckpointDir};
-use raftmq_store::{CommitLog, Disk, LogConfig, StoreError, StoredEntry};
+use raftmq_store::{Boundary, CommitLog, Disk, LogConfig, StoreError, StoredEntry};
 
 use super::node::{Node, ROOT};
 
@@ -77,6 +78,22 @@ pub(super) fn terms(node: &Node) -> Result<(Option<u64>, BTreeMap<u64, u64>), St
     let terms = entries(&log)?.into_iter();
     let terms = terms.map(|(index, entry)| (index, entry.id.term));
     Ok((log.purged_id().map(|id| id.index), terms.collect()))
+}
+
+/// Returns the boundary before an index of a node's log, all its entries, and the state in its checkpoint there.
+pub(super) fn restored(
+    node: &Node,
+    index: u64,
+) -> Result<(Boundary, Vec<StoredEntry>, Bytes), StoreError> {
+    let (log, disk) = open(node)?;
+    let mut checkpoint = CheckpointDir::open(disk, &Node::checkpoints())?.read(index - 1)?;
+    let state = checkpoint.sections.remove(&REPLICATED_SECTIONS[0]);
+    let entries = entries(&log)?.into_values().collect();
+    Ok((
+        log.boundary_before(index)?,
+        entries,
+        state.unwrap_or_default(),
+    ))
 }
 
 fn read(node: &Node) -> Result<Held, StoreError> {

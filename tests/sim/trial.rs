@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering;
 
 use raftmq::config::{BrokerRole, FlushDiskType};
 
+use super::archive::{Archiving, Archivist};
+use super::bucket::SimBucket;
 use super::classes::{Class, Classes};
 use super::cluster::Cluster;
 use super::cost;
@@ -53,6 +55,8 @@ const SALT: u64 = 0x4e57;
 const DEFERRED_SALT: u64 = 0xdefe_44ed;
 /// The same for clients that pop.
 const POP_SALT: u64 = 0x9090;
+/// The same for the archive.
+const ARCHIVE_SALT: u64 = 0xa2c4_17e0;
 /// Size of a disk. Unit: bytes.
 const DISK_BYTES: u64 = 192 << 20;
 /// Duration of faults for which one such disk is given if nothing is deleted. Seed 126 filled one in 1,627 s. Unit: ms.
@@ -88,6 +92,8 @@ pub struct Report {
     pub deferred: usize,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
+    /// Faults and checks of the archive, by kind.
+    pub archive: BTreeMap<String, u64>,
     /// Processes that exited by themselves, by reason.
     pub ends: BTreeMap<String, u64>,
     /// Requested membership changes.
@@ -109,7 +115,9 @@ pub fn run(plan: Plan) -> Report {
     let mut trial = Trial::new(plan);
     let alive = trial.suffer(plan.faults_ms) && trial.recover();
     if alive {
+        trial.with_archive(Archivist::check_all);
         trial.settle();
+        trial.with_archive(Archivist::check_end);
         trial.compare();
     } else {
         trial.end_clients();
@@ -147,6 +155,9 @@ struct Trial {
     cluster: Cluster,
     workload: Arc<Workload>,
     nemesis: Nemesis,
+    archivist: Option<Archivist>,
+    /// Whether a check of the archive has failed: later ones would only repeat that.
+    archive_failed: bool,
     classes: Classes,
     random: Random,
     settings: NodeSettings,
@@ -181,7 +192,17 @@ impl Trial {
         let damages = random.once_in(2) && !is_async && plan.master.is_none();
         let mut nemesis = Nemesis::new(random.number(), mean_ms, damages, classes);
         nemesis.elects = plan.master.is_none();
+        let archivist = classes.has(Class::Archive).then(|| {
+            let mut random = Random::new(plan.seed ^ ARCHIVE_SALT);
+            let archiving = Archiving {
+                bucket: SimBucket::new(random.number()),
+                interval_ms: [500, 1_000, 2_000][random.below(3) as usize],
+            };
+            Archivist::new(&mut cluster, archiving, random.number())
+        });
         Self {
+            archivist,
+            archive_failed: false,
             cluster,
             workload,
             nemesis,
@@ -205,9 +226,24 @@ impl Trial {
                 rest_ms = self.next_rest_ms();
             }
             self.nemesis.act(&mut self.cluster);
+            self.with_archive(|archivist, cluster| archivist.act(cluster));
             self.cluster.step();
         }
         true
+    }
+
+    /// Lets the archivist work, if this life has one.
+    fn with_archive(
+        &mut self,
+        work: impl FnOnce(&mut Archivist, &mut Cluster) -> Result<(), String>,
+    ) {
+        if let Some(archivist) = self.archivist.as_mut().filter(|_| !self.archive_failed)
+            && let Err(problem) = work(archivist, &mut self.cluster)
+        {
+            archivist.bucket.heal();
+            self.archive_failed = true;
+            self.fail(format!("{problem} (at {} ms)", self.cluster.now_ms));
+        }
     }
 
     fn next_rest_ms(&mut self) -> u64 {
@@ -221,6 +257,10 @@ impl Trial {
             Ok(()) => self.play(),
             Err(problem) => Err(problem),
         };
+        if played.is_ok() {
+            // Until now the bucket has kept its trouble, so masters are also replaced while their archive lags.
+            self.with_archive(Archivist::check);
+        }
         self.nemesis.rest(&self.cluster);
         let Err(problem) = played else {
             return true;
@@ -486,6 +526,10 @@ impl Trial {
         report.problems.extend(found);
         report.turn_bytes = most;
         report.trace = self.cluster.network.trace();
+        if let Some(archivist) = self.archivist {
+            report.trace.0 ^= u64::from(archivist.bucket.trace());
+            report.archive = archivist.done;
+        }
         report
     }
 }

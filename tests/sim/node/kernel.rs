@@ -1,17 +1,19 @@
 //! The environment of a process: the clock of its machine, and the operating system.
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use raftmq::clock::Clock;
 use raftmq::host::{AppliedEntry, Simulation};
+use raftmq_host::bucket::Bucket;
 use raftmq_store::LogId;
 
 use super::{HostId, Network, Random, SharedLedger, SimDisk, cost, lock};
 
 /// Wall clock at the start of every simulation. Unit: ms since 1970, a round number.
-const BEGIN_MS: u64 = 1_700_000_000_000;
+pub const BEGIN_MS: u64 = 1_700_000_000_000;
 
 /// A wall clock that faults can change.
 #[derive(Debug, Default)]
@@ -40,6 +42,7 @@ pub(super) struct Kernel {
     pub(super) host: HostId,
     pub(super) ledger: SharedLedger,
     pub(super) part_bytes: Option<usize>,
+    pub(super) bucket: Option<Arc<dyn Bucket>>,
     /// Why the process exited by itself, and the number of changes to its disk by then.
     pub(super) ended: RefCell<Option<(String, usize)>>,
 }
@@ -81,5 +84,9 @@ impl Simulation for Kernel {
 
     fn acknowledgeable(&self, first: LogId, last: LogId) {
         lock(&self.ledger).acknowledgeable(self.host, first, last);
+    }
+
+    fn bucket(&self) -> Option<Arc<dyn Bucket>> {
+        self.bucket.clone()
     }
 }
