@@ -39,6 +39,7 @@ NUMBERS = itertools.count(1)
 # Rights, request, and the outcomes with these rights at the leader and at a follower.
 ANYWHERE, AT_LEADER = (Code.OK, Code.OK), (Code.OK, Code.FAILED_PRECONDITION)
 NO_MASTER, UNFITTING = (Code.INVALID_ARGUMENT,) * 2, (Code.FAILED_PRECONDITION,) * 2
+NO_ARCHIVE = (Code.INVALID_ARGUMENT,) * 2
 CALLS = {
     "WatchStatus": ([VIEW], {}, ANYWHERE),
     "GetStatus": ([VIEW], {}, ANYWHERE),
@@ -59,6 +60,9 @@ CALLS = {
     "PutUser": ([MANAGE], {"user": {"name": "new", "secret": SECRET}}, AT_LEADER),
     "DeleteUser": ([MANAGE], {"name": "new"}, AT_LEADER),
     "ListUsers": ([VIEW], {}, AT_LEADER),
+    "CreateBackup": ([MANAGE], {"name": "new"}, NO_ARCHIVE),
+    "DeleteBackup": ([MANAGE], {"name": "new"}, NO_ARCHIVE),
+    "PlanRestore": ([MANAGE], {}, NO_ARCHIVE),
 }
 
 # Rights beside VIEW, query or form, and the status with these rights.
