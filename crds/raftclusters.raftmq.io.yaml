@@ -121,6 +121,36 @@ spec:
                 default: false
                 description: When true, the API server refuses to delete this RaftCluster, by an admission policy of the operator's chart. It is still deleted together with its namespace.
                 type: boolean
+              existingNameServers:
+                description: Name servers that exist already, such as RocketMQ's. The brokers register there too, so that clients keep their `namesrvAddr`. A change restarts the brokers, one after the other.
+                nullable: true
+                properties:
+                  addresses:
+                    description: '`HOST:PORT` of each.'
+                    items:
+                      maxLength: 259
+                      pattern: ^[^\s;,]+:[0-9]{1,5}$
+                      type: string
+                    maxItems: 16
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-type: set
+                  clusterName:
+                    description: The `brokerClusterName` under which the brokers appear there. Defaults to the name of this cluster.
+                    maxLength: 127
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[A-Za-z0-9][-._A-Za-z0-9]*$
+                    type: string
+                  listener:
+                    description: One of `spec.listeners`, whose addresses are registered, for clients outside of Kubernetes. When absent, clients get addresses that work only inside.
+                    maxLength: 11
+                    minLength: 1
+                    nullable: true
+                    type: string
+                required:
+                - addresses
+                type: object
               groups:
                 default:
                 - name: broker-a
@@ -128,6 +158,13 @@ spec:
                 items:
                   description: A Raft group.
                   properties:
+                    brokerName:
+                      description: The broker name, if it must be one that `name` cannot be, such as that of the RocketMQ group `RaftNode00` that is imported. It cannot be changed.
+                      maxLength: 127
+                      minLength: 1
+                      nullable: true
+                      pattern: ^[A-Za-z0-9][-._A-Za-z0-9]*$
+                      type: string
                     drain:
                       description: When true, the group takes no new messages, and consumers finish those that it has. Producers are directed to other groups first. Once `status.groups` says `Drained`, the group may be removed. False puts it back into service.
                       type: boolean
@@ -142,6 +179,9 @@ spec:
                   required:
                   - name
                   type: object
+                  x-kubernetes-validations:
+                  - message: 'the brokerName of a group cannot be changed: consumers keep their offsets under it'
+                    rule: has(self.brokerName) == has(oldSelf.brokerName) && (!has(self.brokerName) || self.brokerName == oldSelf.brokerName)
                 maxItems: 32
                 minItems: 1
                 type: array
@@ -592,7 +632,7 @@ spec:
                 nullable: true
                 type: string
               restoreFrom:
-                description: Fills new groups from an archive; `{}` restores everything in that of `backup`. It never touches a group that has data. A change restarts the brokers, one after the other.
+                description: Fills new groups from an archive or an import; `{}` restores everything in that of `backup`. It never touches a group that has data. A change restarts the brokers, one after the other.
                 nullable: true
                 properties:
                   backupName:
@@ -626,6 +666,9 @@ spec:
                     default: false
                     description: When true, a group of which the bucket has nothing starts empty; otherwise it waits. A group whose bucket cannot be read always waits.
                     type: boolean
+                  import:
+                    description: When true, each new group waits until `raftmq import --to` has sent it the data of a RocketMQ group. No other field may be set then.
+                    type: boolean
                   time:
                     description: The moment whose state is restored, such as `2026-01-31T12:00:00Z`. Without this and `backupName`, everything in the archive is restored.
                     format: date-time
@@ -654,6 +697,8 @@ spec:
                 x-kubernetes-validations:
                 - message: 'restoreFrom must not have both time and backupName: each names the moment to restore'
                   rule: '!has(self.time) || !has(self.backupName)'
+                - message: 'restoreFrom must have no other field together with import: they describe an archive'
+                  rule: '!has(self.__import__) || !self.__import__ || !(has(self.url) || has(self.credentialsSecretName) || has(self.encryptionKeySecretName) || has(self.clusterName) || has(self.time) || has(self.backupName) || has(self.timelines) || has(self.ifPresent) && self.ifPresent)'
               serviceAccountAnnotations:
                 additionalProperties:
                   maxLength: 4096
@@ -1215,11 +1260,11 @@ spec:
           message: 'remove from config what backup decides: archiveCredentialsPath, archiveEncryptionKeyPath, archiveLabel, archiveRetentionHours, archiveUrl'
           rule: '!has(self.spec.backup) || !has(self.spec.config) || !(''archiveCredentialsPath'' in self.spec.config || ''archiveEncryptionKeyPath'' in self.spec.config || ''archiveLabel'' in self.spec.config || ''archiveRetentionHours'' in self.spec.config || ''archiveUrl'' in self.spec.config)'
         - fieldPath: .spec.config
-          message: 'remove from config what restoreFrom decides: archiveLabel, restoreBackup, restoreBrokerName, restoreClusterName, restoreCredentialsPath, restoreEncryptionKeyPath, restoreTime, restoreTimeline, restoreUrl'
-          rule: '!has(self.spec.restoreFrom) || !has(self.spec.config) || !(''archiveLabel'' in self.spec.config || ''restoreBackup'' in self.spec.config || ''restoreBrokerName'' in self.spec.config || ''restoreClusterName'' in self.spec.config || ''restoreCredentialsPath'' in self.spec.config || ''restoreEncryptionKeyPath'' in self.spec.config || ''restoreTime'' in self.spec.config || ''restoreTimeline'' in self.spec.config || ''restoreUrl'' in self.spec.config)'
+          message: 'remove from config what restoreFrom decides: archiveLabel, restoreBackup, restoreBrokerName, restoreClusterName, restoreCredentialsPath, restoreEncryptionKeyPath, restoreFromImport, restoreTime, restoreTimeline, restoreUrl'
+          rule: '!has(self.spec.restoreFrom) || !has(self.spec.config) || !(''archiveLabel'' in self.spec.config || ''restoreBackup'' in self.spec.config || ''restoreBrokerName'' in self.spec.config || ''restoreClusterName'' in self.spec.config || ''restoreCredentialsPath'' in self.spec.config || ''restoreEncryptionKeyPath'' in self.spec.config || ''restoreFromImport'' in self.spec.config || ''restoreTime'' in self.spec.config || ''restoreTimeline'' in self.spec.config || ''restoreUrl'' in self.spec.config)'
         - fieldPath: .spec.restoreFrom
           message: restoreFrom needs a url, because there is no backup whose archive it could use
-          rule: '!has(self.spec.restoreFrom) || has(self.spec.restoreFrom.url) || has(self.spec.backup)'
+          rule: '!has(self.spec.restoreFrom) || has(self.spec.restoreFrom.url) || has(self.spec.backup) || has(self.spec.restoreFrom.__import__) && self.spec.restoreFrom.__import__'
     served: true
     storage: true
     subresources:

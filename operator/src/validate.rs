@@ -2,6 +2,7 @@
 //! `crd::rules`; this covers what they cannot see, above all the free-form pod template.
 
 mod archive;
+mod migration;
 mod security;
 
 use k8s_openapi::DeepMerge as _;
@@ -68,6 +69,24 @@ impl ValidCluster {
         self.groups.first()
     }
 
+    /// Returns the name under which clients know a group.
+    #[must_use]
+    pub fn broker_name<'a>(&'a self, group: &'a GroupId) -> &'a str {
+        let given = self.spec.groups.iter().find(|one| one.name == group.group);
+        given
+            .and_then(|one| one.broker_name.as_ref())
+            .unwrap_or(&group.group)
+    }
+
+    /// Whether new groups wait for `raftmq import`.
+    #[must_use]
+    pub fn imports(&self) -> bool {
+        self.spec
+            .restore_from
+            .as_ref()
+            .is_some_and(|from| from.import)
+    }
+
     /// Returns the pods of a group, in the order of their ordinals.
     pub fn pods<'a>(&self, group: &'a GroupId) -> impl Iterator<Item = String> + use<'a> {
         (0..self.spec.replicas).map(|ordinal| group.pod(ordinal))
@@ -117,6 +136,7 @@ pub fn validate(cluster: &RaftCluster, defaults: &Defaults) -> Result<ValidClust
     let spec = cluster.spec.clone();
     check_size(&name, &spec)?;
     check_grpc_listeners(&spec)?;
+    migration::check(&spec)?;
     let id = |group: &str| GroupId {
         namespace: namespace.clone(),
         cluster: name.clone(),

@@ -266,3 +266,30 @@ fn a_backup_or_a_restore_that_cannot_work_is_refused_with_its_field() {
     shared.spec.backup = serde_json::from_value(json!({"url": "file:///nfs/mq"})).unwrap();
     assert!(validate(&shared, &defaults()).is_ok());
 }
+
+#[test]
+fn broker_names_differ_and_existing_name_servers_can_be_used() {
+    let existing = |listener| json!({"addresses": ["old:9876"], "listener": listener});
+    for (mut spec, words) in [
+        (
+            json!({"groups": [{"name": "a"}, {"name": "b", "brokerName": "a"}]}),
+            "two groups have the broker name a",
+        ),
+        (
+            json!({"existingNameServers": {"addresses": ["old:70000"]}}),
+            "old:70000 must be HOST:PORT",
+        ),
+        (
+            json!({"existingNameServers": existing(Some("out"))}),
+            "out is not one of spec.listeners",
+        ),
+        (
+            json!({"existingNameServers": existing(None), "config": {"extraNamesrvAddr": "x:1"}}),
+            "is decided by spec.existingNameServers",
+        ),
+    ] {
+        spec["storage"] = json!({"size": "10Gi"});
+        let problem = problem(&resource(spec));
+        assert!(problem.contains(words), "{problem}");
+    }
+}

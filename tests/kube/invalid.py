@@ -50,6 +50,8 @@ BAD = [
     ("a bucket without its scheme", {"spec.backup.url": "https://s3.example/b"}, ["spec.backup.url", "s3://BUCKET"]),
     ("a secret in a URL", {"spec.backup.url": "s3://b?aws_secret_access_key=x"}, ["spec.backup.url", "credentialsSecretName"]),
     ("a password in a URL", {"spec.restoreFrom.url": "s3://me:x@b"}, ["spec.restoreFrom.url", "credentialsSecretName"]),
+    ("an import from a bucket", {"spec.restoreFrom": {"import": True, "url": "s3://b"}}, ["no other field"]),
+    ("two name servers in one", {"spec.existingNameServers.addresses": ["a:1;b:1"]}, ["existingNameServers.addresses"]),
     ("a restore from nowhere", {"spec.restoreFrom": {}}, ["spec.restoreFrom", "needs a url"]),
     ("a time that is none", {"spec.restoreFrom": {"url": "s3://b", "time": "noon"}}, ["spec.restoreFrom.time", "date-time"]),
     (

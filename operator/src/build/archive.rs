@@ -58,7 +58,9 @@ pub(super) fn keys(cluster: &ValidCluster, group: &GroupId) -> Vec<(&'static str
             ),
         ]);
     }
-    if let Some(restore) = restore {
+    if cluster.imports() {
+        keys.push(("restoreFromImport", Some("true".to_owned())));
+    } else if let Some(restore) = restore {
         let url = backup.as_ref().map(|backup| backup.url.clone());
         keys.extend([
             ("restoreUrl", restore.url.clone().or(url)),

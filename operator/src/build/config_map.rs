@@ -140,7 +140,7 @@ fn shared_file(cluster: &ValidCluster, group: &GroupInput) -> String {
     };
     let mut owned: Vec<(&str, String)> = vec![
         ("brokerClusterName", cluster.name.clone()),
-        ("brokerName", group.id.group.clone()),
+        ("brokerName", cluster.broker_name(&group.id).to_owned()),
         ("bindAddress", any_address.to_owned()),
         ("listenPort", PORT_REMOTING.to_string()),
         (
@@ -169,6 +169,25 @@ fn shared_file(cluster: &ValidCluster, group: &GroupInput) -> String {
     ]);
     if cluster.namesrv_group() == Some(&group.id) {
         owned.push(("embeddedNamesrvPort", PORT_NAMESRV.to_string()));
+    }
+    if cluster.spec.mode == Mode::MasterSlave && cluster.broker_name(&group.id) != group.id.group {
+        // The name by which the operator recognises its brokers.
+        owned.push(("dLegerGroup", group.id.group.clone()));
+    }
+    if let Some(existing) = &cluster.spec.existing_name_servers {
+        owned.push(("extraNamesrvAddr", existing.addresses.join(";")));
+        owned.extend(
+            existing
+                .cluster_name
+                .clone()
+                .map(|name| ("extraNamesrvClusterName", name)),
+        );
+        owned.extend(
+            existing
+                .listener
+                .clone()
+                .map(|name| ("extraNamesrvListener", name)),
+        );
     }
     owned.extend(security::keys(cluster));
     owned.extend(archive::keys(cluster, &group.id));

@@ -95,6 +95,11 @@ pub struct RestoreFrom {
     /// be read always waits.
     #[serde(default)]
     pub if_present: bool,
+
+    /// When true, each new group waits until `raftmq import --to` has sent it the data of a RocketMQ group. No other
+    /// field may be set then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub import: bool,
 }
 
 /// The archive of a group, as its leader has reported it. The times are updated every five minutes.

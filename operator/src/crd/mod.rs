@@ -183,6 +183,11 @@ pub struct RaftClusterSpec {
     #[serde(default)]
     pub name_server: NameServer,
 
+    /// Name servers that exist already, such as RocketMQ's. The brokers register there too, so that clients keep their
+    /// `namesrvAddr`. A change restarts the brokers, one after the other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub existing_name_servers: Option<ExistingNameServers>,
+
     /// Listeners for clients outside of Kubernetes. Clients inside do not need them. `status.listeners` has what
     /// outside clients set as namesrvAddr. A change does not restart brokers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -270,10 +275,10 @@ pub struct RaftClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,
 
-    /// Fills new groups from an archive; `{}` restores everything in that of `backup`. It never touches a group that
+    /// Fills new groups from an archive or an import; `{}` restores everything in that of `backup`. It never touches a group that
     /// has data. A change restarts the brokers, one after the other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[x_kube(validation = rules::one_restore_point())]
+    #[x_kube(validation = rules::one_restore_point(), validation = rules::import_is_alone())]
     pub restore_from: Option<RestoreFrom>,
 
     /// Annotations of the brokers' ServiceAccount `NAME-broker`, such as those that give it a workload identity. A
@@ -292,11 +297,21 @@ pub struct RaftClusterSpec {
 /// A Raft group.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = rules::broker_name_stays())]
 pub struct Group {
     /// Name of the group: RocketMQ's broker name, and part of the names of its pods.
     #[schemars(length(min = 1, max = GROUP_NAME_LENGTH))]
     #[x_kube(validation = rules::group_name())]
     pub name: String,
+
+    /// The broker name, if it must be one that `name` cannot be, such as that of the RocketMQ group `RaftNode00` that is
+    /// imported. It cannot be changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(min = 1, max = 127),
+        regex(pattern = "^[A-Za-z0-9][-._A-Za-z0-9]*$")
+    )]
+    pub broker_name: Option<String>,
 
     /// When true, the group takes no new messages, and consumers finish those that it has. Producers are directed to
     /// other groups first. Once `status.groups` says `Drained`, the group may be removed. False puts it back into
@@ -449,6 +464,33 @@ pub struct NameServer {
     pub mode: NameServerMode,
 }
 
+/// Name servers of another installation. Brokers call them without TLS and without credentials.
+#[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct ExistingNameServers {
+    /// `HOST:PORT` of each.
+    #[schemars(
+        length(min = 1, max = 16),
+        inner(length(max = 259), regex(pattern = r"^[^\s;,]+:[0-9]{1,5}$"))
+    )]
+    #[x_kube(merge_strategy = kube::core::ListMerge::Set)]
+    pub addresses: Vec<String>,
+
+    /// The `brokerClusterName` under which the brokers appear there. Defaults to the name of this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(min = 1, max = 127),
+        regex(pattern = "^[A-Za-z0-9][-._A-Za-z0-9]*$")
+    )]
+    pub cluster_name: Option<String>,
+
+    /// One of `spec.listeners`, whose addresses are registered, for clients outside of Kubernetes. When absent, clients
+    /// get addresses that work only inside.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = LISTENER_NAME_LENGTH_MAX))]
+    pub listener: Option<String>,
+}
+
 /// Where the name servers run.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum NameServerMode {
@@ -492,6 +534,7 @@ fn default_replicas() -> u32 {
 
 fn default_groups() -> Vec<Group> {
     vec![Group {
+        broker_name: None,
         name: "broker-a".to_owned(),
         drain: false,
     }]

@@ -78,13 +78,14 @@ pub const BACKUP_CONFIG_KEYS: [&str; 5] = [
 ];
 
 /// Keys that `spec.restoreFrom` decides.
-pub const RESTORE_CONFIG_KEYS: [&str; 9] = [
+pub const RESTORE_CONFIG_KEYS: [&str; 10] = [
     "archiveLabel",
     "restoreBackup",
     "restoreBrokerName",
     "restoreClusterName",
     "restoreCredentialsPath",
     "restoreEncryptionKeyPath",
+    "restoreFromImport",
     "restoreTime",
     "restoreTimeline",
     "restoreUrl",
@@ -259,7 +260,8 @@ pub(super) fn url_without_secrets() -> Rule {
 /// Checked at the root because `backup` has the default.
 pub(super) fn restore_has_url() -> Rule {
     rule(
-        "!has(self.spec.restoreFrom) || has(self.spec.restoreFrom.url) || has(self.spec.backup)",
+        "!has(self.spec.restoreFrom) || has(self.spec.restoreFrom.url) || has(self.spec.backup) || \
+         has(self.spec.restoreFrom.__import__) && self.spec.restoreFrom.__import__",
         "restoreFrom needs a url, because there is no backup whose archive it could use",
     )
     .field_path(".spec.restoreFrom")
@@ -269,6 +271,23 @@ pub(super) fn one_restore_point() -> Rule {
     rule(
         "!has(self.time) || !has(self.backupName)",
         "restoreFrom must not have both time and backupName: each names the moment to restore",
+    )
+}
+
+/// `import` is a reserved word of CEL, and so is escaped.
+pub(super) fn import_is_alone() -> Rule {
+    rule(
+        "!has(self.__import__) || !self.__import__ || !(has(self.url) || has(self.credentialsSecretName) || \
+         has(self.encryptionKeySecretName) || has(self.clusterName) || has(self.time) || has(self.backupName) || \
+         has(self.timelines) || has(self.ifPresent) && self.ifPresent)",
+        "restoreFrom must have no other field together with import: they describe an archive",
+    )
+}
+
+pub(super) fn broker_name_stays() -> Rule {
+    rule(
+        "has(self.brokerName) == has(oldSelf.brokerName) && (!has(self.brokerName) || self.brokerName == oldSelf.brokerName)",
+        "the brokerName of a group cannot be changed: consumers keep their offsets under it",
     )
 }
 

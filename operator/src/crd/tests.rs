@@ -146,7 +146,7 @@ fn collect_rules<'a>(schema: &'a Value, rules: &mut Vec<&'a Value>) {
 fn every_rule_has_a_message() {
     for (crd, count) in [
         (RaftBackup::crd(), 2),
-        (RaftCluster::crd(), 44),
+        (RaftCluster::crd(), 46),
         (RaftTopic::crd(), 8),
         (RaftGroup::crd(), 5),
         (RaftUser::crd(), 9),

@@ -6,7 +6,8 @@ use super::seen::Operator;
 use crate::crd::DrainPhase;
 
 /// Reasons of conditions that need a decision by the user. The message explains the choice.
-const DECISIONS: [&str; 11] = [
+const DECISIONS: [&str; 12] = [
+    "AwaitingImport",
     "DiskLost",
     "FormerMember",
     "LaterLeaderAway",

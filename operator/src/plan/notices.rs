@@ -18,7 +18,7 @@ use super::terms::LATER_LEADER_AWAY;
 use super::{archive, drain, restore};
 
 /// Reasons of condition Progressing that follow from a user's request.
-const LIFECYCLE: [&str; 11] = [
+const LIFECYCLE: [&str; 12] = [
     MOVING,
     "ScalingIn",
     "Joining",
@@ -29,6 +29,7 @@ const LIFECYCLE: [&str; 11] = [
     RECOVERING,
     REMOVING,
     RESIZING,
+    restore::AWAITING_IMPORT,
     restore::RESTORING,
 ];
 
@@ -150,7 +151,7 @@ fn of_group(before: &GroupStatus, after: &GroupStatus, notices: &mut Vec<Notice>
     }
     match (&before.bootstrap, &after.bootstrap) {
         (None, Some(_)) if phase(after) == Some(RestorePhase::Restored) => {
-            let note = format!("group {name} is restored from the archive");
+            let note = format!("group {name} is restored as spec.restoreFrom says");
             notices.push(normal("GroupRestored", note));
         }
         (None, Some(new)) if new.formed => {

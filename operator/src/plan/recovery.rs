@@ -242,6 +242,9 @@ pub(super) fn all_lost(formed: Formed<'_>, recorded: Option<&Bootstrap>) -> Opti
         ..RestoreFrom::default()
     };
     let restore = match (&spec.restore_from, &spec.backup) {
+        (Some(from), Some(_)) if from.import => {
+            format!("set spec.restoreFrom to {{}} and restore it with {restore}, ")
+        }
         // It may be left from a restore of long ago, or name the archive of the original of a clone.
         (Some(from), Some(_)) if *from != newest(from) => format!(
             "restore it as spec.restoreFrom says with {restore} (for the newest state of its own \

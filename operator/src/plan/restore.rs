@@ -6,6 +6,8 @@
 //!  Restored   it leads a group of one, which is taken over; the others join as new members do
 //!  Skipped    the archive has nothing, and that is allowed; the group is formed as any other
 //! ```
+//! With `import`, nobody is asked, and the first broker gets its log from `raftmq import --to` instead.
+//!
 //! Invariants, whatever the observed state:
 //! - R1: a restore begins only in a group that is not formed and whose brokers all report an empty folder, and only
 //!   after it is recorded.
@@ -22,7 +24,7 @@ use crate::brokers::archive::Restorable;
 use crate::build::restore_source;
 use crate::crd::{GroupStatus, RaftClusterStatus, RestorePhase, RestoreStatus};
 use crate::drift::bytes;
-use crate::names::GroupId;
+use crate::names::{GroupId, PORT_HTTP};
 use crate::observe::{ArchiveLookup, GroupWorld, PodFacts};
 use crate::validate::ValidCluster;
 
@@ -35,6 +37,8 @@ use super::seats::{Seat, newest_leader, pod_with_trouble};
 
 /// Reason while the archive is read or downloaded.
 pub(super) const RESTORING: &str = "Restoring";
+/// Reason until `raftmq import` has finished.
+pub(super) const AWAITING_IMPORT: &str = "AwaitingImport";
 /// Reason when the bucket cannot be read, so that it is unknown whether there is an archive.
 pub(super) const UNREACHABLE: &str = "ArchiveUnreachable";
 /// Reason when the bucket has nothing of a group that must be restored.
@@ -49,7 +53,7 @@ const STARTED_EMPTY: &str = "StartedEmpty";
 pub(super) const RESTORED: &str = "Restored";
 
 /// Words with which a broker exits if its folder has a part of an archive, and it is not told to restore.
-const UNFINISHED: &str = "has an unfinished restore";
+const UNFINISHED: &str = "has an unfinished";
 
 /// Returns the record with which a group begins when it first appears in the status.
 pub(super) fn of_new_group(
@@ -72,7 +76,7 @@ pub(crate) fn to_ask<'a>(
 ) -> Option<(&'a PodFacts, IpAddr)> {
     let restore = status.group(&group.group)?.restore.as_ref()?;
     let pod = world.pods.get(&group.pod(0))?;
-    let source = restore_source(cluster, group)?;
+    let source = restore_source(cluster, group).filter(|_| !cluster.imports())?;
     // R2: a pod of an older specification would look into another archive.
     let is_due = restore.phase == RestorePhase::Pending && pod.origin.restore == Some(source);
     let broker = world.view.brokers.get(&pod.name).filter(|_| is_due)?;
@@ -155,14 +159,21 @@ fn decide(
     if cluster.spec.paused || !seats.iter().all(|seat| empty(seat).is_some()) {
         return None;
     }
+    let restoring = RestoreStatus {
+        phase: RestorePhase::Restoring,
+        added_later: pending.added_later,
+        pod: Some(first.pod.clone()),
+        incarnation: Some(empty(first)?.incarnation.clone()),
+        ..RestoreStatus::default()
+    };
+    if spec.import {
+        return Some(restoring);
+    }
     match world.archive.as_ref()? {
         ArchiveLookup::Found(found) if fits(world, first, found) => Some(RestoreStatus {
-            phase: RestorePhase::Restoring,
-            added_later: pending.added_later,
-            pod: Some(first.pod.clone()),
-            incarnation: Some(empty(first)?.incarnation.clone()),
             timeline: Some(found.timeline.clone()),
             time: found.time.map(MicroTime),
+            ..restoring
         }),
         ArchiveLookup::Nothing if spec.if_present || pending.added_later => Some(RestoreStatus {
             phase: RestorePhase::Skipped,
@@ -351,6 +362,13 @@ fn download(formed: Formed<'_>, restore: &RestoreStatus) -> Option<Next> {
             group.group
         );
         return Some(Next::new(step, REFUSED, message));
+    }
+    if formed.cluster.imports() {
+        let message = format!(
+            "group {} waits for `raftmq import --to` at port {PORT_HTTP} of {name}",
+            group.group
+        );
+        return Some(Next::new(step, AWAITING_IMPORT, message));
     }
     let message = format!(
         "{name} restores group {} from the archive; `kubectl raft status {} -n {}` shows how far it is",

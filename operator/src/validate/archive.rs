@@ -27,7 +27,11 @@ pub(super) fn check(spec: &RaftClusterSpec, pod: &PodTemplateSpec) -> Result<(),
     Ok(())
 }
 
-fn check_config(spec: &RaftClusterSpec, field: &str, keys: &[&str]) -> Result<(), Invalid> {
+pub(super) fn check_config(
+    spec: &RaftClusterSpec,
+    field: &str,
+    keys: &[&str],
+) -> Result<(), Invalid> {
     match keys.iter().find(|key| spec.config.contains_key(**key)) {
         Some(key) => Err(invalid(
             &format!("spec.config.{key}"),
@@ -45,7 +49,7 @@ fn check_restore(
     let field = "spec.restoreFrom.url";
     match &restore.url {
         Some(url) => check_folder(field, url, pod)?,
-        None if spec.backup.is_none() => {
+        None if spec.backup.is_none() && !restore.import => {
             return Err(invalid(field, "is needed without spec.backup"));
         }
         None => {}

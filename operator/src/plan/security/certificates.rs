@@ -168,7 +168,11 @@ fn plan_peers(pass: &mut Pass<'_>, current: &Current<'_>, ca: &Source<'_>) -> Bu
     let known = before.with(&ca.roots);
     let mut needed = ca.roots.clone();
     for (group, data) in &current.peers {
-        let uri = format!("raftmq://{}/{}/*", group.cluster, group.group);
+        let uri = format!(
+            "raftmq://{}/{}/*",
+            group.cluster,
+            pass.cluster.broker_name(group)
+        );
         let valid = Valid::of(data, &known, now);
         let is_due = match &valid {
             None => true,

@@ -331,3 +331,22 @@ proptest! {
         prop_assert_eq!(record(&sim).phase, RestorePhase::Restored);
     }
 }
+
+#[test]
+fn a_group_waits_for_its_import_and_asks_no_bucket() {
+    for (mode, replicas) in SHAPES {
+        let mut sim = Sim::new(replicas);
+        sim.spec["mode"] = json!(mode);
+        sim.spec["restoreFrom"] = json!({"import": true});
+        until_download(&mut sim);
+        let (status, reason, message) = condition(&sim.status, "Ready");
+        assert_eq!((status, reason), ("False", "AwaitingImport"));
+        assert!(
+            message.contains("port 5557 of orders-broker-a-0"),
+            "{message}"
+        );
+        sim.settle();
+        assert_eq!(sim.steps[0], "restore 0");
+        assert_eq!(record(&sim).phase, RestorePhase::Restored);
+    }
+}
