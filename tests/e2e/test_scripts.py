@@ -61,6 +61,8 @@ E2E = [
 ]
 
 COMPAT = [
+    "java_import.py 5.5",
+    "java_import_cut_over.py",
     "java_differential.py --only '^(?!commit a transaction)'",
     # Most variants of this case wait to see that nothing is committed.
     "java_differential.py --only '^commit a transaction'",
@@ -81,10 +83,17 @@ RELEASE = [
     "java_promote.py",
     "java_tools.py",
     "java_master_slave.py",
+    "java_import.py 4.9",
+    "java_import.py 4.7",
+    "java_import.py 5.5 --master",
+    "java_import_cut_over.py 4.9",
+    "java_import_cut_over.py 4.7",
+    "java_import_live.py --go-back",
     "alerts.py --faster 10",
     "first_hour.py",
     "documents.py",
     "backup.py",
+    "archive_pages.py",
     "archive_load.py seaweedfs",
     "archive_load.py garage",
     "recover.py",
@@ -98,6 +107,9 @@ BENCH = [
     "archive_cost.py cost",
     "archive_cost.py lag",
     "archive_cost.py restore",
+    "java_import_cost.py",
+    "java_import_live.py",
+    "java_import_live.py --elsewhere",
     "compare_grpc.py",
     "greedy.py",
     "stalls.py",

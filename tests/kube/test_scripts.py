@@ -37,6 +37,7 @@ BED = [
     "identity.py",
     "copies.py",
     "backup.py clone points outage interrupted shapes",
+    "take_over.py",
     "operator_down.py",
     "crossing.py",
     "faults.py",

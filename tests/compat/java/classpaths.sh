@@ -64,8 +64,10 @@ compile server "$here/srcadmin"
 compile client53 "$here/src" "$here/src55"
 compile client49 "$here/src" "$here/src49"
 compile client42 "$here/src42"
-# The gRPC clients and Kafka are fetched only when they are named.
+# The gRPC clients, old brokers and Kafka are fetched only when they are named.
 case ${1:-} in
+  server49 | server47) resolve "$1" ;;
+  import) cp "$out/client55.cp" "$out/$1.cp"; compile "$1" "$here/srcimport" ;;
   kafka) resolve "$1"; release=17 compile "$1" "$here/srckafka" ;;
   sdk50) resolve "$1"; compile "$1" "$here/srcsdk" ;;
   sdk52 | spring) resolve "$1"; compile "$1" "$here/srcsdk" "$here/src$1" ;;
@@ -73,10 +75,10 @@ esac
 exec 9>&-
 
 case ${1:-} in
-  proxy) cat "$out/proxy.cp" ;;
+  proxy | server49 | server47) cat "$out/$1.cp" ;;
   "") echo "$out" ;;
   server | client55 | client53 | client49 | client42) echo "$out/classes-$1:$(cat "$out/$1.cp")" ;;
-  sdk52 | sdk50 | spring | kafka) echo "$out/classes-$1:$(cat "$out/$1.cp")" ;;
+  sdk52 | sdk50 | spring | kafka | import) echo "$out/classes-$1:$(cat "$out/$1.cp")" ;;
   client48) echo "$out/classes-client49:$(cat "$out/$1.cp")" ;;
   *) echo "no such class path: $1" >&2; exit 2 ;;
 esac

@@ -10,14 +10,17 @@
 #   run.sh admin-shell                tab-separated mqadmin commands from standard input
 #   run.sh admin-calls NAMESRV BROKER the requests of the dashboard and the exporter
 #   run.sh example  CLASS ARGS...     class below org.apache.rocketmq.example
+#   run.sh again    DIR               the broker in DIR, with the configuration that it has saved
 #   run.sh client55 CLASS ARGS...     test program (compat.*) with the 5.5.0 client
 #   run.sh client53 CLASS ARGS...     the same on the 5.3.3 client, client49 on 4.9.8, client48 on 4.8.0
 #   run.sh client42 CLASS ARGS...     test program for the 4.2.0 client (compat.Old)
+#   run.sh import   CLASS ARGS...     client of the import's tests (compat.Steps, compat.Traffic), on 5.5.0
 #
 # DIR contains store, logs and configuration of a server. The other programs log below $COMPAT_LOGS
 # (default: a folder below $TMPDIR). COMPAT_HEAP (512m) and COMPAT_DIRECT (512m, servers only) set the memory
 # of the JVM; COMPAT_JAVA_OPTS are additional options; COMPAT_NAMESRV is passed to examples.
 # COMPAT_BIND is the address at which a name server listens (default: all).
+# COMPAT_SERVER=server49 or server47 selects a broker of 4.9.7 or 4.7.1.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 host=${COMPAT_HOST:-127.0.0.1}
@@ -47,6 +50,12 @@ tool_home() {
   echo "${COMPAT_LOGS:-${TMPDIR:-/tmp}/raftmq-compat-$(id -u)}"
 }
 
+broker() { # DIR
+  local server=${COMPAT_SERVER:-server}
+  [ "$server" = server ] || install -D -m 644 "$here/logback4.xml" "$1/conf/logback_broker.xml"
+  jvm "$server" "$1" org.apache.rocketmq.broker.BrokerStartup -c "$1/broker.conf"
+}
+
 settings() { printf '%s\n' "$@"; }
 
 [ $# -ge 1 ] || usage
@@ -72,7 +81,11 @@ case $what in
       "brokerIP1=$host" "listenPort=$port" "haListenPort=$((port + 1))" "namesrvAddr=$namesrv" \
       "brokerRole=ASYNC_MASTER" "flushDiskType=ASYNC_FLUSH" \
       "storePathRootDir=$dir/store" "storePathCommitLog=$dir/store/commitlog" "$@" >"$dir/broker.conf"
-    jvm server "$dir" org.apache.rocketmq.broker.BrokerStartup -c "$dir/broker.conf"
+    broker "$dir"
+    ;;
+  again)
+    [ $# -eq 1 ] || usage
+    broker "$1"
     ;;
   dledger)
     [ $# -ge 5 ] || usage
@@ -89,7 +102,7 @@ case $what in
       "brokerIP1=$host" "listenPort=$port" "haListenPort=$((port + 1))" "namesrvAddr=$namesrv" \
       "enableDLegerCommitLog=true" "dLegerGroup=RaftNode00" "dLegerPeers=$peers" "dLegerSelfId=n$node" \
       "storePathRootDir=$dir/store" "storePathCommitLog=$dir/store/commitlog" "$@" >"$dir/broker.conf"
-    jvm server "$dir" org.apache.rocketmq.broker.BrokerStartup -c "$dir/broker.conf"
+    broker "$dir"
     ;;
   proxy)
     [ $# -eq 1 ] || usage
@@ -115,7 +128,7 @@ case $what in
     COMPAT_JAVA_OPTS="${COMPAT_JAVA_OPTS:-} ${COMPAT_NAMESRV:+-Drocketmq.namesrv.addr=$COMPAT_NAMESRV}"
     jvm server "$(tool_home)/example" "org.apache.rocketmq.example.$main" "$@"
     ;;
-  client55 | client53 | client49 | client48 | client42)
+  client55 | client53 | client49 | client48 | client42 | import)
     [ $# -ge 1 ] || usage
     heap_min=64m
     jvm "$what" "$(tool_home)/$what" "$@"
