@@ -2,7 +2,7 @@
 """documents.py: runs the commands of those documents that no other script covers, word for word.
 
 README.md: a message is sent and read, the leader is killed and comes back. broker/docs/command-line.md: its
-examples. broker/docs/migration.md: topics, groups and producers move from one broker name to another.
+examples. broker/docs/migration-by-draining.md: topics, groups and producers move to another broker name.
 tests/tidy/commands.rs lists which script runs the commands of which section.
 """
 
@@ -15,7 +15,8 @@ import configured as own
 import pages
 import remoting
 
-README, COMMAND_LINE, MIGRATION = "README.md", "broker/docs/command-line.md", "broker/docs/migration.md"
+README, COMMAND_LINE = "README.md", "broker/docs/command-line.md"
+MIGRATION = "broker/docs/migration-by-draining.md"
 OLD, NEW = "broker-a", "broker-r"
 PERMISSION_READ = 4
 
@@ -98,7 +99,7 @@ def command_line(checks):
 
 
 def migration(checks):
-    """Follows broker/docs/migration.md between two broker names of one broker each."""
+    """Follows broker/docs/migration-by-draining.md between two broker names of one broker each."""
     with e2e.temporary_folder() as folder:
         old, new = (folder / name for name in (OLD, NEW))
         for place in (old, new):

@@ -4,7 +4,7 @@
 Runs a name server of each kind, three RaftMQ brokers and a Java broker; every broker registers with both name servers.
 Both must show the same brokers to the real mqadmin, also after kill -9 of the RaftMQ leader and its return. The
 quickstart producer uses the RaftMQ name server and the consumer the Java one, and the messages go to brokers of both
-kinds. At last producers are moved to the RaftMQ brokers, as described in broker/docs/migration.md.
+kinds. At last producers are moved to the RaftMQ brokers, as described in broker/docs/migration-by-draining.md.
 """
 
 import subprocess
