@@ -97,7 +97,7 @@ def run(checks: e2e.Checks) -> None:
         checks.check(report["messages"] >= count > 0, f"{gigabytes} GB: all {count} messages are imported", report)
         shares = f"{rate / one:.0%} of one broker's rate, {rate / three:.0%} of three"
         print(f"{gigabytes} GB: {shares}")
-        checks.speed(rate >= one, f"{gigabytes} GB are imported as fast as one broker takes batches", shares)
+        checks.speed(rate >= three, f"{gigabytes} GB are imported as fast as a group takes batches", shares)
         checks.speed(memory <= MEMORY_MAX, f"{gigabytes} GB are imported in {MEMORY_MAX} MiB", f"{memory:.0f} MiB")
 
 
