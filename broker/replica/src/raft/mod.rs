@@ -394,10 +394,11 @@ impl Consensus {
     /// former group wrote. The members and addresses that it knows are then those of that group, which may still run.
     fn replays_former_group(&self) -> bool {
         let joined = self.formation().filter(|joined| is_recovered(joined));
+        // After a restart it may have applied nothing yet.
         joined.is_some_and(|joined| {
             self.machine
                 .formation()
-                .is_some_and(|applied| applied != joined)
+                .is_none_or(|applied| applied != joined)
         })
     }
 
