@@ -4,6 +4,7 @@ import json
 import signal
 import socket
 import subprocess
+import threading
 
 import pytest
 
@@ -240,3 +241,18 @@ def test_plain_acl_is_reloaded_survives_a_mistake_and_migrates(tmp_path):
         one.settings = SECURED
         one.start()
         assert [send(at, shop, topic) for topic in ("BenchmarkTest", "E2eCluster")] == [0, NO_PERMISSION]
+
+
+def test_a_change_outlasts_a_short_stall_of_the_followers():
+    """The stall is longer than one round of confirming the leader, and shorter than the election timeout."""
+    patient = {"raftElectionTimeoutMinMs": 3000, "raftElectionTimeoutMaxMs": 4000, "flushDiskType": "ASYNC_FLUSH"}
+    with configured.running_brokers({**SECURED, **patient}) as brokers:
+        at, followers = address(brokers), set(brokers.all_nodes) - {brokers.await_leader()}
+        brokers.signal(followers, signal.SIGSTOP)
+        resumption = threading.Timer(0.7, brokers.signal, (followers, signal.SIGCONT))
+        resumption.start()
+        try:
+            user = remoting.create_user(at, "patient", SECRET, {"Cluster:*": "Get"}, credentials=ROOT)
+        finally:
+            resumption.join()
+        assert code_of(at, user, GET_CONFIG, {}) == remoting.SUCCESS

@@ -11,7 +11,7 @@ use raftmq_remoting::{
     RemotingCommand, ResponseCode,
     body::{SubscriptionGroupConfig, TopicConfig},
 };
-use raftmq_replica::raft::{ChangeError, Consensus};
+use raftmq_replica::raft::Consensus;
 use raftmq_service::{
     access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission},
     archive::{CreateBackup, CreatedBackup, DeleteBackup, PlanRestore, RestorePlan},
@@ -105,14 +105,8 @@ impl Admin {
     /// Fails unless a quorum confirms that this node leads. Its applied state then includes everything that
     /// any client was told.
     async fn check_leads(&self) -> Result<(), AdminError> {
-        if self.broker.node.is_confirmed_leader().await {
-            return Ok(());
-        }
-        if self.broker.is_serving() {
-            let reason = "no quorum confirms that this node leads";
-            return Err(AdminError::Unavailable(reason.to_owned()));
-        }
-        Err(self.change_error(ChangeError::NotLeader.into()))
+        let confirmed = self.broker.node.confirm_leader().await;
+        confirmed.map_err(|error| self.change_error(error))
     }
 
     /// Has the leader, whichever node that is, execute a request of RocketMQ's tools.

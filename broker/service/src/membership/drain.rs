@@ -15,7 +15,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_remoting::name;
-use raftmq_replica::{lag, raft::ChangeError};
+use raftmq_replica::lag;
 use raftmq_state::{Command, Drain};
 use tokio::{
     spawn,
@@ -92,12 +92,7 @@ impl MembershipService {
     /// Returns when the change is committed; the change goes on if the caller is cancelled.
     pub async fn set_drain(&self, request: Authorized<'_, SetDrain>) -> Result<(), Error> {
         // The state of a deposed leader may say wrongly that there is nothing to do.
-        if !self.node.is_confirmed_leader().await {
-            return Err(match self.node.is_serving() {
-                true => Error::new(Cause::Consensus, "no quorum confirms that this node leads"),
-                false => ChangeError::NotLeader.into(),
-            });
-        }
+        self.node.confirm_leader().await?;
         set(&self.node, &self.drain, request.notice).await
     }
 

@@ -13,16 +13,24 @@ use raftmq_config::BrokerConfig;
 use raftmq_host::clock::Clock;
 use raftmq_remoting::body::{PERM_READ, PERM_WRITE};
 use raftmq_replica::{
-    disk_guard::DiskGuard, machine::Machine, proposer::Proposer, raft::Consensus,
+    disk_guard::DiskGuard,
+    machine::Machine,
+    proposer::Proposer,
+    raft::{ChangeError, Consensus},
 };
 use raftmq_state::{Command, Reject, Reply};
 use raftmq_telemetry::{metrics::Metrics, status::RaftRole};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     error::{Cause, Error},
     node::{disk_queue::DiskQueue, live_config::LiveConfig, peer_logs::PeerLogs, purged::LogPeers},
 };
+
+/// How long a leader keeps asking for a quorum. RocketMQ's tools give up after 3 s.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// Pause between two attempts, which fail at once while peers refuse connections.
+const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
 
 /// Shared by all code that reads or changes replicated data.
 #[derive(Debug)]
@@ -111,6 +119,25 @@ impl Node {
     pub async fn is_confirmed_leader(&self) -> bool {
         let serving = self.serving_term();
         serving.is_some() && is_confirmed(serving, self.consensus.confirm_leadership().await)
+    }
+
+    /// Waits until [`Self::is_confirmed_leader`], for requests that nothing else repeats: a short stall of the followers
+    /// fails one attempt, although this node keeps leading.
+    ///
+    /// # Errors
+    /// When this node does not serve, or no quorum answers in time.
+    pub async fn confirm_leader(&self) -> Result<(), Error> {
+        let attempts = async {
+            while !self.is_confirmed_leader().await {
+                if !self.is_serving() {
+                    return Err(ChangeError::NotLeader.into());
+                }
+                sleep(CONFIRM_PAUSE).await;
+            }
+            Ok(())
+        };
+        let late = |_| Error::new(Cause::Consensus, "no quorum confirms that this node leads");
+        timeout(CONFIRM_TIMEOUT, attempts).await.map_err(late)?
     }
 
     /// Whether this is a slave that has not heard its master lately. No other broker can lead in that state,

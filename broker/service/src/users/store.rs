@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_auth::{Entry, Secret, User, wire::EntryInfo};
-use raftmq_replica::proposer::SubmitError;
 use raftmq_state::{Command, SetUser, UserRecord};
 use tokio::time::{sleep, timeout};
 
@@ -38,9 +37,7 @@ impl UserService {
             .await
             .map_err(busy)?;
         // A deposed leader must not report that a user is revoked already.
-        if !self.node.is_confirmed_leader().await {
-            return Err(SubmitError::NotLeader.into());
-        }
+        self.node.confirm_leader().await?;
         self.auth.check_level()?;
         self.seed().await?;
         let stored = self.node.machine.users().borrow().get(name).cloned();
