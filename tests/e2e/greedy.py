@@ -256,12 +256,12 @@ def parked_pulls(address, numbers, stack):
     return attack
 
 
-def unread_reports(address, numbers, stack):
+def unread_reports(address, numbers, stack, each=4, is_paced=True):
     """Asks for a consumer group with a huge subscription, and never reads the responses."""
     subscription = {"topic": "t", "subString": "x" * (3 * MIB), "subVersion": 1}
     group = {"groupName": "greedy", "messageModel": "BROADCASTING", "subscriptionDataSet": [subscription]}
     heartbeat = {"clientID": "greedy", "producerDataSet": [], "consumerDataSet": [group]}
-    requests = remoting.encode(remoting.GET_CONSUMER_CONNECTIONS, {"consumerGroup": "greedy"}) * 4
+    requests = remoting.encode(remoting.GET_CONSUMER_CONNECTIONS, {"consumerGroup": "greedy"}) * each
 
     def attack(until):
         member = remoting.Connection(address)
@@ -274,13 +274,19 @@ def unread_reports(address, numbers, stack):
         for _ in range(numbers.reports):
             streams.append(connect(address, 4096))
             streams[-1].sendall(requests)
-            # Limits the rate: this case is about memory, and encoding the responses can keep two cores busy.
-            time.sleep(0.05)
+            if is_paced:
+                # So that even a slow build makes all the responses, which exceed the budget.
+                streams[-1].recv(1, socket.MSG_PEEK)
         time.sleep(max(0, until - time.monotonic()))
         close_all(streams)
         member.close()
 
     return attack
+
+
+def report_flood(address, numbers, stack):
+    """Like `unread_reports`, but with more requests at once than all cores can answer within the timeout of a send."""
+    return unread_reports(address, numbers, stack, each=32, is_paced=False)
 
 
 def bursts(address, numbers, _stack):
@@ -365,6 +371,7 @@ def repeated_commits(address, numbers, stack):
 
 
 ALL = (slow_readers, half_frames, parked_pulls, unread_reports, bursts, large_senders, refusals, repeated_commits)
+ALL += (report_flood,)
 CASES = {case.__name__: case for case in ALL}
 # Cases whose connections stay open.
 STAYING = {"large_senders"}

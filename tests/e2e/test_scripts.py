@@ -53,7 +53,7 @@ E2E = [
     "listeners.py",
     "delay_levels.py",
     # These count elections, failed attempts or unsynced messages, to which the load of other tests would add.
-    alone("greedy.py unread_reports"),
+    alone("greedy.py unread_reports report_flood"),
     alone("stalls.py"),
     alone("transfer.py 3"),
     alone("topics.py"),

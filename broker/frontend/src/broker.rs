@@ -33,6 +33,7 @@ use crate::{
     answer_counters::AnswerCounters,
     forwarding,
     grpc_relay::RelayHandler,
+    handler::report::Turnstile,
     peer::{PeerClient, registry::NameServers},
     sign_in_throttle::SignInThrottle,
 };
@@ -62,6 +63,7 @@ pub struct Broker {
     pub forwarded: Arc<Account>,
     /// Bytes of requests waiting for a leader; bounded in `server/dispatch.rs`.
     pub(crate) held_bytes: AtomicUsize,
+    pub(crate) reports: Turnstile,
     /// Takes the gRPC calls that other brokers relay. It is built on this broker, and so is set later.
     pub grpc: OnceLock<Weak<dyn RelayHandler>>,
     authorizer: Arc<dyn Authorizer>,
@@ -142,6 +144,7 @@ impl Broker {
             forwarded: budget.account(),
             budget,
             held_bytes: AtomicUsize::new(0),
+            reports: Turnstile::default(),
             grpc: OnceLock::new(),
             authorizer,
             next_connection: AtomicU64::new(1),

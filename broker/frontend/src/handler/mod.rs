@@ -13,6 +13,7 @@ mod pull;
 mod query;
 mod refused;
 mod reply;
+pub(crate) mod report;
 mod reset;
 mod runtime;
 pub(crate) mod send;
@@ -91,20 +92,6 @@ impl Request {
     }
 }
 
-/// Memory to reserve for responses whose size is unknown until they are built; `None` for those
-/// that are small or reserve their own.
-fn answer_bytes_max(code: RequestCode) -> Option<usize> {
-    match code {
-        RequestCode::GET_ALL_TOPIC_CONFIG
-        | RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG
-        | RequestCode::GET_ALL_CONSUMER_OFFSET
-        | RequestCode::GET_BROKER_CONSUME_STATS
-        | RequestCode::GET_ALL_PRODUCER_INFO
-        | RequestCode::GET_ALL_MESSAGE_REQUEST_MODE => Some(FRAME_BYTES_MAX),
-        _ => None,
-    }
-}
-
 /// The result of a handler: a response, or the reason for refusing.
 pub(crate) type Handled = Result<RemotingCommand, Refusal>;
 
@@ -115,16 +102,21 @@ pub(crate) fn success(request: &Request) -> RemotingCommand {
 
 /// Handles a request on this node, except sends, which the dispatcher handles itself.
 pub(crate) async fn handle(broker: &Arc<Broker>, request: &Request) -> RemotingCommand {
-    let handled = match answer_bytes_max(RequestCode(request.command.code)) {
-        Some(bytes) => match request.context.reserve(&broker.metrics, bytes).await {
-            Ok(()) => route(broker, request).await,
-            Err(reason) => Err(reason.into()),
-        },
-        None => route(broker, request).await,
+    let handled = match report::is_report(RequestCode(request.command.code)) {
+        true => apart(handle_report(broker, request)).await,
+        false => route(broker, request).await,
     };
     let response = handled.and_then(|response| check_frame_size(request, response));
     let response = response.and_then(|response| check_budget(broker, request, response));
     response.unwrap_or_else(|refusal| refusal.response(&request.command))
+}
+
+async fn handle_report(broker: &Arc<Broker>, request: &Request) -> Handled {
+    broker.reports.pass().await?;
+    if let Some(bytes) = report::answer_bytes_max(RequestCode(request.command.code)) {
+        request.context.reserve(&broker.metrics, bytes).await?;
+    }
+    route(broker, request).await
 }
 
 /// Refuses a large response for which nothing was reserved, if the budget has no memory for it. Only requests that
