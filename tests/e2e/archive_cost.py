@@ -14,6 +14,7 @@ import argparse
 import concurrent.futures
 import contextlib
 import datetime
+import functools
 import json
 import os
 import shutil
@@ -106,7 +107,8 @@ class Cost:
 
 def cost(load: str, is_archived: bool, options: argparse.Namespace) -> Cost:
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
-        server = stack.enter_context(s3.SERVERS[options.server](folder)) if is_archived else None
+        start = functools.partial(s3.seaweedfs, tls=True) if options.tls else s3.SERVERS[options.server]
+        server = stack.enter_context(start(folder)) if is_archived else None
         group = stack.enter_context(Group(folder, server).running())
         group.produce(*LOADS[load], "-s", 1)
         pids = group.pids()
@@ -261,6 +263,7 @@ def run(checks: e2e.Checks) -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("part", choices=PARTS)
     parser.add_argument("--server", choices=s3.SERVERS, default="seaweedfs")
+    parser.add_argument("--tls", action="store_true", help="for cost: SeaweedFS over HTTPS, instead of --server")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--loads", default=",".join(LOADS), help="for cost")
     parser.add_argument("--seconds", type=int, default=6, help="for cost: measured time of each run")

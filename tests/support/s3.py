@@ -21,6 +21,7 @@ import urllib.parse
 from collections.abc import Callable, Iterator, Mapping
 from xml.etree import ElementTree
 
+import certificates
 import cluster as e2e
 import configured
 
@@ -45,13 +46,20 @@ class Endpoint:
         self.address = address
         self.endpoint = f"http://{address}"
         self.credentials = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
+        # Set if `endpoint` has TLS. The requests of the tests themselves go to `address` without it.
+        self.authority: certificates.Authority | None = None
 
     def url(self, prefix: str) -> str:
         """Returns the `archiveUrl` of a prefix in the bucket."""
         return f"s3://{BUCKET}/{prefix}?endpoint={self.endpoint}&region={REGION}"
 
     def credentials_file(self, path: pathlib.Path) -> pathlib.Path:
-        """Writes the credentials as a properties file and returns its path."""
+        """Writes the credentials as a properties file, or with an authority as a folder, and returns the path."""
+        if self.authority:
+            path.mkdir(mode=0o700, exist_ok=True)
+            for name, value in {**self.credentials, "ca.crt": self.authority.cert.read_text()}.items():
+                (path / name).write_text(value)
+            return path
         path.touch(mode=0o600)
         path.write_text("".join(f"{name}={value}\n" for name, value in self.credentials.items()))
         return path
@@ -167,7 +175,7 @@ def running(command: list[str], folder: pathlib.Path, address: str) -> Iterator[
 
 
 @contextlib.contextmanager
-def seaweedfs(folder: pathlib.Path, host: str = "127.0.0.1") -> Iterator[Server]:
+def seaweedfs(folder: pathlib.Path, host: str = "127.0.0.1", tls: bool = False) -> Iterator[Server]:
     """Runs SeaweedFS with its data in the new folder `folder/seaweedfs`. Only its S3 service listens on `host`."""
     folder = folder.resolve() / "seaweedfs"
     folder.mkdir(parents=True)
@@ -180,7 +188,7 @@ def seaweedfs(folder: pathlib.Path, host: str = "127.0.0.1") -> Iterator[Server]
     # In its first seconds the master adds no second volume. One has room for most tests, and is not preallocated.
     (folder / "master.toml").write_text("[master.volume_growth]\ncopy_1 = 1\n")
     services = ("master", "volume", "filer", "s3")
-    names = [f"{service}.port{kind}" for service in services for kind in ("", ".grpc")]
+    names = [f"{service}.port{kind}" for service in services for kind in ("", ".grpc")] + ["s3.port.https"] * tls
     ports = dict(zip(names, configured.free_ports(len(names)), strict=True))
     options = {
         **ports,
@@ -201,9 +209,15 @@ def seaweedfs(folder: pathlib.Path, host: str = "127.0.0.1") -> Iterator[Server]
         "s3.ip.bind": host,
         "s3.port.iceberg": 0,
     }
+    authority = certificates.Authority(folder / "tls") if tls else None
+    if authority:
+        pair = authority.issue("s3", [f"IP:{host}"])
+        options |= {"s3.cert.file": pair.cert, "s3.key.file": pair.key}
     command = [program("weed"), "server", *(f"-{name}={value}" for name, value in options.items())]
     with running(command, folder, join(host, ports["s3.port"])) as server:
         server.await_success("SeaweedFS to create the bucket", lambda: server.call("PUT", ""))
+        if authority:
+            server.endpoint, server.authority = f"https://{join(host, ports['s3.port.https'])}", authority
         server.await_writable()
         yield server
 
