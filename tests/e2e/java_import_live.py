@@ -9,6 +9,7 @@ the old leader's address. Nothing may be lost and the order must be kept; duplic
 import argparse
 import collections
 import contextlib
+import json
 import time
 
 import cluster as e2e
@@ -19,6 +20,7 @@ from java_import_sites import eventually
 
 TOPICS = ORDERED, TRANSACTED, BROADCAST, POPPED = ("ordered", "transacted", "broadcast", "popped")
 QUEUES = 2
+LOCK_QUEUES = 41
 # Messages of each topic between two steps.
 MESSAGES = 150
 # Unit: seconds.
@@ -109,8 +111,15 @@ def go_back(old, new, traffic):
     traffic.await_progress()
 
 
+def lock_as_stranger(address):
+    """Returns the queues of the ordered topic that another consumer gets."""
+    queues = [{"brokerName": sites.BROKER_NAME, "topic": ORDERED, "queueId": queue} for queue in range(QUEUES)]
+    body = json.dumps({"consumerGroup": ORDERED, "clientId": "stranger", "mqSet": queues}).encode()
+    return json.loads(remoting.ask(address, LOCK_QUEUES, body=body)[1])["lockOKMQSet"]
+
+
 def take_over(checks, old, new, traffic, is_elsewhere):
-    """Returns when the cut-over began."""
+    """Returns when the cut-over began and ended."""
     stores = follower_first(old)
     if not is_elsewhere:
         new.all_nodes["n1"]["address"] = old.address(old.await_leader())
@@ -127,9 +136,11 @@ def take_over(checks, old, new, traffic, is_elsewhere):
         imported = time.time()
         new.start_first()
         print(f"the cut-over took {imported - begin:.2f} s, the start {time.time() - imported:.2f} s")
+        taken = lock_as_stranger(new.leader_address())
+        checks.check(not taken, "orderly consumers keep their locks", taken)
         checks.check(follower.await_end(sites.TIMEOUT) == 0, "the import that followed has finished", follower.text())
         print(follower.text(), end="")
-    return begin
+    return begin, imported
 
 
 def judge(checks, events, cut_over, pause_max):
@@ -155,6 +166,17 @@ def judge(checks, events, cut_over, pause_max):
         checks.check(not moved, f"{topic}: each message came from the offset that was acknowledged", sorted(moved)[:9])
 
 
+def judge_commits(checks, events, imported):
+    """RocketMQ commits a transaction for each answer to its checks. The new group must not add to that."""
+    copies = collections.defaultdict(list)
+    for event in set(events["stored", TRANSACTED]):
+        copies[event.number].append(event.time)
+    repeated = [(number, stored) for number, times in copies.items() for stored in sorted(times)[1:]]
+    ours = [number for number, stored in repeated if stored > imported]
+    print(f"RocketMQ has committed {len(repeated) - len(ours)} transactions again")
+    checks.check(copies and not ours, "the new group commits no transaction again", ours)
+
+
 def run(checks):
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--go-back", action="store_true", help="first cut over, and go back to the old brokers")
@@ -171,11 +193,13 @@ def run(checks):
         if options.go_back:
             go_back(old, sites.NewGroup(folder / "abandoned", namesrvAddr=old.name_server()), traffic)
         new = stack.enter_context(sites.NewGroup(folder / "new", namesrvAddr=old.name_server()))
-        cut_over = take_over(checks, old, new, traffic, options.elsewhere)
+        cut_over, imported = take_over(checks, old, new, traffic, options.elsewhere)
         traffic.await_progress()
         new.add_others()
         traffic.await_progress()
-        judge(checks, traffic.finish(), cut_over, PAUSE_MAX + ROUTE_REFRESH * options.elsewhere)
+        events = traffic.finish()
+        judge(checks, events, cut_over, PAUSE_MAX + ROUTE_REFRESH * options.elsewhere)
+        judge_commits(checks, events, imported)
 
 
 if __name__ == "__main__":

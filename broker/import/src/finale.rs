@@ -16,8 +16,9 @@ use raftmq_remoting::{
 };
 use raftmq_state::{
     Command, CommitMode, EncodedCommand, OffsetCommit, Places, Pop, PopPart, PopTake, SetUser,
-    UserRecord,
+    UserRecord, limits::CLIENT_ID_BYTES_MAX,
 };
+use serde::{Deserialize, Serialize};
 
 use crate::{
     catalog::{Catalog, Report},
@@ -30,6 +31,16 @@ use crate::{
 /// Namespace of the request modes in the key-value table, as in `service/src/pop/modes.rs`.
 const MODES: &str = "messageRequestMode";
 
+/// The queues that one orderly consumer has locked.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HeldLocks {
+    pub group: String,
+    pub client_id: String,
+    /// Topics and queue ids.
+    pub queues: Vec<(String, u32)>,
+}
+
 /// Everything but the messages.
 #[derive(Debug)]
 pub(crate) struct Finale<'a> {
@@ -38,6 +49,7 @@ pub(crate) struct Finale<'a> {
     log: &'a Log,
     /// By name, as the log stores them; `None` if they are unknown.
     pub(crate) users: Option<&'a BTreeMap<String, String>>,
+    pub(crate) locks: &'a [HeldLocks],
     work: Work,
     /// By group, topic and queue id.
     offsets: BTreeMap<(&'a str, &'a str, u32), u64>,
@@ -89,6 +101,7 @@ impl<'a> Finale<'a> {
             tables,
             log,
             users: None,
+            locks: &[],
             work,
             offsets,
             homeless,
@@ -187,7 +200,9 @@ impl<'a> Finale<'a> {
             .offsets
             .iter()
             .map(|((group, topic, queue_id), offset)| commit((group, topic, *queue_id), *offset));
-        for command in self.work.flights.iter().flat_map(pop).chain(offsets) {
+        let pops = self.work.flights.iter().flat_map(pop);
+        let locks = self.locks.iter().filter_map(|held| lock(held, time_ms));
+        for command in pops.chain(offsets).chain(locks) {
             writer.push(&command.encode(), time_ms)?;
         }
         writer.flush()
@@ -349,6 +364,17 @@ fn commit((group, topic, queue_id): (&str, &str, u32), offset: u64) -> Command {
             mode: CommitMode::Set,
         }],
     }
+}
+
+/// The clock of locks starts with the new leader, so they last for their full time, however late that is.
+fn lock(held: &HeldLocks, now_ms: u64) -> Option<Command> {
+    let is_legal = (1..=CLIENT_ID_BYTES_MAX).contains(&held.client_id.len());
+    is_legal.then(|| Command::LockQueues {
+        group: held.group.clone(),
+        client_id: held.client_id.clone(),
+        queues: held.queues.clone(),
+        now_ms,
+    })
 }
 
 /// Pops messages again at their old time, so that the receipts of their consumers stay valid.

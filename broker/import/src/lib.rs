@@ -27,6 +27,7 @@ mod tests;
 pub use self::{
     catalog::Report,
     error::ImportError,
+    finale::HeldLocks,
     receiver::Receiver,
     session::{Import, LeaderState, Options, Step},
     target::Target,

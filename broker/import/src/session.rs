@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     catalog::{Catalog, Report},
     error::ImportError,
-    finale::Finale,
+    finale::{Finale, HeldLocks},
     java::{
         batch::each_message,
         group::{Source, majority, stopped_members},
@@ -51,6 +51,8 @@ pub struct LeaderState {
     pub offsets: Option<BTreeMap<String, BTreeMap<u32, i64>>>,
     /// How far its log was committed after that. Unit: physical offset.
     pub log_end: u64,
+    /// The queue locks that its consumers have reported.
+    pub locks: Vec<HeldLocks>,
 }
 
 /// What an import is doing.
@@ -159,6 +161,7 @@ impl Snapshot {
             &self.source.log,
         )?;
         finale.users = told.users.as_ref();
+        finale.locks = &told.locks;
         let report = Report {
             log_folder: self.source.owner.root.display().to_string(),
             tables_folder: self.source.keeper.root.display().to_string(),

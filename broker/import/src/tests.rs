@@ -447,6 +447,7 @@ fn folders_that_end_before_the_old_leader_did_are_refused() {
         users: Some([("u".to_owned(), "{}".to_owned())].into()),
         offsets: Some([("T@g".to_owned(), [(0, 2)].into())].into()),
         log_end: folder.send(3..4).log.len() as u64,
+        ..LeaderState::default()
     };
     let complete = || {
         begin(options(&stale), new.path())

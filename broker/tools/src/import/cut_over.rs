@@ -19,6 +19,7 @@ use super::{
     ImportArgs,
     error::CommandError,
     job::{HURRIED_POLL, Job},
+    locks,
     output::say,
     rocketmq::OldBrokers,
     takeover::{Phase, Takeover},
@@ -54,10 +55,14 @@ pub(super) async fn run(
         true => Some(job.old.users(&members[0]).await?),
         false => None,
     };
+    // Before the fence, so that a slow consumer does not lengthen the pause.
+    let locks = locks::held(&job.old, &members[0], &job.config.broker_name).await?;
+    job.catch_up().await?;
     let root = &job.config.store_root;
     Takeover::change(root, |takeover| {
         takeover.fenced.extend(members.iter().cloned());
         takeover.told.users = users;
+        takeover.told.locks = locks;
     })?;
     let mut interrupted = shutdown_signal()?;
     let stopped = unless(&mut interrupted, stop(job, &members, args)).await;
@@ -125,8 +130,8 @@ async fn stop(job: &Job<'_>, members: &[String], args: &ImportArgs) -> Result<()
 async fn note_progress(job: &Job<'_>, members: &[String]) -> Result<(), CommandError> {
     let progress = job.old.progress(members).await?;
     Takeover::change(&job.config.store_root, |takeover| {
-        let users = takeover.told.users.take();
-        takeover.told = LeaderState { users, ..progress };
+        takeover.told.offsets = progress.offsets;
+        takeover.told.log_end = progress.log_end;
     })
 }
 

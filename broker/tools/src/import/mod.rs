@@ -4,6 +4,7 @@ mod cut_over;
 mod error;
 mod feed;
 mod job;
+mod locks;
 mod output;
 mod rocketmq;
 mod takeover;

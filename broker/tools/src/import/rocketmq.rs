@@ -119,13 +119,27 @@ impl OldBrokers {
         }
     }
 
-    async fn call(&self, address: &str, request: RemotingCommand) -> Result<Answered, ClientError> {
+    /// Makes a call that must succeed.
+    pub(super) async fn call(
+        &self,
+        address: &str,
+        request: RemotingCommand,
+    ) -> Result<Answered, ClientError> {
+        self.exchange(address, request).await?.success()
+    }
+
+    /// Returns the answer, whatever its code.
+    pub(super) async fn exchange(
+        &self,
+        address: &str,
+        request: RemotingCommand,
+    ) -> Result<Answered, ClientError> {
         let opened = timeout(CALL_TIMEOUT, self.connector.open(address)).await;
         let mut connection = opened.map_err(|late| ClientError::Connection {
             address: address.to_owned(),
             source: late.into(),
         })??;
-        connection.call(&request, CALL_TIMEOUT).await?.success()
+        connection.call(&request, CALL_TIMEOUT).await
     }
 
     async fn accept_sends_from(&self, address: &str, time_ms: u64) -> Result<(), ClientError> {
@@ -157,7 +171,7 @@ impl OldBrokers {
         Ok(LeaderState {
             offsets: Some(offsets.offset_table),
             log_end: ends.map_err(failed)?.into_iter().max().unwrap_or(0),
-            users: None,
+            ..LeaderState::default()
         })
     }
 

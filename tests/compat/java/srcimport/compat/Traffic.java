@@ -26,9 +26,9 @@ import org.apache.rocketmq.remoting.protocol.heartbeat.MessageModel;
  * Traffic NAMESRV STOP_FILE
  *
  * Stock producers and consumers with default timeouts. They send numbers to the topics ordered, transacted, broadcast and
- * popped until the file exists, and consume each topic with the group of its name. Prints
- * {@code EVENT TOPIC NUMBER QUEUE OFFSET MILLIS} for the events sent, got, commit and rollback, and {@code stopped} when
- * no more is sent.
+ * popped until the file exists, and consume each topic with the group of its name; ordered has two consumers. Prints
+ * {@code EVENT TOPIC NUMBER QUEUE OFFSET MILLIS} for the events sent, got, stored, commit and rollback, and
+ * {@code stopped} when no more is sent.
  */
 public final class Traffic implements TransactionListener {
     private static final String[] TOPICS = {"ordered", "transacted", "broadcast", "popped"};
@@ -49,6 +49,7 @@ public final class Traffic implements TransactionListener {
             consume(args[0], topic);
             senders.add(new Thread(() -> traffic.produce(topic, args[1])));
         }
+        consume(args[0], "ordered");
         senders.forEach(Thread::start);
         for (Thread sender : senders) {
             sender.join();
@@ -57,8 +58,11 @@ public final class Traffic implements TransactionListener {
     }
 
     private static void print(String event, String topic, int number, int queue, long offset) {
-        System.out.println(
-            event + " " + topic + " " + number + " " + queue + " " + offset + " " + System.currentTimeMillis());
+        print(event, topic, number, queue, offset, System.currentTimeMillis());
+    }
+
+    private static void print(String event, String topic, int number, int queue, long offset, long millis) {
+        System.out.println(event + " " + topic + " " + number + " " + queue + " " + offset + " " + millis);
     }
 
     private static int number(Message message) {
@@ -66,7 +70,11 @@ public final class Traffic implements TransactionListener {
     }
 
     private static void got(String topic, List<MessageExt> batch) {
-        batch.forEach(message -> print("got", topic, number(message), message.getQueueId(), message.getQueueOffset()));
+        for (MessageExt message : batch) {
+            int queue = message.getQueueId();
+            print("stored", topic, number(message), queue, message.getQueueOffset(), message.getStoreTimestamp());
+            print("got", topic, number(message), queue, message.getQueueOffset());
+        }
     }
 
     private static void consume(String nameServer, String topic) throws Exception {
