@@ -9,6 +9,7 @@ import argparse
 import contextlib
 import json
 import signal
+import time
 
 import cluster as e2e
 import configured
@@ -84,10 +85,14 @@ def send(address, user, body=b"probe"):
 
 
 def rival(checks, old, folder):
-    """An operator has forgotten the import."""
+    """An operator has forgotten the import. At first the master is silent, as during a long garbage collection."""
     with sites.NewGroup(folder, extraNamesrvAddr=old.name_server.address) as empty:
+        old.program.process.send_signal(signal.SIGSTOP)
         empty.start()
         eventually("the refusal", lambda: "stays out of the extra name servers" in empty.log_of("n1").read_text())
+        old.program.process.send_signal(signal.SIGCONT)
+        # Long enough to be asked again.
+        time.sleep(3)
         registered = java.registered(old.name_server.address)
     equal(checks, list(registered.values()), [old.address], "an empty group does not take the name of a running master")
 

@@ -162,7 +162,7 @@ impl Routes {
     }
 
     /// Returns the addresses of the running RocketMQ brokers that are registered under this broker name; `None` when no
-    /// name server answers.
+    /// name server answers. A broker that takes connections and stays silent may be one, and so is among them.
     pub async fn rocketmq_brokers(&self, broker_name: &str) -> Option<Vec<String>> {
         let request = &RemotingCommand::request(RequestCode::GET_BROKER_CLUSTER_INFO);
         let answers = self.ask_all(request).await.into_iter();
@@ -176,8 +176,16 @@ impl Routes {
             .collect();
         // No broker serves this request, but its refusal says what the broker is written in.
         let asked = addresses.into_iter().map(|address| async move {
-            let answer = self.ask_at(&address, request.clone()).await?;
-            (answer.language == LanguageCode::JAVA).then_some(address)
+            let answer = timeout(ANSWER_TIMEOUT, self.ask(&address, request.clone())).await;
+            let is_rival = match answer {
+                Ok(Ok(answer)) => answer.language == LanguageCode::JAVA,
+                Ok(Err(error)) if !error.is_timeout() => false,
+                _ => {
+                    let connected = timeout(ANSWER_TIMEOUT, self.net.connect(&address)).await;
+                    matches!(connected, Ok(Ok(_)))
+                }
+            };
+            is_rival.then_some(address)
         });
         Some(join_all(asked).await.into_iter().flatten().collect())
     }
