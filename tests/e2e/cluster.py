@@ -65,11 +65,15 @@ class Checks:
         return ok
 
     def speed(self, ok, name, detail=""):
-        """Records a check of speed if RAFTMQ_CHECK_SPEED=1; otherwise only prints its result."""
+        """Records a limit against regression if RAFTMQ_CHECK_SPEED=1; otherwise only prints its result."""
         if CHECKS_SPEED:
             self.check(ok, name, detail)
         else:
-            print(f"speed goal {'met' if ok else 'missed'}: {name} {detail}")
+            print(f"speed limit {'kept' if ok else 'exceeded'}: {name} {detail}")
+
+    def goal(self, ok: object, name: str, detail: object = "") -> None:
+        """Prints whether a goal is met. It is no test: it neither passes nor fails."""
+        print(f"NOTE goal {'met' if ok else 'missed'}: {name}" + (f" ({detail})" if detail != "" else ""))
 
 
 def built(name):
