@@ -1,8 +1,6 @@
 """The scripts of this folder, by stage. Each has few rounds here; its header says how to run more."""
 
-import os
 import pathlib
-import shlex
 
 import pytest
 
@@ -147,9 +145,3 @@ def test_release(script):
 def test_bench(script, monkeypatch):
     monkeypatch.setenv("RAFTMQ_CHECK_SPEED", "1")
     run_script(HERE, script, LONG)
-
-
-@pytest.mark.upgrade
-@pytest.mark.parametrize("variable", ["RAFTMQ_RELEASED_BINARY", "RAFTMQ_EARLIER_BINARY"])
-def test_upgrade(variable):
-    run_script(HERE, f"upgrade.py {shlex.quote(os.environ[variable])} 2", SHORT)

@@ -1,4 +1,4 @@
-"""Under traffic, an open cluster of the last release becomes fully secured, and then rotates everything.
+"""Under traffic, an open cluster of the first release becomes fully secured, and then rotates everything.
 
 Applications that get new settings are rolled as in production: the new ones start before the old ones stop.
 """
@@ -35,7 +35,7 @@ class Cluster(CertifiedBrokers):
         self.auth = {}
 
     def binary_of(self, _name):
-        return os.environ["RAFTMQ_RELEASED_BINARY"] if self.is_old else e2e.binary()
+        return os.environ["RAFTMQ_FIRST_RELEASE_BINARY"] if self.is_old else e2e.binary()
 
     def renew(self, ca):
         super().renew(ca)
