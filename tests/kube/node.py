@@ -10,8 +10,8 @@
 RAFTMQ_IMAGES names image archives to load on the node, separated by blanks.
 --bed starts the quick bed instead: the same control plane, but pods run as processes instead of containers.
 --nodes starts a control node and three workers instead of one node; STACK is ipv4, ipv6, dual or dual6 (IPv6 first).
-The first start on a machine builds Kubernetes, which takes about 20 minutes on two cores. With
-RAFTMQ_KUBERNETES=packaged, micromamba installs an older release from conda-forge instead.
+The first start on a machine installs conda-forge's Kubernetes with micromamba. Without micromamba, or with
+RAFTMQ_KUBERNETES=source, it builds a newer release, which takes about 20 minutes on two cores.
 """
 
 import argparse
@@ -150,16 +150,16 @@ def write(path, text):
 def programs(is_bed):
     """Builds and installs missing programs; returns the folders that contain them."""
     of_kubernetes = ["kube-apiserver", "kube-controller-manager", "kube-proxy", "kubectl"] if is_bed else []
-    is_packaged = os.environ.get("RAFTMQ_KUBERNETES") == "packaged"
-    kubernetes = ["packaged.sh"] if is_packaged else ["kubernetes.sh", *of_kubernetes]
-    calls = [kubernetes, ["tools.sh", "bed" if is_bed else "node"]]
-    folders = []
-    for name, *arguments in calls:
-        done = subprocess.run([HERE / "build" / name, *arguments], stdout=subprocess.PIPE, text=True, check=False)
-        if done.returncode != 0:
-            raise capsule.Broken(f"{name} exited with {done.returncode}")
-        folders.append(done.stdout.strip())
-    return folders
+    kubernetes = ["packaged.sh"] if build("origin.sh") == "packaged" else ["kubernetes.sh", *of_kubernetes]
+    return build(*kubernetes), build("tools.sh", "bed" if is_bed else "node")
+
+
+def build(name: str, *arguments: str) -> str:
+    """Runs a script of the folder `build` and returns what it prints."""
+    done = subprocess.run([HERE / "build" / name, *arguments], stdout=subprocess.PIPE, text=True, check=False)
+    if done.returncode != 0:
+        raise capsule.Broken(f"{name} exited with {done.returncode}")
+    return done.stdout.strip()
 
 
 def up(node, is_bed, ends_with_me=False, stack=None):

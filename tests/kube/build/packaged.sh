@@ -15,8 +15,9 @@ if [ ! -f "$prefix/.complete" ]; then
   command -v micromamba >/dev/null ||
     { echo "install micromamba, or unset RAFTMQ_KUBERNETES to build Kubernetes with Go" >&2; exit 1; }
   rm -rf "$prefix"
-  micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge \
-    "kubernetes-server=$kubernetes" "kubernetes-client=$kubernetes" "coredns=$coredns" >&2
+  micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge \
+    "kubernetes-server=$kubernetes" "kubernetes-node=$kubernetes" "kubernetes-client=$kubernetes" \
+    "coredns=$coredns" >&2
   touch "$prefix/.complete"
 fi
 echo "$prefix/bin"
