@@ -23,11 +23,11 @@ DNS_DOMAIN = "cluster.local"
 # How kube-proxy routes clients of Services: nftables or iptables.
 PROXY_MODE = os.environ.get("RAFTMQ_PROXY_MODE", "nftables")
 
-# Users by name, with their tokens. All have full rights; the operators of the bed have their own name, so that their
-# writes can be told from those of the tests.
-USERS = {"admin": "token-of-the-admin", "raftmq-operator": "token-of-the-operators"}
+# The tests have full rights. Operators have the service accounts of the chart, in the bed too.
+ADMIN_TOKEN = "token-of-the-admin"
 KUBECONFIG = capsule.INSIDE / "kubeconfig"
-OPERATOR_KUBECONFIG = capsule.INSIDE / "kubeconfig.operator"
+OPERATOR_NAMESPACE = "raftmq-system"
+OPERATOR_GROUP = f"system:serviceaccounts:{OPERATOR_NAMESPACE}"
 CERTIFICATES = capsule.INSIDE / "certificates"
 SERVICE_ACCOUNT_KEY = capsule.INSIDE / "service-account.key"
 
@@ -44,15 +44,16 @@ COREFILE = f"""
 }}
 """
 
-# Records every write and its author, for tests that count them.
+# Records every write and its author, for tests that count them, and the reads of operators, which may be forbidden.
 AUDIT_LOG = capsule.INSIDE / "audit.log"
-AUDIT_POLICY = """
+AUDIT_POLICY = f"""
 apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]
 rules:
-- {level: None, verbs: [get, list, watch]}
-- {level: Metadata}
+- {{level: Metadata, userGroups: ["{OPERATOR_GROUP}"]}}
+- {{level: None, verbs: [get, list, watch]}}
+- {{level: Metadata}}
 """
 
 # A kubeconfig that trusts the API server's self-signed certificate.
@@ -98,11 +99,9 @@ def run(*arguments):
 
 def start(controllers):
     """Starts all components and waits until the API answers."""
-    tokens = [f"{token},{name},{name},system:masters\n" for name, token in USERS.items()]
-    (capsule.INSIDE / "tokens.csv").write_text("".join(tokens))
+    (capsule.INSIDE / "tokens.csv").write_text(f"{ADMIN_TOKEN},admin,admin,system:masters\n")
     (capsule.INSIDE / "audit.yaml").write_text(AUDIT_POLICY)
-    for name, path in (("admin", KUBECONFIG), ("raftmq-operator", OPERATOR_KUBECONFIG)):
-        path.write_text(KUBECONFIG_TEXT % (host(NODE_IP), CERTIFICATES, USERS[name]))
+    KUBECONFIG.write_text(KUBECONFIG_TEXT % (host(NODE_IP), CERTIFICATES, ADMIN_TOKEN))
     os.environ["KUBECONFIG"] = str(KUBECONFIG)
     run("openssl", "ecparam", "-genkey", "-name", "prime256v1", "-noout", "-out", SERVICE_ACCOUNT_KEY)
     etcd = Component("etcd", etcd_arguments())
@@ -147,6 +146,8 @@ def apiserver_arguments():
         "--kubelet-preferred-address-types=InternalIP",
         f"--audit-policy-file={capsule.INSIDE}/audit.yaml",
         f"--audit-log-path={AUDIT_LOG}",
+        # Tests remember positions in it, so it must not be rotated. Unit: MB.
+        "--audit-log-maxsize=100000",
     ]
 
 

@@ -11,7 +11,7 @@ import threading
 
 import api
 import capsule
-import control_plane
+import rights
 from component import pid
 
 WRITES = {"POST", "PUT", "PATCH", "DELETE"}
@@ -60,7 +60,7 @@ class Faults:
         """Starts the proxy of an operator; returns the kubeconfig that leads to it."""
         server = Server(name, self)
         threading.Thread(target=server.serve_forever, name=f"way of {name}", daemon=True).start()
-        text = control_plane.OPERATOR_KUBECONFIG.read_text()
+        text = rights.kubeconfig().read_text()
         host, port = server.server_address
         path = capsule.INSIDE / f"kubeconfig.{name}"
         path.write_text(re.sub(r"https://[0-9.:]+", f"http://{host}:{port}", text))

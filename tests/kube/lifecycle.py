@@ -90,12 +90,14 @@ def writes_but_leases(since):
 
 def audited():
     """Returns every write that the API server has answered."""
-    return [json.loads(line) for line in pathlib.Path(control_plane.AUDIT_LOG).read_text().splitlines()]
+    # The last line may be incomplete.
+    events = map(json.loads, control_plane.AUDIT_LOG.read_text().split("\n")[:-1])
+    return [event for event in events if event["verb"] not in ("get", "list", "watch")]
 
 
 def is_of_operator(line):
     """Returns whether a request came from an operator."""
-    return "raftmq-operator" in line["user"]["username"]
+    return control_plane.OPERATOR_GROUP in line["user"].get("groups", [])
 
 
 def processor_ticks(process):

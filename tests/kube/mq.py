@@ -39,6 +39,15 @@ def kubectl(*arguments, text=None):
     return done.stdout
 
 
+def helm(*arguments: object) -> str:
+    """Runs helm, which must succeed, and returns its output."""
+    command = [e2e.REPOSITORY / ".release/tool", "helm", *map(str, arguments)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise e2e.Broken(f"helm {arguments[0]}: {done.stdout}{done.stderr}")
+    return done.stdout
+
+
 class RaftCluster:
     """A RaftCluster, identified by namespace and name."""
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """nodes.py [OPTION...] SCENARIO...: scenarios for `node.py --nodes`, one after another under the same traffic.
 
-Installs the chart and the example as the README does, unless they exist. No acknowledged message may be lost. Times are
-printed with their goals, which count with RAFTMQ_CHECK_SPEED=1. Run `tests/install fleet` outside first.
+Installs the chart and the example as the README does, unless they exist. No acknowledged message may be lost. Recovery
+times must keep their limits, and are printed with their goals. Run `tests/install fleet` outside first.
 """
 
 import argparse
@@ -14,6 +14,7 @@ import install
 import installation
 import mq
 import outages
+import rights
 import upkeep
 from mq import e2e
 from scene import Scene
@@ -62,7 +63,7 @@ def run(checks):
             installation.install_chart()
         install.apply_example()
     name_server = entrances.open_node_ports(cluster) if options.outside else None
-    with fleet.running(checks, cluster, options.clients, name_server) as clients:
+    with rights.enforced(), fleet.running(checks, cluster, options.clients, name_server) as clients:
         scene = Scene(checks, cluster, clients, options)
         upkeep.check_spread(scene)
         scene.settle()

@@ -11,10 +11,11 @@ import api
 import control_plane
 import mq
 import process_root
+import rights
 from component import Component, pid
 from mq import e2e
 
-NAMESPACE = "raftmq-system"
+NAMESPACE = rights.NAMESPACE
 REPLICAS = 2
 
 # HTTP port of the first operator in the bed; the others use the following ports.
@@ -26,13 +27,14 @@ CRDS = pathlib.Path(__file__).resolve().parents[2] / "crds"
 @contextlib.contextmanager
 def running(kubeconfig=None):
     """Yields running operators. In the bed they are stopped at the end of the context, and `kubeconfig` may return the
-    file with which each finds the API server."""
-    found = InBed(kubeconfig) if mq.IS_BED else Installed()
-    try:
-        found.await_working()
-        yield found
-    finally:
-        found.stop()
+    file with which each finds the API server. A request for which they have no right fails the context."""
+    with rights.enforced():
+        found = InBed(kubeconfig) if mq.IS_BED else Installed()
+        try:
+            found.await_working()
+            yield found
+        finally:
+            found.stop()
 
 
 class Installed:
@@ -76,25 +78,30 @@ class Installed:
 
 
 class InBed:
-    """Two processes of this script, restarted when they end, as Kubernetes does."""
+    """Two processes of this script with the rights of the chart, restarted when they end, as Kubernetes does."""
 
     def __init__(self, kubeconfig=None):
         self.client = api.Api()
         install_broker()
         define()
         mq.make_namespace(self.client, NAMESPACE)
+        self.releases = {}
         self.ports = {}
         self.components = []
         for number in range(REPLICAS):
             self.add(f"operator-{number}", kubeconfig)
 
-    def add(self, name, kubeconfig=None, **settings):
-        """Starts another operator with these environment variables."""
+    def add(self, name, kubeconfig=None, release=rights.RELEASE, **settings):
+        """Starts another operator, of a release of the chart, with these environment variables."""
+        if release not in self.releases:
+            self.releases[release] = rights.grant(self.client, release)
+        lease, of_account = self.releases[release]
         self.ports[name] = PORT + len(self.ports)
         environment = {
             **os.environ,
-            "KUBECONFIG": str(kubeconfig(name) if kubeconfig else control_plane.OPERATOR_KUBECONFIG),
+            "KUBECONFIG": str(kubeconfig(name) if kubeconfig else of_account),
             "POD_NAME": name,
+            "RAFTMQ_LEASE_NAME": lease,
             "RAFTMQ_LEASE_NAMESPACE": NAMESPACE,
             "RAFTMQ_LISTEN": f"127.0.0.1:{self.ports[name]}",
             **settings,

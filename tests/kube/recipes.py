@@ -40,8 +40,8 @@ def run(checks):
 
 def chart(checks, client):
     version = client.get("/version")["gitVersion"]
-    helm = [e2e.REPOSITORY / ".release/tool", "helm", "template", CHART, f"--kube-version={version}"]
-    manifest = subprocess.check_output([*helm, "--no-hooks", f"--namespace={operators.NAMESPACE}"], text=True)
+    options = [f"--kube-version={version}", "--no-hooks", f"--namespace={operators.NAMESPACE}"]
+    manifest = mq.helm("template", CHART, *options)
     answer = mq.kubectl("apply", "--server-side", "--dry-run=server", "--filename=-", text=manifest)
     checks.check("validatingadmissionpolicy" in answer, f"Kubernetes {version} accepts the chart", answer)
 

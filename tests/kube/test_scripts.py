@@ -14,6 +14,7 @@ TIMEOUT = 1800
 pytestmark = pytest.mark.timeout(0)
 
 BED = [
+    pytest.param("rights_test.py", marks=pytest.mark.operator),
     pytest.param("invalid.py", marks=pytest.mark.operator),
     pytest.param("changes.py", marks=pytest.mark.operator),
     pytest.param("lifecycle.py", marks=pytest.mark.operator),

@@ -219,7 +219,7 @@ def fewer(checks, cluster):
 
 def rival(checks, client, both):
     """Lets an operator of another installation, with another default image, watch the same cluster."""
-    both.add("rival", RAFTMQ_LEASE_NAME="rival", RAFTMQ_BROKER_IMAGE="raftmq:other")
+    both.add("rival", release="rival", RAFTMQ_BROKER_IMAGE="raftmq:other")
     both.await_working()
     lines = len(lifecycle.audited())
     time.sleep(TOGETHER)
