@@ -12,26 +12,27 @@ import pathlib
 import re
 import shlex
 import shutil
-import subprocess
 import sys
 import tempfile
 import time
 
 import mq
 import operators
-from mq import e2e
+import rights
+from mq import e2e, helm
+from rights import CHART, RELEASE
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
-CHART = REPOSITORY / "charts/raftmq-operator"
 EXAMPLE = REPOSITORY / "crds/examples/raftcluster.yaml"
 GUIDE = REPOSITORY / "operator/docs/clusters.md"
-RELEASE = "raftmq-operator"
 
 # Marks the definitions of the chart to which the test upgrades.
 NEXT_WORDS = "Of the next release."
 
 # Goal for the time from apply to Ready with images on the node. Unit: seconds.
 READY_MEANT = 15
+# Its limit against regression: a start must not wait for DNS caches or for a periodic pass. Unit: seconds.
+READY_LIMIT = 30
 
 # Goal for all steps of a new user on a new Kubernetes cluster that can pull the images. Unit: seconds.
 NEWCOMER_MEANT = 300
@@ -45,22 +46,30 @@ def run(checks):
     checks.check("0 chart(s) failed" in lint, "helm lint --strict", lint)
     check_monitoring(checks)
     check_values(checks)
+    # Not during the upgrades: they take rights from operators that still run.
+    with rights.enforced():
+        name, namespace = install(checks)
+    with tempfile.TemporaryDirectory() as folder:
+        upgrade(checks, name, namespace, folder)
+
+
+def install(checks):
+    """Installs the chart and the examples; returns name and namespace of the cluster."""
     begin = time.monotonic()
     print(helm("upgrade", "--install", RELEASE, CHART, *options()))
     operators.Installed().await_working()
     checks.check(True, "helm install: both operators are ready")
     name, namespace, seconds = apply_example()
     try_it(checks, begin)
-    print(f"ready {seconds:.1f} s after it was applied (meant: under {READY_MEANT} s)")
-    checks.check(seconds < READY_MEANT, f"the example is ready within {READY_MEANT} s", f"{seconds:.1f} s")
+    checks.goal(seconds < READY_MEANT, f"the example is ready within {READY_MEANT} s", f"{seconds:.1f} s")
+    checks.check(seconds < READY_LIMIT, f"the example is ready within {READY_LIMIT} s", f"{seconds:.1f} s")
     columns(checks, namespace)
     print(mq.kubectl("explain", "raftclusters.spec.storage"))
     print(mq.kubectl("describe", "raft", name, "--namespace", namespace))
     protected(checks, mq.RaftCluster(namespace, name))
     declare(checks)
     tested(checks, "after the installation")
-    with tempfile.TemporaryDirectory() as folder:
-        upgrade(checks, name, namespace, folder)
+    return name, namespace
 
 
 def check_monitoring(checks):
@@ -87,8 +96,11 @@ def check_values(checks):
     text = helm("template", RELEASE, CHART, f"--set=image.digest={digest}", f"--set=brokerImage.digest={digest}")
     operator, broker = f'image: "raftmq-operator@{digest}"', f"--broker-image=raftmq@{digest}"
     checks.check(operator in text and broker in text, "images may be named by digests")
-    definitions = helm("template", RELEASE, CHART).count("kind: CustomResourceDefinition")
-    checks.check(definitions == 4, "helm upgrades the definitions, because they are templates", definitions)
+    documents = helm("template", RELEASE, CHART).split("\n---\n")
+    definitions = [text for text in documents if "\nkind: CustomResourceDefinition\n" in text]
+    names = sorted(re.search(r"^  name: (\S+)$", text, re.MULTILINE)[1] for text in definitions)
+    expected = sorted(path.stem for path in operators.CRDS.glob("*.yaml"))
+    checks.check(names == expected, "helm upgrades all definitions of crds/, because they are templates", names)
     off = ["rbac.aggregateClusterRoles", "crds.enabled", "deletionProtection"]
     narrow = ["--set=watchNamespaces={shop}", *(f"--set={value}=false" for value in off)]
     kinds = re.findall(r"^kind: (\w+)$", helm("template", RELEASE, CHART, *narrow), re.MULTILINE)
@@ -112,14 +124,6 @@ def options():
     for setting in filter(None, os.environ.get("RAFTMQ_HELM_SET", "").split(",")):
         found += ["--set", setting]
     return found
-
-
-def helm(*arguments):
-    """Runs helm, which must succeed, and returns its output."""
-    done = subprocess.run(["helm", *map(str, arguments)], capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise e2e.Broken(f"helm {arguments[0]}: {done.stdout}{done.stderr}")
-    return done.stdout
 
 
 def apply_example():

@@ -22,8 +22,11 @@ def install_chart(chart=install.CHART, *settings):
 
 
 def install_released():
-    """Installs the chart and the images of version 0.1.0."""
-    command = ["git", "archive", os.environ.get("RAFTMQ_RELEASED_COMMIT", "86b685c"), "charts", "crds"]
+    """Installs the chart of the commit RAFTMQ_RELEASED_COMMIT, with the images that have the tag `released`."""
+    commit = os.environ.get("RAFTMQ_RELEASED_COMMIT")
+    if not commit:
+        raise mq.e2e.Broken("RAFTMQ_RELEASED_COMMIT must name the commit of the released images")
+    command = ["git", "archive", commit, "charts", "crds"]
     archive = subprocess.check_output(command, cwd=install.REPOSITORY)
     with tempfile.TemporaryDirectory() as folder:
         subprocess.run(["tar", "--extract", "--directory", folder], input=archive, check=True)
@@ -31,7 +34,7 @@ def install_released():
 
 
 def upgrade(scene):
-    """`helm upgrade` from the operator and brokers of version 0.1.0; must come first, on a new cluster"""
+    """`helm upgrade` from the released operator and brokers; must come first, on a new cluster"""
 
     def tags():
         pods = [*scene.group.pods().values(), *scene.operators.pods().values()]

@@ -10,7 +10,10 @@ RAFTMQ_EARLIER_BINARY names the broker of the earlier release. If that has the n
 roll back must succeed instead. Runs only in the bed.
 """
 
+import functools
 import os
+import re
+import subprocess
 import sys
 import time
 
@@ -23,7 +26,7 @@ NAMESPACE = "upgrade"
 EARLIER = "raftmq:earlier"
 
 # The feature level to which this release raises a group.
-LEVEL = 6
+LEVEL = int(re.search(r"const LEVEL_MAX: u8 = (\d+);", (e2e.REPOSITORY / "broker/state/src/level.rs").read_text())[1])
 
 # Timeout of a roll. Unit: seconds.
 ROLL_TIMEOUT = 240
@@ -76,9 +79,14 @@ def rolls(checks, cluster, traffic):
 
 
 def with_image(name):
-    """Returns the fields for an image. None selects the operator's default, which is this release; the earlier one has
-    no port keeper."""
-    return {"image": {"name": name}, "portKeeper": name != EARLIER}
+    """Returns the fields for an image. None selects the operator's default, which is this release."""
+    return {"image": {"name": name}, "portKeeper": name != EARLIER or earlier_has_port_keeper()}
+
+
+@functools.cache
+def earlier_has_port_keeper() -> bool:
+    command = [os.environ["RAFTMQ_EARLIER_BINARY"], "port-keeper", "--help"]
+    return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
 def set_image(cluster, name):
