@@ -6,12 +6,13 @@ import time
 
 import machines
 import mq
-from scene import await_moved, await_seen, await_that, machine_of
+from scene import Bounds, await_moved, await_seen, await_that, machine_of
 
-# Goals, from the cut. A client has the timeout of its request, and 30 s until it asks for routes. Unit: seconds.
-ENDPOINT_GOAL = 2
-CLIENT_GOALS = {"producer": 3 + 30, "consumer": 30 + 30}
-NOT_READY_GOAL = 5
+# From the cut. Kubernetes itself notices a dead node after 40 s or more.
+ENDPOINT = Bounds(goal=2, limit=10)
+NOT_READY = Bounds(goal=5, limit=30)
+# A client has the timeout of its request, and 30 s until it asks for routes. It must not need to ask twice.
+CLIENTS = {"producer": Bounds(goal=3, limit=25).plus(30), "consumer": Bounds(goal=30, limit=50).plus(30)}
 
 # Messages that begin this soon after a cut may still have passed. Unit: seconds.
 CUTTING = 0.5
@@ -65,12 +66,13 @@ def lose_leader(scene, what, fault):
             writes = sum(at > cut for at, _ in slices)
     finally:
         machine.repair()
-    checks.speed(moved <= ENDPOINT_GOAL, f"{what}: the endpoint moves after {moved:.2f} s, in {writes} writes")
+    print(f"{what}: {writes} writes of the endpoint")
+    scene.timed(f"{what}: the endpoint moves", moved, ENDPOINT)
     for name, times in resumed.items():
         checks.check(None not in times, f"{what}: {name} resumes without that node", times)
-        for (role, goal), seconds in zip(CLIENT_GOALS.items(), times, strict=True):
+        for (role, bounds), seconds in zip(CLIENTS.items(), times, strict=True):
             if seconds is not None:
-                checks.speed(seconds + CUTTING <= goal, f"{what}: {name} {role} after {seconds + CUTTING:.1f} s")
+                scene.timed(f"{what}: the {role} of {name} resumes", seconds + CUTTING, bounds)
     scene.settle()
 
 
@@ -101,7 +103,7 @@ def dead_node(scene):
         with scene.watching_cluster() as seen:
             cut = machine.power_off()
             seconds = await_seen("Ready to end", seen, cut, lambda now: conditions(now)["Ready"]["status"] != "True")
-            scene.checks.speed(seconds <= NOT_READY_GOAL, f"Ready ends {seconds:.1f} s after the power-off")
+            scene.timed("a power-off ends Ready", seconds, NOT_READY)
             name = next(name for name, pod in scene.group.pods().items() if machine_of(pod) is machine)
             scene.await_given_up(machine)
             print(scene.cluster.condition("Degraded")["message"])

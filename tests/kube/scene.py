@@ -3,6 +3,7 @@
 import contextlib
 import threading
 import time
+from typing import NamedTuple
 
 import machines
 import mq
@@ -20,6 +21,17 @@ def await_that(what, condition, pause=0.5):
     return e2e.await_that(what, SETTLED, lambda: condition() or time.sleep(pause))
 
 
+class Bounds(NamedTuple):
+    """Of a recovery time. The goal is for an idle machine and is only printed. The limit must hold: it leaves room for
+    a busy machine, but is less than the time that the slow way of recovering would take. Unit: seconds."""
+
+    goal: float
+    limit: float
+
+    def plus(self, seconds: float) -> "Bounds":
+        return Bounds(self.goal + seconds, self.limit + seconds)
+
+
 class Scene:
     def __init__(self, checks, cluster, fleet, options):
         self.checks = checks
@@ -29,6 +41,10 @@ class Scene:
         self.fleet = fleet
         self.options = options
         self.operators = operators.Installed()
+
+    def timed(self, what: str, seconds: float, bounds: Bounds) -> None:
+        self.checks.check(seconds <= bounds.limit, f"{what} after {seconds:.1f} s; limit {bounds.limit:.0f} s")
+        self.checks.goal(seconds <= bounds.goal, f"{what} within {bounds.goal:.0f} s", f"{seconds:.1f} s")
 
     def leader(self):
         """Returns the leading pod."""

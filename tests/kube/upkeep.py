@@ -6,10 +6,10 @@ import time
 import machines
 import mq
 import volumes
-from scene import SETTLED, await_seen, await_that
+from scene import SETTLED, Bounds, await_seen, await_that
 
-# Goal from the moment at which all new pods run to the first acknowledgement. Unit: seconds.
-RESUME_GOAL = 3
+# From the moment at which all new pods run to the first acknowledgement. DNS gives out old addresses for up to 30 s.
+RESUME = Bounds(goal=3, limit=15)
 
 
 def drain(scene):
@@ -42,13 +42,13 @@ def delete_pods(scene):
         print(f"all pods run {max(running):.1f} s after they were deleted at {time.ctime(begin)}")
         since = begin + max(running)
         seconds = await_that("the gRPC Service", lambda: grpc_connects(scene) and time.time(), pause=0.1) - since
-        scene.checks.speed(seconds <= RESUME_GOAL, f"the gRPC Service connects {seconds:.1f} s after the pods run")
+        scene.timed("all pods run: the gRPC Service connects", seconds, RESUME)
         resumed = scene.fleet.resumed(since)
         for pair in scene.fleet.pairs:
             name, (sent, _) = pair.name, resumed[pair.name]
-            goal = RESUME_GOAL + (grpc_backoff(pair, since) if name == "grpc" else 0)
+            bounds = RESUME.plus(grpc_backoff(pair, since) if name == "grpc" else 0)
             if scene.checks.check(sent is not None, f"{name} sends again after all pods were deleted"):
-                scene.checks.speed(sent <= goal, f"{name} sends {sent:.1f} s after the pods run; goal {goal:.0f} s")
+                scene.timed(f"all pods run: {name} sends", sent, bounds)
         scene.settle()
 
 
