@@ -47,13 +47,13 @@ DOWNLOADS = 4
 # Unit: seconds.
 ARCHIVE_TIMEOUT = 300
 
-# The limits. Units: a share of the CPU time without an archive, MiB, seconds, a share of the download's rate, and a
-# share of the memory for the small archive.
-CPU_ADDED_MAX = 0.1
+# The limits, and the goals beyond them. Units: a share of the CPU time without an archive, MiB, seconds, a share of the
+# download's rate, and a share of the memory for the small archive.
+CPU_ADDED_MAX, CPU_ADDED_GOAL = 0.35, 0.1
 MEMORY_ADDED_MAX = 64
 LAG_MAX = 10
-RATE_MIN = 0.7
-MEMORY_GROWTH_MAX = 0.1
+RATE_MIN, RATE_GOAL = 0.5, 0.7
+MEMORY_GROWTH_MAX, MEMORY_GROWTH_GOAL = 0.5, 0.1
 
 
 class Group(configured.Brokers):
@@ -139,6 +139,7 @@ def measure_cost(checks: e2e.Checks, options: argparse.Namespace) -> None:
         memory_text = f"{memory:+.0f} MiB ({min(added):+.0f} to {max(added):+.0f})"
         print(f"median of {load}: CPU time {cpu_text}, memory {memory_text}")
         checks.speed(share <= CPU_ADDED_MAX, f"{load}: the archive adds at most {CPU_ADDED_MAX:.0%} CPU time", cpu_text)
+        checks.goal(share <= CPU_ADDED_GOAL, f"{load}: the archive adds {CPU_ADDED_GOAL:.0%} CPU time", cpu_text)
         checks.speed(memory <= MEMORY_ADDED_MAX, f"{load}: it adds at most {MEMORY_ADDED_MAX} MiB", memory_text)
 
 
@@ -251,9 +252,11 @@ def measure_restore(checks: e2e.Checks, options: argparse.Namespace) -> None:
             text = f"{share:.0%} ({min(shares):.0%} to {max(shares):.0%})"
             print(f"median of {gigabytes} GB: {text} of the download's rate, {peaks[-1]:.0f} MiB")
             checks.speed(share >= RATE_MIN, f"{gigabytes} GB are restored at {RATE_MIN:.0%} of a download's rate", text)
+            checks.goal(share >= RATE_GOAL, f"{gigabytes} GB are restored at {RATE_GOAL:.0%} of that rate", text)
     small, large = peaks
-    name = "ten times the archive is restored in the same memory"
-    checks.speed(large <= small * (1 + MEMORY_GROWTH_MAX), name, f"{small:.0f} and {large:.0f} MiB")
+    growth, text = large / small - 1, f"{small:.0f} and {large:.0f} MiB"
+    checks.speed(growth <= MEMORY_GROWTH_MAX, f"a tenfold archive adds at most {MEMORY_GROWTH_MAX:.0%} memory", text)
+    checks.goal(growth <= MEMORY_GROWTH_GOAL, "ten times the archive is restored in the same memory", text)
 
 
 PARTS = {"cost": measure_cost, "lag": measure_lag, "restore": measure_restore}

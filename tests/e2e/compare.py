@@ -11,7 +11,7 @@ With --beside BINARY another RaftMQ program, such as that of an earlier commit, 
 what has become faster or slower since, and plain sends or reads that are clearly slower count as a failure.
 --without-rocketmq then leaves RocketMQ out, and needs no Java.
 
-With --systems it compares RaftMQ with NATS, Kafka or that program instead, and judges the targets of speed; see
+With --systems it compares RaftMQ with NATS, Kafka or that program instead, and judges limits and goals of speed; see
 ../docs/speed.md.
 """
 

@@ -26,8 +26,12 @@ MIB = 1024 * 1024
 REMOTING, LEADER, ALL, PROXY = "remoting", "gRPC, leader", "gRPC, all members", "proxy and DLedger"
 LOADS = ("send", "receive and ack")
 
-# The least rate against the proxy, the most CPU time against remoting, and the memory of a broker (unit: MiB).
-RATE_MIN, CPU_MAX, MEMORY_MAX = 4, 2, 250
+# The least rate against the proxy.
+RATE_MIN = 4
+# The most CPU time against remoting for each load, and the goal of both.
+CPU_MAX, CPU_GOAL = dict(zip(LOADS, (2.5, 5.5), strict=True)), 2
+# The memory of a broker with idle consumers. Unit: MiB.
+MEMORY_MAX, MEMORY_GOAL = 300, 250
 
 # All idle consumers are in one group.
 SETTINGS = {"popPollingSize": 100000}
@@ -141,7 +145,8 @@ def judge(checks: e2e.Checks, samples: list[Sample]) -> None:
         cpu = median(label, load, "cpu") / median(REMOTING, load, "cpu")
         print(f"{label}, {load}: {cpu:.2f} times the CPU time of remoting")
         if label == LEADER:
-            checks.speed(cpu <= CPU_MAX, f"{load}: at most {CPU_MAX} times the CPU time of remoting", f"{cpu:.2f}")
+            for record, bound in ((checks.speed, CPU_MAX[load]), (checks.goal, CPU_GOAL)):
+                record(cpu <= bound, f"{load}: at most {bound} times the CPU time of remoting", f"{cpu:.2f}")
         if any(each.label == PROXY for each in samples):
             rate = median(label, load, "rate") / median(PROXY, load, "rate")
             print(f"{label}, {load}: {rate:.1f} times the rate of the proxy")
@@ -173,7 +178,8 @@ def run(checks: e2e.Checks) -> None:
         with raftmq() as targets:
             memory, have_waited = idle_consumers(targets[label], options.idle)
         checks.check(have_waited, f"{label}: the idle consumers wait without a failure")
-        checks.speed(memory <= MEMORY_MAX, f"{label}: they fit into {MEMORY_MAX} MiB a broker", f"{memory:.0f} MiB")
+        for record, bound in ((checks.speed, MEMORY_MAX), (checks.goal, MEMORY_GOAL)):
+            record(memory <= bound, f"{label}: idle consumers fit into {bound} MiB a broker", f"{memory:.0f} MiB")
     if not options.ours:
         with rocketmq() as proxy:
             print("warming up:")

@@ -26,7 +26,7 @@ OVERHEAD = 200
 LOAD = ["--size", SIZE, "--batch", BATCH, "-c", 4, "-i", 4, "--interval", 0, "--format", "json", "--timeout-ms", 30_000]
 SEND_SECONDS = 5
 # Unit: MiB.
-MEMORY_MAX = 256
+MEMORY_MAX = 128
 
 
 def produce(address: str, *limit: object) -> dict:
@@ -98,6 +98,7 @@ def run(checks: e2e.Checks) -> None:
         shares = f"{rate / one:.0%} of one broker's rate, {rate / three:.0%} of three"
         print(f"{gigabytes} GB: {shares}")
         checks.speed(rate >= three, f"{gigabytes} GB are imported as fast as a group takes batches", shares)
+        checks.goal(rate >= one, f"{gigabytes} GB are imported as fast as one broker takes batches", shares)
         checks.speed(memory <= MEMORY_MAX, f"{gigabytes} GB are imported in {MEMORY_MAX} MiB", f"{memory:.0f} MiB")
 
 

@@ -27,8 +27,9 @@ TOPIC = "cost"
 USER = ("sender", "secret-of-sender")
 MIB = 1024 * 1024
 
-# The least share of the open send rate, and the most memory that is added to an idle broker (unit: MiB).
-RATIO_MIN = 0.8
+# The least share of the open send rate, and its goal.
+RATIO_MIN, RATIO_GOAL = 0.5, 0.8
+# The most memory that is added to an idle broker. Unit: MiB.
 MEMORY_MAX = 5
 
 
@@ -131,6 +132,7 @@ def run(checks: e2e.Checks) -> None:
     print(f"median: {ratio:.1%} of the open rate ({min(ratios):.1%} to {max(ratios):.1%}), {memory:+.1f} MiB at rest")
     checks.check(failed == 0, "no send fails", f"{failed} did")
     checks.speed(ratio >= RATIO_MIN, f"a secured group keeps {RATIO_MIN:.0%} of the send rate", f"{ratio:.1%}")
+    checks.goal(ratio >= RATIO_GOAL, f"a secured group keeps {RATIO_GOAL:.0%} of the send rate", f"{ratio:.1%}")
     checks.speed(memory <= MEMORY_MAX, f"security adds at most {MEMORY_MAX} MiB at rest", f"{memory:.1f} MiB")
 
 

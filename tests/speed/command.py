@@ -12,7 +12,7 @@ from speed.cases import CASES, EARLIER, IDLE, STEADY, SYSTEMS
 from speed.results import BARE, Results
 from speed.rounds import Rounds
 from speed.sites import CLOUD, DISK_CAP, LOCAL
-from speed.targets import TARGETS
+from speed.targets import TARGETS, verdicts
 
 ALL_CASES = (*CASES, STEADY, IDLE)
 
@@ -44,7 +44,7 @@ def complete(parser: argparse.ArgumentParser, options: argparse.Namespace) -> No
 
 
 def run(checks: e2e.Checks, options: argparse.Namespace, machine: str) -> None:
-    """Measures and reports. A missed target is no failure."""
+    """Measures and reports. A missed goal is no failure."""
     if options.profile == CLOUD:
         disks.private_mounts()
     results = Results(options.profile, {"machine": machine, "rounds": f"{options.rounds} of {options.seconds} s"})
@@ -56,9 +56,18 @@ def run(checks: e2e.Checks, options: argparse.Namespace, machine: str) -> None:
         finally:
             print(report.text(results, options.markdown), flush=True)
         checks.check(results.runs and not results.errors, "every run succeeded", "\n".join(results.errors))
+        judge(checks, results)
         for figure, (low, high) in CLOUD_RANGES.items() if options.profile == CLOUD else ():
             if value := results.median(BARE, BARE, figure):
                 checks.check(low <= value <= high, f"the cloud's {figure} is {low:g} to {high:g}", f"{value:.2f}")
+
+
+def judge(checks: e2e.Checks, results: Results) -> None:
+    """Checks the limits and prints the goals, as far as they were measured."""
+    for target in TARGETS:
+        for verdict in verdicts(results, target):
+            record = checks.speed if verdict.is_limit else checks.goal
+            record(verdict.reached, f"{results.profile}, {verdict.demand}", verdict.measured)
 
 
 def _list_of(names: Collection[str]) -> Callable[[str], list[str]]:

@@ -1,7 +1,6 @@
 """Results as text."""
 
 import comparison
-from speed import targets
 from speed.cases import CASES, OURS
 from speed.results import Results
 
@@ -34,8 +33,6 @@ def text(results: Results, markdown: bool) -> str:
         table = comparison.markdown_table if markdown else comparison.text_table
         blocks += [[table(["case", "system", *COLUMNS.values(), "ratio"], rows)], [LEGEND]]
     blocks.append([_line(results, case, system) for case, system in measured if case not in CASES])
-    verdicts = {name: [str(verdict) for verdict in targets.verdicts(results, name)] for name in targets.TARGETS}
-    blocks.append([f"- {name}: {line}" for name, lines in verdicts.items() for line in lines or ["not measured"]])
     return "\n\n".join("\n".join(lines) for lines in blocks if lines)
 
 

@@ -1,4 +1,4 @@
-"""RaftMQ's six targets of speed, and whether results reach them."""
+"""RaftMQ's six targets of speed: the goals, the limits against regression, and whether results keep them."""
 
 import dataclasses
 import statistics
@@ -11,73 +11,93 @@ from speed.sites import CLOUD, DISK_CAP
 
 @dataclasses.dataclass(frozen=True)
 class Verdict:
-    """A figure of each round, whose median must keep a bound."""
+    """A figure of each round, whose median is held against a bound."""
 
     subject: str
     values: list[float]
     bound: float
     is_minimum: bool = False
+    # A limit must hold. Any other bound is a goal.
+    is_limit: bool = False
+
+    def with_limit(self, limit: float) -> tuple["Verdict", "Verdict"]:
+        """Returns this goal, and a limit for the same figure."""
+        return self, dataclasses.replace(self, bound=limit, is_limit=True)
 
     @property
     def reached(self) -> bool:
         median = statistics.median(self.values)
         return median >= self.bound if self.is_minimum else median <= self.bound
 
-    def __str__(self) -> str:
-        goal = f"{self.subject}: at {'least' if self.is_minimum else 'most'} {self.bound:.2f}"
-        spread = f" ({min(self.values):.2f}-{max(self.values):.2f})" if len(self.values) > 1 else ""
-        outcome = "reached" if self.reached else "MISSED"
-        return f"{goal}, measured {statistics.median(self.values):.2f}{spread}: {outcome}"
+    @property
+    def demand(self) -> str:
+        return f"{self.subject}: at {'least' if self.is_minimum else 'most'} {self.bound:.2f}"
+
+    @property
+    def measured(self) -> str:
+        spread = f", from {min(self.values):.2f} to {max(self.values):.2f}" if len(self.values) > 1 else ""
+        return f"measured {statistics.median(self.values):.2f}{spread}"
 
 
 COSTLY = ("senders", "many", "small", "pop")
-RIVALS = {"senders": ("nats", 3), "many": ("nats", 2), "small": ("nats", 2), "batches": ("kafka", 1)}
+RIVALS = {"senders": ("nats", 3.0), "many": ("nats", 2.0), "small": ("nats", 2.0), "batches": ("kafka", 1.0)}
+# Limits are against rivals that sync too, so that a slow disk hits both sides.
+SYNCED_RIVALS = {**dict.fromkeys(("senders", "many", "small"), ("nats-synced", 1.2)), "batches": ("kafka-synced", 0.4)}
+# The limits of disk bytes for a byte of the log. The less a sync carries, the more its last block adds.
+DISK_LIMITS = {"senders": 2.1, "many": 1.45, STEADY: 1.6}
 TENFOLD = ("queues", "connections", "backlog")
 
 
 def _cpu(results: Results) -> Iterator[Verdict]:
     for case in COSTLY:
         ratios = results.ratios("cpu_us", (case, OURS), (case, EARLIER))
-        yield Verdict(f"{CASES[case].title}: CPU time / the earlier build's", ratios, 0.5)
+        yield from Verdict(f"{CASES[case].title}: CPU time / the earlier build's", ratios, 0.5).with_limit(1.35)
 
 
 def _rates(results: Results) -> Iterator[Verdict]:
-    for case, (rival, goal) in RIVALS.items():
-        ratios = results.ratios("rate", (case, OURS), (case, rival))
-        yield Verdict(f"{CASES[case].title}: rate / that of {rival}", ratios, goal, is_minimum=True)
+    # In the cloud, the cap of the disk sets the rate of every system.
+    limits = {} if results.profile == CLOUD else SYNCED_RIVALS
+    for rivals, is_limit in ((RIVALS, False), (limits, True)):
+        for case, (rival, bound) in rivals.items():
+            ratios = results.ratios("rate", (case, OURS), (case, rival))
+            subject = f"{CASES[case].title}: rate / that of {rival}"
+            yield Verdict(subject, ratios, bound, is_minimum=True, is_limit=is_limit)
 
 
 def _disk(results: Results) -> Iterator[Verdict]:
-    for case in ("senders", "many", STEADY):
+    for case, limit in DISK_LIMITS.items():
         title = CASES[case].title if case in CASES else case
-        yield Verdict(f"{title}: disk bytes / log bytes", results.values(case, OURS, "disk_per_log"), 1.15)
+        ratios = results.values(case, OURS, "disk_per_log")
+        yield from Verdict(f"{title}: disk bytes / log bytes", ratios, 1.15).with_limit(limit)
     if results.profile == CLOUD:
         shares = [1e6 * growth / DISK_CAP for growth in results.values("many", OURS, "log_mb_s")]
-        yield Verdict("growth of the log / the disk's cap", shares, 0.85, is_minimum=True)
+        yield from Verdict("growth of the log / the disk's cap", shares, 0.85, is_minimum=True).with_limit(0.7)
 
 
 def _latency(results: Results) -> Iterator[Verdict]:
     for run in filter(None, results.rounds(STEADY, OURS)):
         events = min(run["rolls"], run["checkpoints"], run["purges"])
-        yield Verdict("steady: rolls, checkpoints and purges, each", [events], 1, is_minimum=True)
+        yield Verdict("steady: rolls, checkpoints and purges, each", [events], 1, is_minimum=True, is_limit=True)
         yield Verdict("steady: rate / offered rate", [run["rate"] / run["offered"]], 0.99, is_minimum=True)
+        # No limit: a virtual disk pauses when it likes.
         bound = 5 * run["p50"] + run["bare_p99.9"]
         yield Verdict("steady: p99.9 in ms, against five medians and the bare p99.9", [run["p99.9"]], bound)
     if sync := results.median(BARE, BARE, "sync_ms"):
         bound = sync + (results.median(BARE, BARE, "round_trip_ms") or 0) + 0.3
         medians = results.values("one", OURS, "p50")
-        yield Verdict("1 sender: median in ms, against a sync, a round trip and 0.3", medians, bound)
+        subject = "1 sender: median in ms, against a sync, a round trip and 0.3"
+        yield from Verdict(subject, medians, bound).with_limit(4 * bound)
 
 
 def _idle(results: Results) -> Iterator[Verdict]:
-    yield Verdict("idle broker, MiB", results.values(IDLE, OURS, "memory_mib"), 25)
-    yield Verdict("idle broker, % of a core", results.values(IDLE, OURS, "cpu_percent"), 0.5)
+    yield from Verdict("idle broker, MiB", results.values(IDLE, OURS, "memory_mib"), 25).with_limit(45)
+    yield from Verdict("idle broker, % of a core", results.values(IDLE, OURS, "cpu_percent"), 0.5).with_limit(2)
 
 
 def _scale(results: Results) -> Iterator[Verdict]:
     for case in TENFOLD:
         ratios = results.ratios("rate", (case, OURS), ("base", OURS))
-        yield Verdict(f"{CASES[case].title}: share of the rate", ratios, 0.9, is_minimum=True)
+        yield from Verdict(f"{CASES[case].title}: share of the rate", ratios, 0.9, is_minimum=True).with_limit(0.65)
 
 
 # The cases that each target needs, and its judge.

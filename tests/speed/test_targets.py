@@ -2,7 +2,8 @@
 
 import pytest
 
-from speed import targets
+import cluster as e2e
+from speed import command, targets
 from speed.results import Results
 
 pytestmark = pytest.mark.e2e
@@ -28,3 +29,16 @@ def test_a_steady_run_needs_its_latency_its_rate_and_its_events(change, reached)
     load = {"rolls": 3, "checkpoints": 5, "purges": 2, "rate": 100, "offered": 100}
     results.add("steady", "raftmq", {**load, "p50": 2, "p99.9": 30, "bare_p99.9": 20, **change})
     assert all(each.reached for each in targets.verdicts(results, "stalls")) == reached
+
+
+@pytest.mark.parametrize(("memory", "failed", "goal"), [(23, 0, "met"), (31, 0, "missed"), (60, 1, "missed")])
+def test_only_a_limit_fails(memory, failed, goal, monkeypatch, capsys):
+    monkeypatch.setattr(e2e, "CHECKS_SPEED", True)
+    monkeypatch.setattr(e2e.Checks, "any_failed", False)
+    results, checks = Results("local"), e2e.Checks()
+    results.add("idle", "raftmq", {"memory_mib": memory})
+    command.judge(checks, results)
+    note, limit = capsys.readouterr().out.splitlines()
+    assert note.startswith(f"NOTE goal {goal}: ")
+    assert limit.startswith("FAIL " if failed else "PASS ")
+    assert checks.failed == failed
