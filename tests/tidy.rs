@@ -2,6 +2,8 @@
 //! which words are banned, and where files belong. Each rule is a table and a function from
 //! files to problems; `planted` at the end shows that each of them can fail.
 
+#[path = "tidy/addresses.rs"]
+mod addresses;
 #[path = "tidy/commands.rs"]
 mod commands;
 #[path = "tidy/errors.rs"]
@@ -23,6 +25,7 @@ use std::path::Path;
 
 use raftmq_tests::repository_root;
 
+use addresses::check_addresses;
 use commands::check_commands;
 use errors::check_answers;
 use keys::check_keys;
@@ -68,19 +71,8 @@ const UNFINISHED: [&str; 3] = [
     concat!("XX", "X"),
 ];
 
-/// Paths of a single machine, and hosts of package registries: neither belongs in a repository.
-const BANNED_TEXT: [&str; 10] = [
-    concat!("/wo", "rk"),
-    concat!("/ro", "ot"),
-    concat!("crates", ".io"),
-    concat!("registry.npm", "js.org"),
-    concat!("repo.maven", ".apache.org"),
-    concat!("repo1", ".maven.org"),
-    concat!("proxy.golang", ".org"),
-    concat!("pypi", ".org"),
-    concat!("pythonhosted", ".org"),
-    concat!("deb.debian", ".org"),
-];
+/// Paths of a single machine, which do not belong in a repository. Split likewise.
+const MACHINE_PATHS: [&str; 2] = [concat!("/wo", "rk"), concat!("/ro", "ot")];
 
 /// Our crates depend only on those of our crates that the table allows.
 fn check_manifests(files: &[SourceFile]) -> Vec<String> {
@@ -194,7 +186,9 @@ fn check_text(files: &[SourceFile]) -> Vec<String> {
     for file in files.iter().filter(|file| file.path != "Cargo.lock") {
         for (index, line) in file.text.lines().enumerate() {
             let unfinished = UNFINISHED.iter().filter(|word| names_word(line, word));
-            let banned = BANNED_TEXT.iter().filter(|text| contains_apart(line, text));
+            let banned = MACHINE_PATHS
+                .iter()
+                .filter(|text| contains_apart(line, text));
             for found in unfinished.chain(banned) {
                 problems.push(format!("{}:{}: contains {found}", file.path, index + 1));
             }
@@ -340,8 +334,13 @@ fn files_are_opened_by_a_header_and_part_of_their_crate() {
 }
 
 #[test]
-fn texts_hold_no_unfinished_work_machine_path_or_registry() {
+fn texts_hold_no_unfinished_work_or_machine_path() {
     assert_none(&check_text(&read_tree(repository_root())));
+}
+
+#[test]
+fn no_file_says_where_packages_are_downloaded() {
+    assert_none(&check_addresses(&read_tree(repository_root())));
 }
 
 #[test]

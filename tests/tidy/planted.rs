@@ -74,8 +74,8 @@ fn a_headless_file_is_found() {
 }
 
 #[test]
-fn unfinished_work_machine_paths_and_registries_are_found() {
-    for text in UNFINISHED.iter().chain(&BANNED_TEXT) {
+fn unfinished_work_and_machine_paths_are_found() {
+    for text in UNFINISHED.iter().chain(&MACHINE_PATHS) {
         let line = format!("// see {text} there\n");
         assert_eq!(problems(check_text, "broker/src/a.rs", &line), 1, "{text}");
         assert_eq!(problems(check_text, "Cargo.lock", &line), 0, "{text}");
