@@ -14,6 +14,8 @@ ARG BINARY=build
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
+# jemalloc refuses to start on a kernel with larger pages than it was built for, and arm64 has up to 64 KiB.
+ENV AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_PAGE=16
 # Keep the symbol names for backtraces.
 RUN cargo build --profile release-lto --locked -p raftmq && strip --strip-debug -o /raftmq target/release-lto/raftmq
 
