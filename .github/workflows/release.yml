@@ -20,6 +20,9 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
+  stages:
+    uses: ./.github/workflows/stages.yml
+
   audit:
     uses: ./.github/workflows/audit.yml
 
@@ -54,7 +57,7 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: [test, audit, build]
+    needs: [test, stages, audit, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

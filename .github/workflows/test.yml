@@ -15,30 +15,11 @@ concurrency:
 
 jobs:
   gate:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    container:
-      image: rust:1.95-bookworm
-      # The tests create network and mount namespaces.
-      options: --privileged --init
-    env:
-      RAFTMQ_CACHE: /var/cache/raftmq
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - run: git config --global --add safe.directory "$PWD"
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - uses: actions/cache@v5
-        with:
-          path: |
-            ${{ env.RAFTMQ_CACHE }}
-            /usr/local/cargo/registry
-          key: gate-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'rust-toolchain.toml') }}
-          restore-keys: gate-
-      - run: .ci/run
+    uses: ./.github/workflows/run.yml
+    with:
+      name: gate
+      command: .ci/run
+      minutes: 90
 
   macos:
     runs-on: macos-latest
