@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""run.py [--markdown] [--check CHECK] [--lives] [NAME...]: plants known defects, one at a time, and shows which check
-finds each of them, and how soon.
+"""run.py [--markdown] [--check CHECK] [--lives] [--sample N] [--seed N] [NAME...]: plants known defects, one at a time,
+and shows which check finds each of them, and how soon.
 
 A mutant is a patch in this folder. Its header describes the defect and names the checks that should find it:
 
@@ -11,7 +11,11 @@ A mutant is a patch in this folder. Its header describes the defect and names th
 Checks run in this order until one fails, each up to its first failed test, which must fail again when it runs alone. A
 mutant that passes all of them is a gap in the tests, and the script then exits with 1. It also does so if a check fails
 without a mutant, or if a patch no longer fits the code. The work is done in two copies of the repository at a time;
-their build results stay in ${RAFTMQ_CACHE:-~/.cache/raftmq}/mutants and take many GB.
+their build results stay in ${RAFTMQ_CACHE:-~/.cache/raftmq}/mutants and take many GB. If the script is ended
+early, each mutant that it has not judged counts as failed.
+
+With --sample, or RAFTMQ_MUTANTS_SAMPLE, only that many are planted. Which ones follows from --seed, or
+RAFTMQ_MUTANTS_SEED, by default the number of the day. Consecutive seeds go through all mutants before one comes again.
 
 With --lives it shows what the simulation finds without a test written for the defect, and with which seed: only mutants
 with a line "Lives" are planted, and lives with these classes of faults run until one fails. The same life must pass
@@ -22,6 +26,7 @@ each has faults.
 import argparse
 import concurrent.futures
 import contextlib
+import hashlib
 import os
 import pathlib
 import re
@@ -51,6 +56,13 @@ FAILED = re.compile(r"^(?:test (\S+) \.\.\. FAILED|FAIL (.*?)(?::.*)?)$", re.MUL
 
 # The commands that run now. Each has a session of its own, so a signal for this script does not reach them.
 RUNNING = set()
+
+# The names of the chosen mutants that have no result yet, and the lock of this set and of the output.
+UNJUDGED: set[str] = set()
+REPORTING = threading.RLock()
+
+# Unit: seconds.
+DAY = 24 * 60 * 60
 
 
 class Unusable(Exception):
@@ -281,9 +293,33 @@ def kill(process):
 
 def stop(number, _frame):
     """Ends the script at a signal, without waiting for its threads."""
+    # Never released: a check that is killed here must not count as having found its mutant.
+    REPORTING.acquire()
+    fail_unjudged()
     for process in list(RUNNING):
         kill(process)
     os._exit(128 + number)
+
+
+def fail_unjudged() -> None:
+    """Counts the mutants without a result as failed."""
+    with REPORTING:
+        while UNJUDGED:
+            conclude(min(UNJUDGED), "FAIL", "the run ended before it was judged")
+
+
+def conclude(name: str, outcome: str, text: str) -> None:
+    """Prints the result of a mutant."""
+    with REPORTING:
+        UNJUDGED.discard(name)
+        say(f"{outcome} {name}: {text}")
+
+
+def sample(mutants: list[Mutant], size: int, seed: int) -> list[Mutant]:
+    """Returns the mutants whose turn it is with this seed."""
+    # Similar names stand for similar defects, so the order is by hash.
+    ring = sorted(mutants, key=lambda mutant: hashlib.sha256(mutant.name.encode()).digest())
+    return [ring[(seed * size + step) % len(ring)] for step in range(min(size, len(ring)))]
 
 
 def all_mutants():
@@ -307,7 +343,14 @@ def chosen_mutants(parser, given):
     mutants = [mutant for mutant in mutants if mutant.checks and (not given.names or mutant.name in given.names)]
     if not mutants:
         parser.error("no mutant matches all of the options")
-    return mutants
+    if given.sample is None or given.names:
+        return mutants
+    if given.sample < 1:
+        parser.error("a sample has at least one mutant")
+    chosen = sample(mutants, given.sample, given.seed)
+    settings = f"RAFTMQ_MUTANTS_SAMPLE={given.sample} RAFTMQ_MUTANTS_SEED={given.seed}"
+    say(f"NOTE {len(chosen)} of {len(mutants)} mutants, by {settings}")
+    return chosen
 
 
 def judge(copy, mutant):
@@ -315,11 +358,11 @@ def judge(copy, mutant):
     try:
         for name, check in mutant.checks.items():
             if found := check.find(copy, mutant):
-                say(f"PASS {mutant.name}: {name} finds it in {found.seconds:.1f} s: {found.test}")
+                conclude(mutant.name, "PASS", f"{name} finds it in {found.seconds:.1f} s: {found.test}")
                 return f"| `{mutant.name}` | {mutant.what} | {name} | {found.test} | {found.seconds:.1f} |"
-        say(f"FAIL {mutant.name}: nothing finds that {mutant.what}")
+        conclude(mutant.name, "FAIL", f"nothing finds that {mutant.what}")
     except Unusable as unusable:
-        say(f"FAIL {mutant.name}: {unusable}")
+        conclude(mutant.name, "FAIL", str(unusable))
     return None
 
 
@@ -332,8 +375,9 @@ def judge_all(folder, mutants):
 
 
 def say(line):
-    """Prints a line in one piece, whatever the other thread prints."""
-    print(line + "\n", end="", flush=True)
+    """Prints a line in one piece, whatever the other thread prints. Unbuffered, so that a signal's handler may too."""
+    with REPORTING:
+        os.write(sys.stdout.fileno(), f"{line}\n".encode())
 
 
 def main():
@@ -343,6 +387,9 @@ def main():
     only = parser.add_mutually_exclusive_group()
     only.add_argument("--check", choices=CHECKS, help="only mutants that name this check, and only by it")
     only.add_argument("--lives", action="store_true", help="only mutants that name faults, and only by lives with these")
+    size, seed = (os.environ.get(f"RAFTMQ_MUTANTS_{name}") or None for name in ("SAMPLE", "SEED"))
+    parser.add_argument("--sample", type=int, default=size, help="only this many mutants, unless some are named")
+    parser.add_argument("--seed", type=int, default=seed or int(time.time() // DAY), help="chooses the sample")
     parser.add_argument("names", nargs="*", help="mutants (all)")
     given = parser.parse_args()
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -350,9 +397,13 @@ def main():
     shares = {}
     for mutant in chosen_mutants(parser, given):
         shares.setdefault("parts" if mutant.first_check() in PARTS else "whole", []).append(mutant)
-    with tempfile.TemporaryDirectory(prefix="raftmq-mutants.") as folder, concurrent.futures.ThreadPoolExecutor() as pool:
-        judged = pool.map(lambda name: judge_all(pathlib.Path(folder, name), shares[name]), shares)
-        rows = [row for share in judged for row in share]
+        UNJUDGED.add(mutant.name)
+    try:
+        with tempfile.TemporaryDirectory(prefix="raftmq-mutants.") as folder, concurrent.futures.ThreadPoolExecutor() as pool:
+            judged = pool.map(lambda name: judge_all(pathlib.Path(folder, name), shares[name]), shares)
+            rows = [row for share in judged for row in share]
+    finally:
+        fail_unjudged()
     if given.markdown:
         print("| Mutant | What is wrong | Check | Found by | Seconds |\n| --- | --- | --- | --- | ---: |")
         print("\n".join(sorted(filter(None, rows))))
