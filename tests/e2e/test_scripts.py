@@ -100,7 +100,6 @@ RELEASE = [
 
 # Benchmarks, and every script that calls `Checks.speed`.
 BENCH = [
-    "bench.py",
     "security_cost.py",
     "archive_cost.py cost",
     "archive_cost.py lag",
