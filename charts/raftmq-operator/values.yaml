@@ -40,7 +40,7 @@ rbac:
   # Adds permissions for RaftMQ's resources to the default roles admin, edit and view.
   aggregateClusterRoles: true
 
-# Permission to get, create and update Secrets, which spec.tls, spec.auth and RaftUsers need.
+# Permission to get, create, update and delete Secrets, which spec.tls, spec.auth and RaftUsers need.
 secrets:
   enabled: true
   # Only in these namespaces, which must exist. Defaults to all that are watched.

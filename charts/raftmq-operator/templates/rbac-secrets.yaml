@@ -16,10 +16,11 @@ metadata:
   labels:
     {{- include "raftmq-operator.labels" $ | nindent 4 }}
 rules:
-  # Each by its name: the operator neither lists, watches nor deletes Secrets.
+  # Each by its name: the operator neither lists nor watches Secrets. It deletes none either, but OpenShift requires
+  # that permission for giving the restored Secrets of a RaftUser their owner back.
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, create, update]
+    verbs: [get, create, update, delete]
   # For spec.tls.issuerRef.
   - apiGroups: [cert-manager.io]
     resources: [certificates]
