@@ -49,7 +49,7 @@ PATIENCE = 4
 LIVES_AT_A_TIME = 2
 
 # Builds the program whose name follows. With both packages, the broker and the simulation share their libraries.
-PROGRAM = ["cargo", "build", "--locked", "--release", "--package", "raftmq", "--package", "raftmq-tests", "--bin"]
+PROGRAM = ["cargo", "build", "--locked", "--package", "raftmq", "--package", "raftmq-tests", "--bin"]
 
 # Matches the line of a failed test in the output of cargo test and of the scripts.
 FAILED = re.compile(r"^(?:test (\S+) \.\.\. FAILED|FAIL (.*?)(?::.*)?)$", re.MULTILINE)
@@ -167,10 +167,8 @@ PARTS = ("auth", "frontend", "host", "namesrv", "operator", "remoting", "replica
 CHECKS = {
     **{name: cargo_test(f"raftmq-{name}") for name in PARTS},
     "broker": cargo_test("raftmq"),
-    **{
-        name: cargo_test("raftmq-tests", "--test", name)
-        for name in ("archive", "crash_points", "hand_over", "lost_ends", "master_slave")
-    },
+    "cases": cargo_test("raftmq-tests", "--test", "cases", "--profile", "dev"),
+    "crash_points": cargo_test("raftmq-tests", "--test", "crash_points", "--profile", "dev"),
     "mishaps": Command([*PROGRAM, "raftmq"], [sys.executable, "tests/e2e/mishaps.py"]),
     "repair": Command([*PROGRAM, "raftmq"], [sys.executable, "tests/e2e/repair.py"]),
     # Enough lives for a defect that shows itself often.
@@ -224,7 +222,7 @@ class Copy:
             "CARGO_TARGET_DIR": str(self.target),
             "CARGO_TERM_COLOR": "never",
             "PYTHONUNBUFFERED": "1",
-            "RAFTMQ_BINARY": str(self.target / "release/raftmq"),
+            "RAFTMQ_BINARY": str(self.target / "debug/raftmq"),
             "TMPDIR": str(folder / "tmp"),
         }
 
@@ -282,7 +280,7 @@ class Copy:
     def simulation(self, name):
         """Builds the simulation from the current code and keeps it under this name."""
         self.build([*PROGRAM, "simulation"])
-        return shutil.copy2(self.target / "release/simulation", self.folder / f"simulation.{name}")
+        return shutil.copy2(self.target / "debug/simulation", self.folder / f"simulation.{name}")
 
 
 def kill(process):

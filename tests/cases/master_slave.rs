@@ -1,12 +1,6 @@
 //! A master and its slaves in simulated time: what slaves serve, what a promotion loses, and what happens to the old
 //! master. Each test is short and has one change made by an operator; `simulation.rs` has long runs with faults.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test program: whatever is not as expected ends it"
-)]
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,12 +1,6 @@
 //! Leadership transfers and membership changes in simulated time, when callers give up, the target is down or must not
 //! lead, or disks stall. The group must continue to accept messages.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test program: whatever is not as expected ends it"
-)]
-
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

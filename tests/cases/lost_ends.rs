@@ -2,12 +2,6 @@
 //! `ASYNC_FLUSH`, from a disk that lost synced data, or from an older copy of its volume. It catches up under the same
 //! leader; only with `SYNC_FLUSH` does it withhold its vote meanwhile.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test program: whatever is not as expected ends it"
-)]
-
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -262,6 +256,28 @@ fn a_wiped_node_gives_no_quorum_to_a_leader_that_was_replaced_while_paused() {
 }
 
 #[test]
+fn a_node_that_stopped_before_it_saved_the_formation_id_is_not_taken_for_a_wiped_one() {
+    let (mut group, [leader, early, gone]) = Group::established(13);
+    group.send(leader, 5);
+    group.catch_up(leader);
+    group.cluster.nodes[gone].kill(End::Killed);
+    let node = &mut group.cluster.nodes[early];
+    node.kill(End::Killed);
+    node.edit_files(|files| {
+        let before = files.len();
+        files.retain(|(path, _)| !path.ends_with("formation"));
+        assert_eq!(files.len(), before - 1);
+    });
+    node.start();
+    let is_ready = |cluster: &mut Cluster| {
+        let status = cluster.nodes[early].status();
+        status.is_some_and(|status| status.ready)
+    };
+    assert!(group.cluster.step_until(READY_MS, is_ready));
+    group.send(early, 1);
+}
+
+#[test]
 fn all_nodes_can_be_wiped_in_turn_as_soon_as_the_last_one_is_ready() {
     let (mut group, nodes) = Group::established(12);
     for at in nodes {
@@ -337,8 +353,6 @@ impl Left {
         let (leader, term) = group.leader();
         let guarded = (leader + 1) % 3;
         group.send(leader, 5);
-        // Until a node has saved the formation of its group, a leader takes it for a wiped one.
-        group.cluster.step_until(1_000, |_| false);
         group.catch_up(leader);
         let node = &mut group.cluster.nodes[guarded];
         node.kill(End::Killed);

@@ -1,0 +1,14 @@
+//! Single cases with the brokers of the simulation. They are one program, because each program links the whole broker.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "a test program: whatever is not as expected ends it"
+)]
+
+mod archive;
+mod hand_over;
+mod leaders;
+mod lost_ends;
+mod master_slave;
+mod waiting;
