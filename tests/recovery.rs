@@ -14,10 +14,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftmq::survivor::{Place, Relation, Survivor};
+use raftmq_replica::raft::descends_from;
 use raftmq_state::{Command, PayloadBuilder};
 use raftmq_store::{
     CommitLog, Disk, EntryKind, FORMAT_VERSION, Identity, LogConfig, LogId, NewEntry, StoredEntry,
-    check_recovered, read_formation, write_formation,
+    check_recovered, forget_formation, read_formation, write_formation,
 };
 use raftmq_tests::sim::disk::{Change, SimDisk};
 use raftmq_tests::sim::image::{Crash, Standing, sectors};
@@ -183,6 +184,32 @@ fn a_log_of_which_all_entries_are_purged_goes_on() {
     continue_alone(&disk);
     assert_eq!(log_of(&disk).last_id().unwrap().index, 42);
     assert_eq!(open(&disk).remains().voters.len(), 1);
+}
+
+#[test]
+fn a_survivor_that_has_not_saved_its_formation_id_takes_it_from_its_log() {
+    let disk = member(3, "text");
+    forget_formation(&disk, Path::new(ROOT)).unwrap();
+    assert_eq!(open(&disk).remains().formation, None);
+    let mut payload = PayloadBuilder::new(4);
+    payload.push(&Command::put_formation("first".into()).encode());
+    let log = log_of(&disk);
+    let entry = NewEntry {
+        id: LogId {
+            index: 4,
+            ..log.last_id().unwrap()
+        },
+        kind: EntryKind::Normal,
+        count: 1,
+        payload: payload.finish(),
+    };
+    log.append(vec![entry], Box::new(|done| done.unwrap()))
+        .unwrap();
+    log.flush().unwrap();
+    drop(log);
+    continue_alone(&disk);
+    let formation = read_formation(&disk, Path::new(ROOT)).unwrap().unwrap();
+    assert!(descends_from(&formation, "first"), "{formation}");
 }
 
 #[test]

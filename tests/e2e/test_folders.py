@@ -102,7 +102,6 @@ def group(request, tmp_path, admin, admin_pb):
         group.await_ready()
         remoting.create_topic(group.all_nodes[group.await_leader()]["address"], "T", 1)
         group.assert_whole()
-        e2e.await_that("the formation ids", 30, lambda: len(list(group.data.glob("*/store/formation"))) == 3)
         yield group
     finally:
         group.stop()

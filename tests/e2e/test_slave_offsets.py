@@ -60,7 +60,6 @@ def brokers(tmp_path):
     try:
         brokers.launch_all()
         brokers.await_ready()
-        e2e.await_that("the formation ids", 30, lambda: len(list(brokers.data.glob("*/store/formation"))) == 3)
         remoting.create_topic(brokers.at(MASTER), "T", 1)
         remoting.create_group(brokers.at(MASTER), "g")
         brokers.fill()

@@ -17,7 +17,7 @@
 use std::{io, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
-use raftmq_state::{Command, PayloadBuilder, store_timestamp_of, visit_records};
+use raftmq_state::{Command, PayloadBuilder, decode_payload, store_timestamp_of, visit_records};
 use raftmq_store::{
     CommitLog, Disk, EntryKind, Found, Identity, LogConfig, LogEnd, LogId, LogPosition, NewEntry,
     Recovery, StoreError, StoredEntry, Survey, lock_folder, read_formation, write_formation,
@@ -224,7 +224,7 @@ impl Survivor {
 
 impl SurvivingLog {
     fn gather(
-        (identity, formation): (Identity, Option<String>),
+        (identity, mut formation): (Identity, Option<String>),
         survey: &Survey,
         restored: Option<Restored>,
         lost_until: Option<u64>,
@@ -237,7 +237,9 @@ impl SurvivingLog {
         let mut membership = Bytes::new();
         let mut last_message_ms = 0;
         let mut committed = None;
+        // A node that stopped soon after its group was formed has the formation id only in its checkpoint or its log.
         if let Some(restored) = restored {
+            formation = formation.or_else(|| restored.state.formation().map(str::to_owned));
             membership = restored.membership.json;
             last_message_ms = restored.last_store_timestamp_ms;
             committed = Some((restored.id, restored.position.end_physical));
@@ -245,6 +247,9 @@ impl SurvivingLog {
         survey.visit_entries(|entry| {
             if end.committed.is_some_and(|id| entry.id.index <= id.index) {
                 committed = Some((entry.id, entry.end_physical()));
+            }
+            if formation.is_none() && entry.kind == EntryKind::Normal {
+                formation = formation_in(&entry.payload);
             }
             match entry.kind {
                 EntryKind::Membership => membership = entry.payload,
@@ -276,6 +281,19 @@ fn undecoded(what: &'static str, error: &io::Error) -> StoreError {
 /// Returns the term and index by which Raft compares logs.
 fn place_of(end: &LogEnd) -> Option<(u64, u64)> {
     end.last.map(|last| (last.term, last.index))
+}
+
+/// Returns the formation id that a payload sets.
+fn formation_in(payload: &Bytes) -> Option<String> {
+    let (_, commands) = decode_payload(payload).ok()?;
+    commands
+        .into_iter()
+        .find_map(|(_, command)| match &command {
+            Command::PutKv { value, .. } if command == Command::put_formation(value.clone()) => {
+                Some(value.clone())
+            }
+            _ => None,
+        })
 }
 
 /// Returns the store time of the messages in an entry; 0 when it has none.

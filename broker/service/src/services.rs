@@ -23,7 +23,7 @@ use crate::{
     clients::{ClientPeers, ClientService, session::Sessions},
     filter::FilterParser,
     locks::LockService,
-    membership::{MemberPeers, MembershipService, ha::RoleKeeper, levels},
+    membership::{MemberPeers, MembershipService, formation, ha::RoleKeeper, levels},
     messages::MessageService,
     metadata::MetadataService,
     monitoring::{MonitoringService, ReportPeers},
@@ -237,7 +237,10 @@ impl Services {
     pub fn start(&self, disk: &Arc<dyn Disk>) -> JoinSet<()> {
         let disk = || Arc::clone(disk);
         let (node, in_sync) = (Arc::clone(&self.node), Arc::clone(&self.in_sync));
-        let set_level = |node: Arc<Node>| async move { levels::set_initial(&node).await };
+        let set_up = |node: Arc<Node>| async move {
+            formation::write(&node).await;
+            levels::set_initial(&node).await;
+        };
         // Boxed, so that the compiler generates one task type instead of one per future.
         let mut tasks: Vec<BoxFuture<'static, ()>> = vec![
             Box::pin(Arc::clone(&self.timers).run_schedule()),
@@ -251,7 +254,7 @@ impl Services {
             Box::pin(Arc::clone(&self.pop).run_lite()),
             Box::pin(Arc::clone(&self.clients).run()),
             Box::pin(Arc::clone(&self.settings).run()),
-            Box::pin(Arc::clone(&self.metadata).run(set_level)),
+            Box::pin(Arc::clone(&self.metadata).run(set_up)),
             Box::pin(Arc::clone(&self.monitoring).run()),
             Box::pin(Arc::clone(&self.auth).run()),
             Box::pin(Arc::clone(&self.users).run()),

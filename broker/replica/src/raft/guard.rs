@@ -269,10 +269,10 @@ impl VoteGuard {
             return Ok(());
         }
         let others = voters.into_iter().map(|voter| (voter.id, voter.address));
-        let others = others.filter(|(id, _)| ![local.id, hello.from].contains(id));
+        let others = others.filter(|(id, _)| *id != local.id);
         let term = self.raft.metrics().borrow_watched().current_term;
         let poll = Poll::take(&self.transport, others.collect()).await;
-        poll.check_leader(term).map_err(|reason| {
+        poll.check_return(hello.from, term).map_err(|reason| {
             let reason = format!("node {} has an empty log, and {reason}", hello.from);
             local
                 .members

@@ -155,6 +155,8 @@ impl Follower {
             let told = all.borrow_and_update().clone();
             let metrics = self.own.newest_vote.foresee(told);
             self.seen.count(&metrics);
+            // Asked first, so that a node that is ready tells its peers the formation id.
+            let is_new = self.own.machine.is_new();
             self.own.note_group(&metrics);
             let refused = refused_by.borrow_and_update().clone();
             if is_led(&metrics, self.heard.age()) {
@@ -169,7 +171,7 @@ impl Follower {
             let reason = refused
                 .or_else(|| not_ready_reason(&metrics, leader_seen.elapsed(), &self.own.local))
                 .or(lacks)
-                .or_else(|| self.own.machine.is_new().then(|| NOTHING_APPLIED.into()));
+                .or_else(|| is_new.then(|| NOTHING_APPLIED.into()));
             publish(&metrics, &self.own, reason, &self.role, &self.status);
             // A new leader is ready as soon as the state machine has applied an entry of its term,
             // which only the full metrics show; at other times they change with every entry.

@@ -1,5 +1,5 @@
 //! Distinguishes logs that began independently. The first leader of a group writes a random formation id into
-//! the log, and every node saves it next to its own log.
+//! the log, before its feature level and its system topics, and every node saves it next to its own log.
 //!
 //! If most nodes of a group come back with empty disks, they form a new group under the old name, with the
 //! same terms and indexes. A node that still has the old log must not mistake the new one for it (raft:I4). A
@@ -14,13 +14,11 @@ use tokio::time::sleep;
 
 use crate::node::Node;
 
-/// Interval between checks. A new group has its id within one.
+/// Interval between checks, and between attempts to write the id.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns once the formation id is saved in the folder `root`. It never changes after that.
-pub(super) async fn run(node: Arc<Node>, root: PathBuf, disk: Arc<dyn Disk>) {
-    // The same id for all attempts: the first may be committed although its outcome is unknown.
-    let own = random_id();
+pub(super) async fn save(node: Arc<Node>, root: PathBuf, disk: Arc<dyn Disk>) {
     let formation = loop {
         let applied = node.machine.state().formation().map(str::to_owned);
         match applied {
@@ -28,10 +26,8 @@ pub(super) async fn run(node: Arc<Node>, root: PathBuf, disk: Arc<dyn Disk>) {
             Some(applied) if node.consensus.formation().as_ref() == Some(&applied) => {
                 break applied;
             }
-            Some(_) => {}
-            None => write(&node, &own).await,
+            _ => sleep(CHECK_INTERVAL).await,
         }
-        sleep(CHECK_INTERVAL).await;
     };
     let written = blocking(move || write_formation(&*disk, &root, &formation)).await;
     match written {
@@ -42,17 +38,24 @@ pub(super) async fn run(node: Arc<Node>, root: PathBuf, disk: Arc<dyn Disk>) {
     }
 }
 
-/// Writes the formation id into the log if this node leads and the log has none.
-async fn write(node: &Node, formation: &str) {
+/// Writes the formation id into the log, if that has none. Returns when it has one, or this node no longer leads.
+pub(crate) async fn write(node: &Node) {
+    // The same id for all attempts: the first may be committed although its outcome is unknown.
+    let own = random_id();
     // Read the term first: a node that serves in it has applied all entries of earlier terms.
-    let Some(term) = node.serving_term().filter(|_| node.accepts_metadata()) else {
-        return;
-    };
-    if node.machine.state().formation().is_some() {
-        return;
-    }
-    let command = Command::put_formation(formation.to_owned()).encode();
-    if let Err(error) = node.proposer.propose_in_term(command, term).await {
-        tracing::debug!(%error, "failed to write the formation id to the log");
+    while let Some(term) = node.serving_term() {
+        if node.machine.state().formation().is_some() {
+            return;
+        }
+        if node.accepts_metadata() {
+            let command = Command::put_formation(own.clone()).encode();
+            match node.proposer.propose_in_term(command, term).await {
+                Ok(_) => return,
+                Err(error) => {
+                    tracing::debug!(%error, "failed to write the formation id to the log")
+                }
+            }
+        }
+        sleep(CHECK_INTERVAL).await;
     }
 }

@@ -2,7 +2,7 @@
 
 mod changes;
 mod drain;
-mod formation;
+pub(crate) mod formation;
 pub mod ha;
 pub(crate) mod levels;
 mod peers;
@@ -70,7 +70,7 @@ impl MembershipService {
         let node = || Arc::clone(&self.node);
         let root = self.node.config().store_root.clone();
         vec![
-            Box::pin(formation::run(node(), root, disk)),
+            Box::pin(formation::save(node(), root, disk)),
             Box::pin(levels::run(node())),
             Box::pin(drain::run(Arc::clone(&self.drain), self.backlog.clone())),
             Box::pin(successor::leave_full_disk(node(), Arc::clone(&self.peers))),
