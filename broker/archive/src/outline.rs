@@ -6,7 +6,7 @@ use raftmq_store::Boundary;
 
 use crate::{
     chain::Chain,
-    object::{Backup, Base, Gap, Mark, Meta, Slice},
+    object::{Backup, Base, Gap, Mark, Meta, Slice, plausible},
     timeline::Timeline,
 };
 
@@ -31,6 +31,8 @@ pub struct Outline {
     pub gaps: Vec<Gap>,
     pub(crate) marks: Vec<Mark>,
     pub(crate) floors: Vec<u64>,
+    /// The listed marks and backups, each with its plausible time. After a clock was set back, these are not in order.
+    moments: Vec<(Mark, u64)>,
     /// When the newest of these was written, by the bucket's clock. Unit: ms since 1970.
     pub(crate) stored_ms: u64,
     /// The end of the log in the bucket; `None` before the first mark.
@@ -50,7 +52,15 @@ impl Outline {
         };
         for listed in listing {
             outline.stored_ms = outline.stored_ms.max(listed.stored_ms);
-            outline.extend(Meta::parse(listed));
+            let meta = Meta::parse(listed);
+            if let Some(
+                Meta::Mark(Mark { at, time_ms }) | Meta::Backup(Backup { at, time_ms, .. }),
+            ) = meta
+            {
+                let plausible_ms = plausible(time_ms, listed.stored_ms);
+                outline.moments.push((Mark { at, time_ms }, plausible_ms));
+            }
+            outline.extend(meta);
         }
         outline
     }
@@ -99,6 +109,21 @@ impl Outline {
         self.tips = ends.filter(|end| !is_continued(end)).collect();
         let claims = slices.iter().map(|slice| slice.complete);
         self.complete = claims.fold(self.complete, u64::max);
+    }
+
+    /// Returns the latest moment at which the log is known to have had no more than this; 0 if none is known.
+    pub(crate) fn reached_ms(&self, end: u64) -> u64 {
+        let marked = (self.moments.iter()).map(|(mark, time_ms)| (mark.at.physical, *time_ms));
+        let purged = (self.bases.iter()).map(|base| (base.valid_from, base.since_ms()));
+        let before = marked.chain(purged).filter(|(at, _)| *at <= end);
+        before.map(|(_, time_ms)| time_ms).max().unwrap_or(0)
+    }
+
+    /// Returns the listed mark with the latest time. That is the last one, unless a clock was set back.
+    pub(crate) fn latest_mark(&self) -> Option<Mark> {
+        let marks = (self.moments.iter()).filter(|(mark, _)| self.marks.contains(mark));
+        let latest = marks.max_by_key(|(mark, time_ms)| (*time_ms, *mark));
+        latest.map(|(mark, _)| *mark)
     }
 
     /// Returns the address below which only backups are kept.
@@ -152,8 +177,8 @@ impl Outline {
             Some(Window {
                 base,
                 end,
-                from_ms: base.since_ms().min(until_ms),
-                until_ms,
+                from_ms: base.since_ms(),
+                until_ms: until_ms.max(self.reached_ms(end)),
             })
         };
         let mut windows: Vec<Window> = ends.filter_map(window).collect();
@@ -193,7 +218,7 @@ pub(crate) mod sample {
 #[cfg(test)]
 mod tests {
     use super::{sample::outline, *};
-    use crate::object::sample::{at, slice};
+    use crate::object::sample::{at, base, slice};
 
     fn times(outline: &Outline) -> Vec<(u64, u64)> {
         let windows = outline.windows().into_iter();
@@ -218,6 +243,31 @@ mod tests {
         assert_eq!(gapped.base_at(250), None);
         gapped.extend([Meta::Floor(200)]);
         assert_eq!(times(&gapped), [(300, 400)]);
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_takes_no_moment_out_of_a_window_and_one_far_ahead_adds_few() {
+        let mark = |physical, time_ms| Mark {
+            at: at(physical),
+            time_ms,
+        };
+        let listed = |marks: &[(Mark, u64)]| {
+            let listing = marks.iter().map(|(mark, stored_ms)| Listed {
+                name: Meta::Mark(*mark).name(),
+                bytes: 0,
+                stored_ms: *stored_ms,
+            });
+            let mut outline = Outline::of(Timeline::default(), &listing.collect::<Vec<_>>());
+            outline.extend([Meta::Base(base(0, 50))]);
+            outline
+        };
+        let set_back = listed(&[(mark(100, 100), 100), (mark(200, 20), 200)]);
+        assert_eq!(times(&set_back), [(50, 100)]);
+        assert_eq!(set_back.latest_mark(), Some(mark(100, 100)));
+        let (hour, year) = (3_600_000, 31_536_000_000);
+        let corrected = listed(&[(mark(100, year), 100), (mark(200, hour), hour)]);
+        assert_eq!(times(&corrected), [(50, hour)]);
+        assert_eq!(corrected.latest_mark(), Some(mark(200, hour)));
     }
 
     #[test]

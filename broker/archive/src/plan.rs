@@ -169,9 +169,14 @@ impl Source {
                 let window =
                     windows.find(|window| (window.from_ms..=window.until_ms).contains(time_ms));
                 window.and_then(|window| {
+                    // A clock that was set back gives an early time to a base that comes after the goal.
+                    let is_later = |base: &Base| {
+                        let before = base.valid_from.saturating_sub(1);
+                        base.stored_ms.min(outline.reached_ms(before)) > *time_ms
+                    };
                     let newest = outline
                         .bases_before(window.end)
-                        .rfind(|base| base.since_ms() <= *time_ms);
+                        .rfind(|base| base.since_ms() <= *time_ms && !is_later(base));
                     Some((
                         newest.or(outline.bases_before(window.end).next())?,
                         window.end,
@@ -253,24 +258,42 @@ mod tests {
 
     use super::*;
     use crate::{
-        object::{Backup, Meta, sample::at},
+        object::{
+            Backup, Meta,
+            sample::{at, base},
+        },
         outline::sample::outline,
     };
 
-    #[test]
-    fn a_restore_has_what_the_leader_had_and_unexpired_messages_that_fit() {
+    fn source(goal: Goal) -> Source {
         let location = ArchiveLocation {
             url: Some("file:///archive".to_owned()),
             ..ArchiveLocation::default()
         };
-        let mut source = Source {
+        Source {
             archive: Archive::open(&location, "c", "b").unwrap(),
             timeline: None,
             label: String::new(),
-            goal: Goal::End,
+            goal,
             keep_ms: 0,
             since_ms: None,
-        };
+        }
+    }
+
+    #[test]
+    fn a_time_is_not_looked_for_behind_a_base_whose_clock_was_set_back() {
+        let mut outline = outline(&[(0, 0), (100, 200), (250, 300)], 700);
+        outline.extend([Meta::Base(Base {
+            time_ms: 20,
+            ..base(400, 500)
+        })]);
+        let start = |time_ms| source(Goal::Time(time_ms)).bounds(&outline).unwrap().0.at;
+        assert_eq!([150, 220, 600].map(start), [0, 100, 400].map(at));
+    }
+
+    #[test]
+    fn a_restore_has_what_the_leader_had_and_unexpired_messages_that_fit() {
+        let mut source = source(Goal::End);
         let mut plan = Plan {
             outline: outline(&[(0, 0), (100, 300), (200, 400), (300, 600)], 700),
             end: End {

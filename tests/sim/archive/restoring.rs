@@ -46,7 +46,7 @@ pub struct Restore {
     pub node: Node,
     /// `None`: a standby, which finds its timeline itself.
     timeline: Option<String>,
-    goal: Goal,
+    pub goal: Goal,
     /// `fileReservedTime` of the restored broker. Unit: ms.
     keep_ms: u64,
     told: Arc<Mutex<Told>>,

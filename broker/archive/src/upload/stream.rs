@@ -26,7 +26,7 @@ const BUSY_POLL: Duration = Duration::from_millis(100);
 const IDLE_POLL: Duration = Duration::from_secs(1);
 /// Entries in which the time of the beginning of a log is looked for: Raft's own have none.
 const FIRST_ENTRIES: u64 = 16;
-/// Marks that are kept. A listing of a folder that misses the newest one then has the one before.
+/// Newest marks that are kept. A listing of a folder that misses the newest one then has the one before.
 const MARKS_KEPT: usize = 2;
 
 struct Stream<'a> {
@@ -232,6 +232,12 @@ impl Stream<'_> {
                 let (slice, content) = archiver
                     .read_slice(self.id(), read, (entries, left), complete)
                     .await?;
+                if slice.time_ms < read.time_ms {
+                    while let Some(reached) = uploads.next().await {
+                        self.head = reached?;
+                    }
+                    self.keep_time().await?;
+                }
                 read = Mark {
                     at: slice.end,
                     time_ms: slice.time_ms,
@@ -246,6 +252,16 @@ impl Stream<'_> {
                 return Ok(());
             }
         }
+    }
+
+    /// Marks the head before a clock that was set back gives it an earlier time, so that its moment stays restorable.
+    async fn keep_time(&mut self) -> Result<(), ArchiveError> {
+        if !self.outline.marks.contains(&self.head) {
+            let mark = Meta::Mark(self.head);
+            self.archiver.archive.put_meta(self.id(), &mark).await?;
+            self.outline.extend([mark]);
+        }
+        Ok(())
     }
 
     /// Uploads a base if the log was purged, so that restores and the archive's retention can begin later too.
@@ -273,18 +289,23 @@ impl Stream<'_> {
         let now_ms = archiver.clock.now_ms();
         archiver.confirm(self.term).await?;
         if archiver.applied() == self.head.at.next_index {
+            if now_ms < self.head.time_ms {
+                self.keep_time().await?;
+            }
             self.head.time_ms = now_ms;
         }
         archiver
             .archive
             .put_meta(&id, &Meta::Mark(self.head))
             .await?;
+        let latest = self.outline.latest_mark();
         let mut older = std::mem::take(&mut self.outline.marks);
         older.retain(|mark| *mark != self.head);
         self.outline.marks = older.clone();
         self.outline.extend([Meta::Mark(self.head)]);
         self.publish(1);
         older.truncate(older.len().saturating_sub(MARKS_KEPT - 1));
+        older.retain(|mark| Some(*mark) != latest);
         let objects = older
             .iter()
             .map(|mark| meta_object(&id, &Meta::Mark(*mark)));
