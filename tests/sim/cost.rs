@@ -29,7 +29,7 @@ const FRAMES: usize = 6;
 /// Parts of the paths that count as such locations.
 const PLACES: [&str; 2] = ["broker/", "openraft-"];
 
-/// Exceptions: a code location and the reason why it is allowed.
+/// Exceptions: a code location and the reason why it is allowed. The dev profile has line tables for their crates.
 const ALLOWED: [(&str, &str); 4] = [
     (
         "src/core/shared_replicate_batch.rs",
@@ -231,15 +231,22 @@ fn find(kind: String, text: impl FnOnce() -> String) {
     FOUND.with_borrow_mut(|found| found.entry(kind).or_insert_with(|| (text(), 0)).1 += 1);
 }
 
-/// Returns the files and lines of the broker and openraft on the stack, innermost first.
+/// Returns the places of the broker and openraft on the stack, innermost first.
 fn frames() -> String {
-    let trace = Backtrace::force_capture().to_string();
-    let places = trace
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("at "));
-    let mut ours: Vec<&str> = places
-        .filter_map(|place| Some(&place[PLACES.iter().find_map(|part| place.find(part))?..]))
-        .collect();
+    places(&Backtrace::force_capture().to_string())
+}
+
+/// Names a frame by its file and line, or by its function if its crate has no line tables.
+fn places(trace: &str) -> String {
+    let mut lines = trace.lines().map(str::trim).peekable();
+    let mut ours = Vec::new();
+    while let Some(function) = lines.next() {
+        ours.extend(match lines.next_if(|line| line.starts_with("at ")) {
+            Some(file) => (PLACES.iter()).find_map(|part| Some(&file[file.find(part)?..])),
+            None => (function.split_once(": ").map(|(_, name)| name))
+                .filter(|name| name.contains("raftmq") && !name.contains(env!("CARGO_CRATE_NAME"))),
+        });
+    }
     ours.dedup();
     ours.truncate(FRAMES);
     ours.join(" < ")
@@ -266,6 +273,19 @@ mod tests {
         let _step = step();
         runtime.block_on(watched(async { tokio::spawn(work).await.unwrap() }));
         take_found()
+    }
+
+    #[test]
+    fn a_frame_without_a_line_is_named_by_its_function() {
+        let trace = "0: raftmq_simulated_disk::cost::note
+                     1: alloc::vec::Vec::push
+                          at /rustc/library/alloc/src/vec.rs:1:1
+                     2: raftmq_store::tail::Tail::push
+                          at ./broker/store/src/tail.rs:7:9
+                     3: raftmq_service::produce::send
+                     4: tokio::runtime::task::poll";
+        let named = "broker/store/src/tail.rs:7:9 < raftmq_service::produce::send";
+        assert_eq!(places(trace), named);
     }
 
     #[test]

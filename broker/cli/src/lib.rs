@@ -43,6 +43,7 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use futures::future::LocalBoxFuture;
 
 use self::acl::AclCommand;
 use self::cluster::ClusterCommand;
@@ -102,6 +103,15 @@ pub enum ClientCommand {
 /// Runs a command and returns the exit code of the process: 0 = done, 1 = failed, 2 = wrong usage. `definition` is the
 /// definition of the whole command line.
 pub async fn run(command: &ClientCommand, definition: clap::Command) -> ExitCode {
+    boxed(command, definition).await
+}
+
+/// An async function is compiled in each crate that awaits it, with that crate's optimisation. Boxed, it stays here.
+fn boxed(command: &ClientCommand, definition: clap::Command) -> LocalBoxFuture<'_, ExitCode> {
+    Box::pin(dispatch(command, definition))
+}
+
+async fn dispatch(command: &ClientCommand, definition: clap::Command) -> ExitCode {
     let done = match command {
         ClientCommand::Topic(command) => topic::run(command).await,
         ClientCommand::Group(command) => group::run(command).await,

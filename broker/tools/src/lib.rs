@@ -37,6 +37,7 @@ mod terminal;
 use std::error::Error;
 
 use clap::Subcommand;
+use futures::future::LocalBoxFuture;
 
 use self::{
     admin::AdminCommand, backup::BackupCommand, certificates::TlsCommand, config::ConfigCommand,
@@ -88,11 +89,23 @@ pub enum ToolCommand {
 /// When the command fails. The text of the error is meant for the user.
 pub async fn run(command: &ToolCommand, survivors: &impl Survivors) -> Result<(), Box<dyn Error>> {
     match command {
+        ToolCommand::Recover(args) => Ok(recover::run(args, survivors).await?),
+        other => boxed(other).await,
+    }
+}
+
+/// An async function is compiled in each crate that awaits it, with that crate's optimisation. Boxed, it stays here.
+fn boxed(command: &ToolCommand) -> LocalBoxFuture<'_, Result<(), Box<dyn Error>>> {
+    Box::pin(dispatch(command))
+}
+
+async fn dispatch(command: &ToolCommand) -> Result<(), Box<dyn Error>> {
+    match command {
         ToolCommand::HandOver(args) => hand_over::run(args).await?,
         ToolCommand::Status(args) => status::run(args).await?,
         ToolCommand::Admin(command) => admin::run(command).await?,
         ToolCommand::EndGuard(args) => end_guard::run(args)?,
-        ToolCommand::Recover(args) => recover::run(args, survivors).await?,
+        ToolCommand::Recover(_) => unreachable!("`run` recovers, because that is generic"),
         ToolCommand::Backup(command) => backup::run(command).await?,
         ToolCommand::Restore(args) => Box::pin(restore::run(args)).await?,
         ToolCommand::Import(args) => Box::pin(import::run(args)).await?,

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use futures::future::join_all;
+use futures::future::{LocalBoxFuture, join_all};
 use raftmq_host::net::TcpNet;
 use tokio::sync::mpsc;
 
@@ -129,6 +129,15 @@ pub enum LocalError {
 
 /// Runs a cluster until it is told to stop, or sends a command to one that is running.
 pub async fn run(args: LocalArgs) -> Result<(), LocalError> {
+    boxed(args).await
+}
+
+/// Keeps the code in this crate, like [`crate::boxed`].
+fn boxed(args: LocalArgs) -> LocalBoxFuture<'static, Result<(), LocalError>> {
+    Box::pin(dispatch(args))
+}
+
+async fn dispatch(args: LocalArgs) -> Result<(), LocalError> {
     let (command, data_dir) = match args.command {
         None => return run_cluster(&args, &data_folder(args.data_dir.clone())).await,
         Some(LocalCommand::Restart { node, data_dir }) => (Command::Restart(node), data_dir),
