@@ -3,10 +3,10 @@
 //!
 //! `RAFTMQ_SIM_SEEDS` sets the number of seeds, `RAFTMQ_SIM_SEED` the first one, `RAFTMQ_SIM_SECONDS`
 //! how long each has faults, in simulated time, `RAFTMQ_SIM_JOBS` how many run in parallel. With
-//! `RAFTMQ_SIM_MODE=master-slave` the brokers are a master and its slaves. Use optimised code for a
-//! long run:
+//! `RAFTMQ_SIM_MODE=master-slave` the brokers are a master and its slaves. Use the dev profile, whose
+//! line tables `sim/cost.rs` needs:
 //!
-//!     RAFTMQ_SIM_SEEDS=200 RAFTMQ_SIM_SECONDS=1800 cargo run --release -p raftmq-tests --bin simulation
+//!     RAFTMQ_SIM_SEEDS=200 RAFTMQ_SIM_SECONDS=1800 cargo run -p raftmq-tests --bin simulation
 //!
 //! Each seed has its own process, because libraries have global counters, and gets its random numbers
 //! from [`getrandom`] here. `RAFTMQ_SIM_LOG=raftmq=debug` prints the log of the brokers.
@@ -38,6 +38,8 @@ use raftmq_tests::sim::trial::{Plan, Report, run};
 const CHILD: &str = "RAFTMQ_SIM_CHILD";
 /// Real time without a step after which a life hangs. The checks at its end take seconds.
 const HANGS_AFTER: Duration = Duration::from_secs(180);
+/// Tests beside the lives: that a seed repeats itself, and that there was load.
+const CHECKS_OF_ALL: u64 = 2;
 
 thread_local! {
     static CHANCE: Cell<u64> = const { Cell::new(0) };
@@ -85,6 +87,8 @@ fn main() -> ExitCode {
     let seeds = setting("RAFTMQ_SIM_SEEDS", 3);
     let jobs = setting("RAFTMQ_SIM_JOBS", 2);
     let begin = Instant::now();
+    // As cargo's tests say it. What is announced and never reported counts as failed in `tests/run`.
+    println!("running {} tests", seeds + 1 + CHECKS_OF_ALL);
     // The first seed runs twice.
     let next = AtomicU64::new(0);
     let results = Mutex::new(BTreeMap::new());
@@ -98,7 +102,8 @@ fn main() -> ExitCode {
                     }
                     let seed = first + number.saturating_sub(1);
                     let lines = child(seed);
-                    results.lock().unwrap().insert(number, (seed, lines));
+                    tell_life(seed, &lines);
+                    results.lock().unwrap().insert(number, lines);
                 }
             });
         }
@@ -114,7 +119,7 @@ fn child(seed: u64) -> Vec<String> {
     let output = command.stderr(Stdio::inherit()).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
-    if !output.status.success() && !lines.iter().any(|line| line.starts_with("problem ")) {
+    if !output.status.success() && problems(&lines).next().is_none() {
         lines.push(format!("problem it ended with {}", output.status));
     }
     lines
@@ -200,29 +205,33 @@ fn value(lines: &[String], name: &str) -> u64 {
     line.and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }
 
-/// Prints the totals and the failures.
-fn tell(results: &BTreeMap<u64, (u64, Vec<String>)>, took: Duration) -> ExitCode {
+fn problems(lines: &[String]) -> impl Iterator<Item = &String> {
+    lines.iter().filter(|line| line.starts_with("problem "))
+}
+
+/// Prints the result of one life.
+fn tell_life(seed: u64, lines: &[String]) {
+    let mode = master_of(seed).map_or("", |_| "master-slave ");
+    let problems: String = problems(lines).map(|line| format!("\n  {line}")).collect();
+    println!(
+        "test {mode}seed {seed}: {} simulated s in {} ms, {} operations ... {}{problems}",
+        value(lines, "simulated_ms ") / 1_000,
+        value(lines, "real_ms "),
+        value(lines, "operations "),
+        if problems.is_empty() { "ok" } else { "FAILED" },
+    );
+}
+
+/// Prints the checks of all lives together, and the totals.
+fn tell(results: &BTreeMap<u64, Vec<String>>, took: Duration) -> ExitCode {
     let mut failed = 0;
     let mut sums = BTreeMap::new();
-    for (seed, lines) in results.values() {
-        let problem = |line: &&String| line.starts_with("problem ");
-        let problems: Vec<&String> = lines.iter().filter(problem).collect();
-        let mode = master_of(*seed).map_or("", |_| "master-slave ");
-        println!(
-            "test {mode}seed {seed}: {} simulated s in {} ms, {} operations ... {}",
-            value(lines, "simulated_ms ") / 1_000,
-            value(lines, "real_ms "),
-            value(lines, "operations "),
-            if problems.is_empty() { "ok" } else { "FAILED" },
-        );
-        failed += u64::from(!problems.is_empty());
-        for problem in problems {
-            println!("  {problem}");
-        }
+    for lines in results.values() {
+        failed += u64::from(problems(lines).next().is_some());
         add(&mut sums, lines);
     }
     let trace = |number: u64| {
-        let (_, lines) = results.get(&number)?;
+        let lines = results.get(&number)?;
         let trace = lines.iter().find(|line| line.starts_with("trace "))?;
         Some((trace, value(lines, "turn_bytes ")))
     };
@@ -245,7 +254,7 @@ fn tell(results: &BTreeMap<u64, (u64, Vec<String>)>, took: Duration) -> ExitCode
         took.as_secs_f64(),
         simulated.as_secs_f64() / took.as_secs_f64(),
     );
-    let passed = results.len() as u64 + 2 - failed;
+    let passed = results.len() as u64 + CHECKS_OF_ALL - failed;
     let state = if failed == 0 { "ok" } else { "FAILED" };
     println!("test result: {state}. {passed} passed; {failed} failed");
     if failed == 0 {
