@@ -1,4 +1,4 @@
-"""RocketMQ's gRPC SDKs, unchanged, each with all that it supports."""
+"""RocketMQ's gRPC SDKs, each with all that it supports. They are unchanged, but for `LitePushStart.java`."""
 
 import concurrent.futures
 import time
@@ -221,6 +221,4 @@ def test_with_tls_and_credentials(name, tmp_path):
         sdks.Resources(brokers).create(remoting.create_user, USER, SECRET, RIGHTS)
         brokers.await_all_equal()
         security = {"tls": True, "ca_file": authority.cert, "user": USER, "secret": SECRET}
-        # After a slow start, Java's lite push consumer idles for minutes. The test without security waits for it.
-        scenarios = [scenario for scenario in SCENARIOS[name] if (name, scenario) != ("sdk52", lite_push)]
-        run(name, brokers, [refused, *scenarios], endpoints=followers_first(brokers)[0], **security)
+        run(name, brokers, [refused, *SCENARIOS[name]], endpoints=followers_first(brokers)[0], **security)

@@ -22,9 +22,8 @@ import remoting
 
 COMPAT = e2e.REPOSITORY / "tests/compat"
 JAVA_DRIVERS = {"sdk52": "sdk.Driver52", "sdk50": "sdk.Driver", "spring": "sdk.SpringDriver"}
-# For a command or a message. A Java push consumer that gets its assignment before it has finished starting receives
-# nothing for three times its poll and request timeouts. Unit: seconds.
-TIMEOUT = 200
+# For a command or a message. Unit: seconds.
+TIMEOUT = 120
 GET_TOPIC_CONFIG = 351
 
 

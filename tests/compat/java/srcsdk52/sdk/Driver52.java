@@ -5,6 +5,7 @@ import java.util.Map;
 import org.apache.rocketmq.client.apis.consumer.*;
 import org.apache.rocketmq.client.apis.message.MessageBuilder;
 import org.apache.rocketmq.client.apis.producer.*;
+import org.apache.rocketmq.client.java.impl.consumer.LitePushStart;
 
 /** Adds recall, priority and lite topics. */
 public class Driver52 extends Driver {
@@ -20,9 +21,9 @@ public class Driver52 extends Driver {
             RecallReceipt receipt = ((Producer) client).recallMessage(command.get("topic"), command.get("handle"));
             return "id=" + receipt.getMessageId();
         } else if (action.equals("lite_push")) {
-            LitePushConsumer consumer = SDK.newLitePushConsumerBuilder().setClientConfiguration(configuration(command))
-                .setConsumerGroup(command.get("group")).bindTopic(command.get("topic"))
-                .setMessageListener(message -> consume(name, message)).build();
+            LitePushConsumer consumer = LitePushStart.build(SDK.newLitePushConsumerBuilder()
+                .setClientConfiguration(configuration(command)).setConsumerGroup(command.get("group"))
+                .bindTopic(command.get("topic")).setMessageListener(message -> consume(name, message)));
             clients.put(name, consumer);
             consumer.subscribeLite(command.get("lite"));
         } else if (action.equals("lite_simple")) {
