@@ -17,8 +17,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 class CheckReporter:
-    """Counts a script as the checks it prints, and any other test as one. A test that is skipped, or is left when the run
-    is interrupted, counts as failed."""
+    """Counts a script as the checks it prints, and any other test as one.
+
+    A test that is skipped, or is left when the run is interrupted, counts as failed.
+    """
 
     def __init__(self, config: pytest.Config) -> None:
         self.terminal = config.get_terminal_writer()
