@@ -7,9 +7,11 @@ need the new level must be refused with a reason before it is raised, and succee
 old release returns to a group that has raised its level: it must stop with an explanation, and the others must
 continue.
 
-If OLD has the newest feature level already, nothing is held or refused, and every roll back must work.
+If OLD has the newest feature level already, nothing is held or refused, and every roll back must work. OLD may have the
+same version number, too.
 """
 
+import os
 import pathlib
 import signal
 import subprocess
@@ -41,12 +43,19 @@ class Mixed(own.Brokers):
         self.are_old = set(self.all_nodes)
         self.old_level = OLD_LEVEL
         self.is_held = True
+        # Releases without gRPC refuse the key.
+        command = [old, "broker", "-c", "/dev/stdin", "-p"]
+        printed = subprocess.run(command, input="grpcServerPort=0", capture_output=True, text=True, check=False)
+        self.old_has_grpc = printed.returncode == 0 and "grpcServerPort=0" in printed.stdout
 
     def binary_of(self, name):
         return self.old if name in self.are_old else e2e.binary()
 
     def properties(self, name):
         text = super().properties(name)
+        # Otherwise it would take the default port, which belongs to no test.
+        if self.old_has_grpc and "grpcServerPort" not in text:
+            text += f"grpcServerPort={remoting.split(self.all_nodes[name]['grpcAddress'])[1]}\n"
         # The old release does not know this setting.
         return text + ("" if name in self.are_old or not self.is_held else f"raftFeatureLevelMax={self.old_level}\n")
 
@@ -122,7 +131,13 @@ def rolls_at_one_level(checks, group, load, rounds):
         program = group.old if are_old else e2e.binary()
         version = subprocess.check_output([program, "--version"], text=True).split()[1]
         found = {(status["version"], status["featureLevel"]) for status in map(group.status, group.all_nodes)}
-        checks.check(found == {(version, NEW_LEVEL)}, f"roll {number + 1}: all run {version}", found)
+        # The version number may not tell the programs apart.
+        running = {os.readlink(f"/proc/{node['pid']}/exe") for node in group.nodes().values()}
+        checks.check(
+            found == {(version, NEW_LEVEL)} and running == {program},
+            f"roll {number + 1}: all run the {'old' if are_old else 'new'} program, {version}",
+            (found, running),
+        )
 
 
 def roll(group, load, are_old):
