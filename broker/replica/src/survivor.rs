@@ -248,8 +248,8 @@ impl SurvivingLog {
             if end.committed.is_some_and(|id| entry.id.index <= id.index) {
                 committed = Some((entry.id, entry.end_physical()));
             }
-            if formation.is_none() && entry.kind == EntryKind::Normal {
-                formation = formation_in(&entry.payload);
+            if formation.is_none() {
+                formation = formation_in(&entry);
             }
             match entry.kind {
                 EntryKind::Membership => membership = entry.payload,
@@ -283,8 +283,9 @@ fn place_of(end: &LogEnd) -> Option<(u64, u64)> {
     end.last.map(|last| (last.term, last.index))
 }
 
-/// Returns the formation id that a payload sets.
-fn formation_in(payload: &Bytes) -> Option<String> {
+/// Returns the formation id that an entry sets.
+pub(crate) fn formation_in(entry: &StoredEntry) -> Option<String> {
+    let payload = (entry.kind == EntryKind::Normal).then_some(&entry.payload)?;
     let (_, commands) = decode_payload(payload).ok()?;
     commands
         .into_iter()

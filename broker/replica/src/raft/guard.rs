@@ -76,12 +76,14 @@ use super::{
     types::{LogId, TypeConfig, Vote},
     wire::{self, Channel, Hello, Kind},
 };
-use crate::metrics::Metrics;
+use crate::{metrics::Metrics, survivor::formation_in};
 
 /// Pause between checks whether the log is complete.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Longest wait for the leader's answer, at each of its addresses; the leader waits longer for ours.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How much of the beginning of a log is searched for its formation id, which is among the first entries. Unit: bytes.
+const FIRST_BYTES: u64 = 64 << 10;
 
 /// Decides whether this node takes part in elections.
 pub(super) struct VoteGuard {
@@ -269,10 +271,10 @@ impl VoteGuard {
             return Ok(());
         }
         let others = voters.into_iter().map(|voter| (voter.id, voter.address));
-        let others = others.filter(|(id, _)| *id != local.id);
+        let others = others.filter(|(id, _)| ![local.id, hello.from].contains(id));
         let term = self.raft.metrics().borrow_watched().current_term;
         let poll = Poll::take(&self.transport, others.collect()).await;
-        poll.check_return(hello.from, term).map_err(|reason| {
+        poll.check_leader(term).map_err(|reason| {
             let reason = format!("node {} has an empty log, and {reason}", hello.from);
             local
                 .members
@@ -304,6 +306,9 @@ impl VoteGuard {
         let peer = hello.from;
         let members = &self.transport.local.members;
         let joins = members.new_formation(hello.formation.as_deref());
+        if joins.is_none() {
+            self.recall_formation(hello).await;
+        }
         let is_wiped = joins.is_none() && self.may_be_wiped(hello);
         if is_wiped {
             let waits = "catches up before it votes, which needs the other voters running";
@@ -343,6 +348,22 @@ impl VoteGuard {
             tracing::info!(leader = peer, goal = ?lost.goal, "votes again once the goal is applied");
         }
         Ok(Admission::Welcome)
+    }
+
+    /// A node that stopped before it saved the formation id would look wiped to its leader. Its log has the id, but
+    /// perhaps one that was never committed. So it takes the id from there once a leader tells the same one.
+    async fn recall_formation(&self, hello: &Hello) {
+        let members = &self.transport.local.members;
+        let is_unknown = members.formation().is_none_or(|own| own.is_empty());
+        if !is_unknown || !rejoin::is_established(hello) || rejoin::is_empty(&self.log) {
+            return;
+        }
+        let log = Arc::clone(&self.log);
+        let first = blocking(move || log.read(log.first_index(), u64::MAX, FIRST_BYTES)).await;
+        // If the log cannot be read, the leader polls the other voters, as for a wiped node.
+        if first.is_ok_and(|first| first.iter().find_map(formation_in) == hello.formation) {
+            members.set_formation(hello.formation.as_deref());
+        }
     }
 
     /// Refuses a leader without a formation id whose log ends before what is applied here. A leader has

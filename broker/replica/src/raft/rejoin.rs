@@ -44,7 +44,7 @@ pub(super) fn is_poll(request: &VoteRequest<TypeConfig>) -> bool {
     request.vote.leader_id.term == 0
 }
 
-/// The votes and log ends of voters.
+/// The votes and log ends of the voters other than the empty node and the one that wants its support.
 #[derive(Debug, Default)]
 pub(super) struct Poll {
     answers: Vec<(u64, VoteResponse<TypeConfig>)>,
@@ -91,26 +91,11 @@ impl Poll {
         Ok(())
     }
 
-    /// Checks that the leader of `term` may count on node `id`, which tells no formation id and was polled too. It may
-    /// have its log all the same: a node that stops before it has saved the id learns it again only from a leader.
-    ///
-    /// # Errors
-    /// The reason why not.
-    pub(super) fn check_return(mut self, id: u64, term: u64) -> Result<(), String> {
-        let mut own = self.answers.iter().filter(|(from, _)| *from == id);
-        if own.any(|(_, answer)| answer.last_log_id.is_some_and(|last| last.index() > 0)) {
-            return Ok(());
-        }
-        self.answers.retain(|(from, _)| *from != id);
-        self.silent.retain(|from| *from != id);
-        self.check_leader(term)
-    }
-
     /// Checks that the leader of `term` may count on the empty node.
     ///
     /// # Errors
     /// The reason why not.
-    fn check_leader(&self, term: u64) -> Result<(), String> {
+    pub(super) fn check_leader(&self, term: u64) -> Result<(), String> {
         let mut witnesses = 1;
         for (id, answer) in &self.answers {
             if answer.vote.leader_id.term > term {
@@ -185,14 +170,5 @@ mod tests {
         assert!(poll(&[follower, empty], &[5]).check_leader(5).is_err());
         assert!(poll(&[], &[3]).check_leader(5).is_err());
         assert!(poll(&[later], &[]).check_leader(5).is_err());
-    }
-
-    #[test]
-    fn a_node_with_a_log_returns_without_witnesses_and_an_empty_one_is_not_its_own_witness() {
-        let returns = |index| poll(&[(Vote::new(5, 1), index)], &[2]).check_return(3, 5);
-        assert!(returns(1).is_ok());
-        assert!(returns(0).is_err());
-        assert!(poll(&[], &[2, 3]).check_return(3, 5).is_err());
-        assert!(poll(&[], &[3]).check_return(3, 5).is_ok());
     }
 }
