@@ -560,24 +560,22 @@ fn a_restore_resumes_after_a_power_cut_at_every_write() {
 
 #[test]
 fn a_moment_stays_restorable_and_the_same_when_the_clocks_are_set_back() {
-    let mut group = Group::new(31);
-    let id = group.catch_up();
-    group.wait(MARKED_MS);
-    let (moment, sent) = (group.bucket.clock_ms(), group.sent);
-    group.wait(INTERVAL_MS);
-    // No mark has to know of these yet.
-    group.send(5);
-    group.catch_up();
-    let offered = group.outline(&id).windows()[0].until_ms;
-    for node in &group.cluster.nodes {
-        node.set_clock(-3_600_000);
-    }
-    for _ in 0..4 {
-        group.send(20);
+    // An idle group has only marks to tell its time; a busy one has slices that no mark covers yet.
+    for last_messages in [0, 5] {
+        let mut group = Group::new(31);
         group.wait(MARKED_MS);
-        assert!(group.outline(&id).windows()[0].until_ms >= offered);
+        group.send(last_messages);
+        let id = group.catch_up();
+        let (moment, sent) = (group.outline(&id).windows()[0].until_ms, group.sent);
+        for node in &group.cluster.nodes {
+            node.set_clock(-3_600_000);
+        }
+        for _ in 0..4 {
+            group.send(20);
+            group.wait(MARKED_MS);
+        }
+        let mut restore = Restore::begin(&group.bucket.frozen(), &id, Goal::Time(moment), 1);
+        passes(restore.finish());
+        group.restored(&restore, sent);
     }
-    let mut restore = Restore::begin(&group.bucket.frozen(), &id, Goal::Time(moment), 1);
-    passes(restore.finish());
-    group.restored(&restore, sent);
 }

@@ -199,8 +199,8 @@ impl Archivist {
         Some(Restore::begin(bucket, id, goal, self.random.number()))
     }
 
-    /// Runs the restore that shares the bucket with the group. It may fail only if its goal can have gone meanwhile, or
-    /// is a time that has not come yet, which a clock that was ahead had offered.
+    /// Runs the restore that shares the bucket with the group. It may fail only if its goal can have gone meanwhile. So
+    /// can a time that only a clock that was ahead had offered.
     fn restore_beside(&mut self, cluster: &Cluster) -> Result<(), String> {
         let Some((mut restore, cut_ms, scope)) = self.beside.take() else {
             return Ok(());
@@ -209,10 +209,12 @@ impl Archivist {
             restore.interrupt(Crash::Some(self.random.number()));
             self.count("interrupted restores", 1);
         }
-        let is_ahead = matches!(restore.goal, Goal::Time(ms) if ms > self.bucket.clock_ms());
         match restore.run(STEP_MS) {
             None => self.beside = Some((restore, cut_ms, scope)),
-            Some(Err(_)) if is_ahead || promises::scope(&self.bucket) != scope => {
+            Some(Err(problem))
+                if promises::scope(&self.bucket) != scope
+                    || (restore.is_ahead && problem.contains("cannot be restored")) =>
+            {
                 self.count("restores whose goal went away", 1);
             }
             Some(Err(problem)) => return Err(format!("{problem}, beside the group")),

@@ -129,7 +129,7 @@ fn number(text: &str) -> Option<u64> {
 }
 
 /// Limits the time that a broker gave to an object: a clock that was far ahead for a moment must not hide what follows.
-pub(crate) fn plausible(time_ms: u64, stored_ms: u64) -> u64 {
+fn plausible(time_ms: u64, stored_ms: u64) -> u64 {
     time_ms.min(stored_ms.saturating_add(SKEW_MS))
 }
 

@@ -6,7 +6,7 @@ use raftmq_store::Boundary;
 
 use crate::{
     chain::Chain,
-    object::{Backup, Base, Gap, Mark, Meta, Slice, plausible},
+    object::{Backup, Base, Gap, Mark, Meta, Slice},
     timeline::Timeline,
 };
 
@@ -31,7 +31,7 @@ pub struct Outline {
     pub gaps: Vec<Gap>,
     pub(crate) marks: Vec<Mark>,
     pub(crate) floors: Vec<u64>,
-    /// The listed marks and backups, each with its plausible time. After a clock was set back, these are not in order.
+    /// The listed marks and backups, each with the time that both the leader's clock and the bucket's had reached.
     moments: Vec<(Mark, u64)>,
     /// When the newest of these was written, by the bucket's clock. Unit: ms since 1970.
     pub(crate) stored_ms: u64,
@@ -57,8 +57,8 @@ impl Outline {
                 Meta::Mark(Mark { at, time_ms }) | Meta::Backup(Backup { at, time_ms, .. }),
             ) = meta
             {
-                let plausible_ms = plausible(time_ms, listed.stored_ms);
-                outline.moments.push((Mark { at, time_ms }, plausible_ms));
+                let agreed_ms = time_ms.min(listed.stored_ms);
+                outline.moments.push((Mark { at, time_ms }, agreed_ms));
             }
             outline.extend(meta);
         }
@@ -111,12 +111,19 @@ impl Outline {
         self.complete = claims.fold(self.complete, u64::max);
     }
 
-    /// Returns the latest moment at which the log is known to have had no more than this; 0 if none is known.
-    pub(crate) fn reached_ms(&self, end: u64) -> u64 {
-        let marked = (self.moments.iter()).map(|(mark, time_ms)| (mark.at.physical, *time_ms));
-        let purged = (self.bases.iter()).map(|base| (base.valid_from, base.since_ms()));
-        let before = marked.chain(purged).filter(|(at, _)| *at <= end);
-        before.map(|(_, time_ms)| time_ms).max().unwrap_or(0)
+    /// Returns addresses in a window, each with a moment at which the group had no more than that. After a clock was set
+    /// back, their times are not in order.
+    fn moments(&self, base: &Base, end: u64) -> impl Iterator<Item = (u64, u64)> {
+        let start = base.valid_from.max(base.at.physical + 1);
+        let moments = (self.moments.iter()).map(|(mark, time_ms)| (mark.at.physical, *time_ms));
+        moments.filter(move |(at, _)| (start..=end).contains(at))
+    }
+
+    /// Returns the first address in a window that the log is known not to have passed at a moment.
+    pub(crate) fn end_at(&self, window: &Window, time_ms: u64) -> u64 {
+        let moments = self.moments(&window.base, window.end);
+        let later = moments.filter(|(_, moment_ms)| *moment_ms >= time_ms);
+        later.map(|(at, _)| at).min().unwrap_or(window.end)
     }
 
     /// Returns the listed mark with the latest time. That is the last one, unless a clock was set back.
@@ -174,11 +181,13 @@ impl Outline {
         let window = |(end, until_ms): (u64, u64)| {
             let is_reached = |base: &&Base| base.valid_from <= end && base.at.physical < end;
             let base = *self.bases_before(end).find(is_reached)?;
+            let moments = self.moments(&base, end).map(|(_, time_ms)| time_ms);
+            let until_ms = moments.fold(until_ms, u64::max);
             Some(Window {
                 base,
                 end,
-                from_ms: base.since_ms(),
-                until_ms: until_ms.max(self.reached_ms(end)),
+                from_ms: base.since_ms().min(until_ms),
+                until_ms,
             })
         };
         let mut windows: Vec<Window> = ends.filter_map(window).collect();
@@ -246,7 +255,8 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_back_takes_no_moment_out_of_a_window_and_one_far_ahead_adds_few() {
+    fn a_clock_that_is_set_back_takes_no_moment_out_of_a_window_and_one_that_was_ahead_cuts_off_nothing()
+     {
         let mark = |physical, time_ms| Mark {
             at: at(physical),
             time_ms,
@@ -263,10 +273,13 @@ mod tests {
         };
         let set_back = listed(&[(mark(100, 100), 100), (mark(200, 20), 200)]);
         assert_eq!(times(&set_back), [(50, 100)]);
+        let window = set_back.windows()[0];
+        assert_eq!(set_back.end_at(&window, 100), 100);
         assert_eq!(set_back.latest_mark(), Some(mark(100, 100)));
         let (hour, year) = (3_600_000, 31_536_000_000);
         let corrected = listed(&[(mark(100, year), 100), (mark(200, hour), hour)]);
         assert_eq!(times(&corrected), [(50, hour)]);
+        assert_eq!(corrected.end_at(&corrected.windows()[0], 101), 200);
         assert_eq!(corrected.latest_mark(), Some(mark(200, hour)));
     }
 

@@ -169,18 +169,14 @@ impl Source {
                 let window =
                     windows.find(|window| (window.from_ms..=window.until_ms).contains(time_ms));
                 window.and_then(|window| {
-                    // A clock that was set back gives an early time to a base that comes after the goal.
-                    let is_later = |base: &Base| {
-                        let before = base.valid_from.saturating_sub(1);
-                        base.stored_ms.min(outline.reached_ms(before)) > *time_ms
-                    };
-                    let newest = outline
-                        .bases_before(window.end)
-                        .rfind(|base| base.since_ms() <= *time_ms && !is_later(base));
-                    Some((
-                        newest.or(outline.bases_before(window.end).next())?,
-                        window.end,
-                    ))
+                    // What follows may have early times all the same, by a clock that was set back.
+                    let end = outline.end_at(&window, *time_ms);
+                    let newest = (outline.bases_before(end)).rfind(|base| {
+                        base.since_ms() <= *time_ms
+                            && base.valid_from <= end
+                            && base.at.physical < end
+                    });
+                    Some((newest.or(outline.bases_before(end).next())?, end))
                 })
             }
             Goal::Offset(physical) if *physical > head => {
@@ -255,14 +251,16 @@ impl Source {
 #[cfg(test)]
 mod tests {
     use raftmq_config::ArchiveLocation;
+    use raftmq_host::bucket::Listed;
 
     use super::*;
     use crate::{
         object::{
-            Backup, Meta,
+            Backup, Mark, Meta,
             sample::{at, base},
         },
         outline::sample::outline,
+        timeline::Timeline,
     };
 
     fn source(goal: Goal) -> Source {
@@ -281,14 +279,27 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_not_looked_for_behind_a_base_whose_clock_was_set_back() {
-        let mut outline = outline(&[(0, 0), (100, 200), (250, 300)], 700);
-        outline.extend([Meta::Base(Base {
+    fn a_time_is_not_looked_for_in_what_follows_a_clock_that_was_set_back() {
+        let mark = |physical, time_ms| {
+            let at = at(physical);
+            Meta::Mark(Mark { at, time_ms })
+        };
+        let listing = [mark(450, 450), mark(700, 30)].map(|meta| Listed {
+            name: meta.name(),
+            bytes: 0,
+            stored_ms: 700,
+        });
+        let mut outline = Outline::of(Timeline::default(), &listing);
+        let set_back = Base {
             time_ms: 20,
             ..base(400, 500)
-        })]);
-        let start = |time_ms| source(Goal::Time(time_ms)).bounds(&outline).unwrap().0.at;
-        assert_eq!([150, 220, 600].map(start), [0, 100, 400].map(at));
+        };
+        outline.extend([base(0, 0), base(100, 200), set_back].map(Meta::Base));
+        let bounds = |time_ms| {
+            let (base, limit) = source(Goal::Time(time_ms)).bounds(&outline).unwrap();
+            (base.at.physical, limit)
+        };
+        assert_eq!([150, 450].map(bounds), [(0, 450), (100, 450)]);
     }
 
     #[test]

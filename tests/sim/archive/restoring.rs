@@ -14,7 +14,7 @@ use crate::sim::faults::{Operation, Rule};
 use crate::sim::image::Crash;
 use crate::sim::ledger::{Ledger, Line};
 use crate::sim::net::Network;
-use crate::sim::node::{End, Node, NodeSettings, ROOT, SharedLedger, lock};
+use crate::sim::node::{BEGIN_MS, End, Node, NodeSettings, ROOT, SharedLedger, lock};
 use crate::sim::random::Random;
 use crate::sim::replicas;
 
@@ -46,7 +46,9 @@ pub struct Restore {
     pub node: Node,
     /// `None`: a standby, which finds its timeline itself.
     timeline: Option<String>,
-    pub goal: Goal,
+    goal: Goal,
+    /// Whether the goal was a time after the last mark, by the clock of the bucket, when the restore began.
+    pub is_ahead: bool,
     /// `fileReservedTime` of the restored broker. Unit: ms.
     keep_ms: u64,
     told: Arc<Mutex<Told>>,
@@ -75,9 +77,12 @@ impl Restore {
             bucket: bucket.clone(),
             interval_ms: 1_000,
         });
+        let marks = bucket.keys("/mark_").into_iter();
+        let marked_ms = marks.map(|(_, stored_ms)| stored_ms).max();
         Self {
             node,
             timeline,
+            is_ahead: matches!(goal, Goal::Time(time_ms) if Some(time_ms) > marked_ms),
             goal,
             keep_ms: 0,
             told: Arc::default(),
@@ -277,8 +282,10 @@ fn reaches(goal: &Goal, plan: &Plan, before: &[&Line], next: Option<&Line>) -> R
             let is_last = (outline.windows().iter())
                 .any(|window| window.end <= end.physical && window.until_ms >= *goal);
             let last_ms = before.iter().rev().find_map(|line| time_of(line));
-            (is_first || last_ms <= Some(*goal))
-                && (is_last || next.and_then(time_of) > Some(*goal))
+            // An entry is later by its own time, or by when it was really applied.
+            let is_later =
+                |next: &Line| time_of(next) > Some(*goal) || BEGIN_MS + next.at_ms >= *goal;
+            (is_first || last_ms <= Some(*goal)) && (is_last || next.is_some_and(is_later))
         }
     };
     match is_right {
