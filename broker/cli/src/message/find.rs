@@ -184,7 +184,7 @@ async fn at(
 }
 
 /// Returns a message by its id or unique key, with the broker name that has it. Both have the same form; an id contains
-/// the address of a known broker.
+/// the address that its broker had, and a position in the log.
 pub(super) async fn by_id(
     context: &mut Context,
     topic: &str,
@@ -225,12 +225,24 @@ async fn by_message_id(
     let info = context.cluster.info().await?;
     let mut brokers = info.broker_addr_table.iter();
     let owner = brokers.find(|(_, broker)| broker.broker_addrs.values().any(|at| *at == address));
-    let Some(broker) = owner.map(|(name, _)| name.clone()) else {
-        return Ok(None);
-    };
     let request = RemotingCommand::request(RequestCode::VIEW_MESSAGE_BY_ID)
         .with_ext("topic", topic)
         .with_ext("offset", offset);
+    let Some(broker) = owner.map(|(name, _)| name.clone()) else {
+        // The broker may have moved, or been restored elsewhere. Its messages keep the address that it had.
+        for broker in context.brokers_of_topic(topic, &BrokerArgs::all()).await? {
+            // If a broker does not answer and no other has the message, the search for a unique key reports that.
+            if let Ok(answered) = context.cluster.ask_leader(&broker, &request).await
+                && answered.code() == ResponseCode::SUCCESS
+            {
+                let mut found = answered.messages()?.into_iter();
+                if let Some(message) = found.find(|message| message.store_host == host) {
+                    return Ok(Some((broker, message)));
+                }
+            }
+        }
+        return Ok(None);
+    };
     let answered = context.cluster.ask(&address, &request).await;
     // The broker that stored the message may be gone; in a Raft group its leader has the same log.
     let answered = match answered {
