@@ -8,5 +8,10 @@ from pathlib import Path
 RECORDED = Path(__file__).resolve().parent / "recorded"
 
 
-def releases() -> list[str]:
-    return sorted(folder.name for folder in RECORDED.iterdir())
+def numbers(release: str) -> list[int]:
+    return [int(number) for number in release.split(".")]
+
+
+def releases(since: str = "0") -> list[str]:
+    """Returns the recorded releases, the oldest first."""
+    return sorted((folder.name for folder in RECORDED.iterdir() if numbers(folder.name) >= numbers(since)), key=numbers)

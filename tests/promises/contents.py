@@ -9,10 +9,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from google.protobuf.json_format import MessageToDict
+
+import archived
 import cluster as e2e
 import remoting
-from promises.deployment import BROKERS, GROUPS, Broker, Deployment
-from promises.workload import RUNS, Code
+from promises.deployment import GROUPS, Broker, Deployment
+from promises.workload import RUNS, SUBSCRIPTION_VERSION, Client, Code
 
 TABLES = {
     remoting.GET_ALL_TOPICS: "topicConfigTable",
@@ -23,8 +26,14 @@ TABLES = {
 }
 
 
+def unpack(file: Path, folder: Path) -> None:
+    subprocess.run(["tar", "--no-same-owner", "-xJf", file, "-C", folder], check=True)
+
+
 def restored(recording: Path, program: str, folder: Path) -> Deployment:
-    subprocess.run(["tar", "--no-same-owner", "-xJf", recording / "data.tar.xz", "-C", folder], check=True)
+    unpack(recording / "data.tar.xz", folder)
+    if (recording / "archive.tar.xz").exists():
+        unpack(recording / "archive.tar.xz", folder)
     return Deployment(program, folder)
 
 
@@ -56,6 +65,48 @@ def messages(broker: Broker, topic: str, queue: int) -> Iterator[str]:
                 records, offset = records[size:], offset + 1
 
 
+def filtered(broker: Broker, group: str) -> str:
+    """Pulls without a heartbeat and without a filter, so that the broker must use the stored subscription."""
+    fields = {"consumerGroup": group, "topic": group.removesuffix("_filtered"), "queueId": 0, "queueOffset": 0}
+    numbers = {"maxMsgNums": 32, "sysFlag": 0, "commitOffset": 0, "suspendTimeoutMillis": 0}
+    pull = {**fields, **numbers, "subVersion": SUBSCRIPTION_VERSION, "expressionType": "TAG"}
+    records = remoting.ask(broker.address, remoting.PULL_MESSAGE, pull, timeout=e2e.LEADER_TIMEOUT)[1]
+    return f"subscription {group} selects {[message.body for message in archived.decode(records)]}"
+
+
+def users(client: Client) -> Iterator[str]:
+    """No call reveals a secret, so `test_data.py` tries those."""
+    found = client.admin("ListUsers").users
+    yield f"users = {sorted(user.name for user in found)}"
+    for user in found:
+        fields = MessageToDict(user, always_print_fields_with_no_presence=True)
+        policies = {policy["resource"]: policy for policy in fields.pop("policies")}
+        yield from leaves(f"user {user.name}", {**fields, "resources": sorted(policies), "policy": policies})
+
+
+def lite_topics(client: Client) -> Iterator[str]:
+    def answer(code: Code, **fields: Any) -> Any:
+        return json.loads(client.ask(code, topic=client.lite, parentTopic=client.lite, group=client.lite, **fields)[1])
+
+    yield f"lite topics of {client.name}_expired = {client.lite_count(f'{client.name}_expired')}"
+    yield from leaves(f"lite parent {client.lite}", answer(Code.LITE_PARENT))
+    for name in ("kept", "taken", "left"):
+        yield from leaves(f"lite topic {client.lite} {name}", answer(Code.LITE_TOPIC, liteTopic=name))
+        yield from leaves(f"lite group {client.lite} {name}", answer(Code.LITE_GROUP, liteTopic=name))
+    for name in ("first", "second"):
+        yield f"lite client {client.lite} {name} = {answer(Code.LITE_CLIENT, clientId=name)['liteTopicSet']}"
+
+
+def of_leader(deployment: Deployment, group: str) -> Iterator[str]:
+    """Yields what only a leader tells."""
+    clients = [Client(deployment, group, run) for run in RUNS]
+    topics = table(deployment.leading(group), remoting.GET_ALL_TOPICS)
+    # The first release had neither users nor lite topics.
+    for client in (one for one in clients if one.lite in topics):
+        yield from users(client)
+        yield from lite_topics(client)
+
+
 def of_replica(broker: Broker) -> Iterator[str]:
     for code, name in TABLES.items():
         for key, row in table(broker, code).items():
@@ -65,15 +116,16 @@ def of_replica(broker: Broker) -> Iterator[str]:
         if f"{broker.group}_" in topic or topic == "TRANS_CHECK_MAX_TIME_TOPIC":
             for queue in range(config["readQueueNums"]):
                 yield from messages(broker, topic, queue)
+    yield from (filtered(broker, group) for group in table(broker, Code.GROUPS) if group.endswith("_filtered"))
 
 
 def contents(deployment: Deployment) -> set[str]:
-    """Returns the lines on which all replicas of a broker name agree, and those of searches and the name server."""
+    """Returns the lines on which all replicas of a broker name agree, and those of leaders and the name server."""
     found = set(leaves("namesrv", json.loads(deployment.run("cluster kv list promises --output json"))))
     for group in GROUPS:
-        replicas = [set(of_replica(broker)) for broker in BROKERS if broker.group == group]
+        replicas = [set(of_replica(broker)) for broker in deployment.members(group)]
         assert all(replica == replicas[0] for replica in replicas), set.union(*replicas) - set.intersection(*replicas)
-        found |= {f"{group} {line}" for line in replicas[0]}
+        found |= {f"{group} {line}" for line in [*replicas[0], *of_leader(deployment, group)]}
         for run in RUNS:
             (by_key,) = json.loads(deployment.run(f"message find {group}_{run} --key second --output json"))
             by_id = json.loads(deployment.run(f"message show {group}_{run} {by_key['messageId']} --output json"))

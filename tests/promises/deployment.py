@@ -4,6 +4,7 @@ Members store their addresses, so these are fixed, on a loopback address that no
 servers' wall clock, so that retention, timers and locks behave the same in any year.
 """
 
+import base64
 import contextlib
 import fcntl
 import functools
@@ -49,6 +50,10 @@ class Broker:
     def http(self) -> str:
         return f"{HOST}:{self.port + 2}"
 
+    @property
+    def grpc(self) -> str:
+        return f"{HOST}:{self.port + 4}"
+
 
 RAFT = f"enableDLegerCommitLog=true dLegerPeers=n0-{HOST}:8611;n1-{HOST}:8621;n2-{HOST}:8631"
 BROKERS = [
@@ -62,7 +67,15 @@ GROUPS = ["raft", "pair"]
 SHARED_KEYS = f"""
     bindAddress={HOST} namesrvAddr={NAME_SERVER} mappedFileSizeCommitLog=1048576 commitLogPreallocateBytes=65536
     cleanFileForciblyEnable=false recallMessageEnable=true transactionTimeOut=3600000 transactionCheckInterval=1000
-    consoleWriteEnable=true
+    consoleWriteEnable=true liteTtlCheckInterval=200
+"""
+ARCHIVE_KEY = base64.b64encode(b"the key of the recorded archive.")
+ENCRYPTED = "archiveEncryptionKeyPath=archive.keys"
+# Brokers know who calls, but refuse only those who manage users without the right.
+INNER_USER = ("inner", "secret-of-inner")
+AUDITED = f"""
+    authenticationEnabled=true authorizationEnabled=true authAuditOnly=true
+    innerClientAuthenticationCredentials={{"accessKey":"{INNER_USER[0]}","secretKey":"{INNER_USER[1]}"}}
 """
 
 
@@ -88,34 +101,48 @@ def clock_environment(clock: str) -> dict[str, str]:
 
 
 class Deployment:
-    """Keeps its data in `folder`/data, and configuration and logs in `folder`."""
+    """Keeps its data in `folder`/data, and configuration and logs in `folder`.
+
+    If there is a `folder`/bucket, the brokers keep their archive in it.
+    """
 
     def __init__(self, program: str, folder: Path) -> None:
         self.program = program
         self.folder = folder
+        self.brokers = BROKERS
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
+    def configure(self, more_keys: str = ENCRYPTED) -> None:
+        """Writes the file NAME.conf of each server."""
+        files = {"namesrv": f"bindAddress={HOST} listenPort={remoting.split(NAME_SERVER)[1]} kvConfigPath=data/kv.json"}
+        for broker in self.brokers:
+            files[broker.name] = f"""
+                {SHARED_KEYS} brokerName={broker.group} listenPort={broker.port} httpPort={broker.port + 2}
+                grpcServerPort={broker.port + 4} storePathRootDir=data/{broker.name} {broker.keys} {more_keys}
+            """
+            if (self.folder / "bucket").exists():
+                files[broker.name] += f"archiveUrl={(self.folder / 'bucket').as_uri()}"
+        for name, keys in files.items():
+            (self.folder / f"{name}.conf").write_text("\n".join(keys.split()))
+        (self.folder / "archive.keys").touch(0o600)
+        (self.folder / "archive.keys").write_bytes(ARCHIVE_KEY)
+
     @contextlib.contextmanager
-    def running(self, clock: str) -> Iterator[None]:
+    def running(self, clock: str, more_keys: str = ENCRYPTED) -> Iterator[None]:
         """Starts the servers and waits until they serve. In the end it kills those that still run."""
         with Path(tempfile.gettempdir(), f"raftmq-test-promises-{os.getuid()}").open("w") as ports:
             fcntl.flock(ports, fcntl.LOCK_EX)
             try:
-                port = remoting.split(NAME_SERVER)[1]
-                self.start(
-                    "namesrv", "namesrv", f"bindAddress={HOST} listenPort={port} kvConfigPath=data/kv.json", clock
-                )
-                for broker in BROKERS:
-                    own = f"brokerName={broker.group} listenPort={broker.port} httpPort={broker.port + 2}"
-                    keys = f"{SHARED_KEYS} {own} storePathRootDir=data/{broker.name} {broker.keys}"
-                    self.start(broker.name, "broker", keys, clock)
+                self.configure(more_keys)
+                self.start("namesrv", "namesrv", clock)
+                for broker in self.brokers:
+                    self.start(broker.name, "broker", clock)
                 self.settle()
                 yield
             finally:
                 self.stop(signal.SIGKILL)
 
-    def start(self, name: str, command: str, keys: str, clock: str) -> None:
-        (self.folder / f"{name}.conf").write_text("\n".join(keys.split()))
+    def start(self, name: str, command: str, clock: str) -> None:
         with (self.folder / f"{name}.log").open("ab") as log:
             self.processes[name] = subprocess.Popen(
                 [self.program, command, "-c", f"{name}.conf"],
@@ -143,15 +170,22 @@ class Deployment:
         for name, process in self.processes.items():
             if process.poll() is not None:
                 raise e2e.Broken(f"{name} ended:\n{(self.folder / f'{name}.log').read_text()[-2000:]}")
-        if not all(answers(broker.http, "/readyz") for broker in BROKERS):
+        if not all(answers(broker.http, "/readyz") for broker in self.brokers):
             return False
         for group in GROUPS:
-            states = [json.loads(request(broker.http, "/status")[1]) for broker in BROKERS if broker.group == group]
+            states = [json.loads(request(broker.http, "/status")[1]) for broker in self.members(group)]
             indexes = {state[index] for state in states for index in ("lastIndex", "appliedIndex")}
             registered = self.registered(group)
             if len(indexes) > 1 or len(registered) < len(states) or "0" not in registered:
                 return False
         return True
+
+    def members(self, group: str) -> list[Broker]:
+        return [broker for broker in self.brokers if broker.group == group]
+
+    def leading(self, group: str) -> Broker:
+        address = self.leader(group)
+        return next(broker for broker in self.brokers if broker.address == address)
 
     def registered(self, group: str) -> dict[str, str]:
         """Returns the addresses of a group by broker id. Each broker name has a topic of the same name."""

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import re
+import shutil
 import socket
 import subprocess
 from collections.abc import Callable, Iterator
@@ -16,9 +17,10 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorS
 from grpc_tools import protoc
 
 import cluster as e2e
+import messaging
 import remoting
 from promises import RECORDED, samples
-from promises.deployment import BROKERS, HOST, NAME_SERVER, SECOND_RUN, Deployment, answers, request
+from promises.deployment import AUDITED, BROKERS, ENCRYPTED, HOST, NAME_SERVER, SECOND_RUN, Deployment, answers, request
 
 NOT_SUPPORTED = 3
 
@@ -63,7 +65,7 @@ def keys(version: Version) -> Iterator[str]:
     """The manual and the recordings supply names, and the program says which of them are keys."""
     deployment = version.deployment
     manual = "".join(page.read_text() for page in version.source.glob("broker/docs/*.md"))
-    names = set(re.findall(r"`([a-z][a-zA-Z\d]+)[`=]", manual))
+    names = set(re.findall(r"`([a-z][a-zA-Z\d.]+)[`=]", manual))
     names.update(*(recorded.read_text().split() for recorded in RECORDED.glob("*/keys.txt")))
     (deployment.folder / "empty.conf").touch()
     for server, flags in (("broker", []), ("namesrv", ["--namesrv"])):
@@ -72,7 +74,7 @@ def keys(version: Version) -> Iterator[str]:
         path = deployment.folder / "all.conf"
         path.write_text("".join(f"{name}=1\n" for name in [*names, "thereIsNoSuchKey"]))
         report = subprocess.run([deployment.program, "config", "convert", path, *flags], capture_output=True, text=True)
-        unknown = set(re.findall(r"unknown key '(\w+)'", report.stderr))
+        unknown = set(re.findall(r"unknown key '([\w.]+)'", report.stderr))
         assert "thereIsNoSuchKey" in unknown, report.stderr
         yield from (f"{server} knows {name}" for name in names - unknown)
 
@@ -101,6 +103,7 @@ def printed_fields(deployment: Deployment, command: str) -> Iterator[str]:
 
 def json_fields(version: Version) -> Iterator[str]:
     deployment = version.deployment
+    deployment.configure()
     for command in samples.OFFLINE_COMMANDS:
         yield from printed_fields(deployment, command)
     with deployment.running(SECOND_RUN), connected_client(deployment):
@@ -108,6 +111,8 @@ def json_fields(version: Version) -> Iterator[str]:
             yield from printed_fields(deployment, command)
         for broker in BROKERS:
             yield from json_paths("/status: ", json.loads(request(broker.http, "/status")[1]))
+    shutil.rmtree(deployment.folder / "data/master")
+    yield from printed_fields(deployment, samples.RESTORE_COMMAND)
     with e2e.other_binary(deployment.program), e2e.running_cluster() as local:
         yield from json_paths("local.json: ", local.description())
 
@@ -155,6 +160,8 @@ def routes(version: Version) -> Iterator[str]:
                 yield from methods("operator", address, samples.OPERATOR_PATHS)
             finally:
                 operator.kill()
+    with version.deployment.running(SECOND_RUN, f"{ENCRYPTED} {AUDITED}"):
+        yield from methods("secured broker", BROKERS[0].http, samples.SECURED_BROKER_PATHS)
 
 
 def remoting_requests(version: Version) -> Iterator[str]:
@@ -184,10 +191,40 @@ def is_served(channel: grpc.Channel, path: str) -> bool:
     return call.code() in (grpc.StatusCode.INTERNAL, grpc.StatusCode.INVALID_ARGUMENT)
 
 
-def admin_calls(version: Version) -> Iterator[str]:
-    compiled = version.deployment.folder / "admin.pb"
-    protoc.main(["protoc", f"-I{version.source}/broker/api/proto", f"-o{compiled}", "raftmq/admin/v1/admin.proto"])
+def definition(version: Version, name: str) -> Any:
+    compiled = version.deployment.folder / f"{name}.pb"
+    protoc.main(["protoc", f"-I{version.source}/broker/api/proto", f"-o{compiled}", f"raftmq/admin/v1/{name}.proto"])
     (file,) = FileDescriptorSet.FromString(compiled.read_bytes()).file
+    return file
+
+
+def import_calls(version: Version) -> Iterator[str]:
+    """Only a broker that waits for an import serves these, so the definition stands for it."""
+    file = definition(version, "import")
+    yield from protobuf_types("", file.message_type, file.enum_type)
+    for service in file.service:
+        for call in service.method:
+            yield f"/{file.package}.{service.name}/{call.name}({call.input_type}) returns {call.output_type}"
+
+
+def grpc_calls(version: Version) -> Iterator[str]:
+    """Yields the calls of RocketMQ's gRPC protocol that are implemented. An empty request changes nothing."""
+    with version.deployment.running(SECOND_RUN), messaging.Client(BROKERS[0].grpc) as client:
+        for call in messaging.service.DESCRIPTOR.services_by_name["MessagingService"].methods:
+            try:
+                answer = client.producer() if call.client_streaming else client.call(call.name)
+                if call.server_streaming and not call.client_streaming:
+                    answer = messaging.Received(answer)
+            except grpc.RpcError as error:
+                if error.code() != grpc.StatusCode.UNIMPLEMENTED:
+                    raise
+                continue
+            if messaging.code(answer) != "NOT_IMPLEMENTED":
+                yield call.name
+
+
+def admin_calls(version: Version) -> Iterator[str]:
+    file = definition(version, "admin")
     yield from protobuf_types("", file.message_type, file.enum_type)
     options = [("grpc.enable_http_proxy", 0)]
     with version.deployment.running(SECOND_RUN), grpc.insecure_channel(BROKERS[0].http, options) as channel:
@@ -216,8 +253,8 @@ def schema_fields(path: str, schema: dict[str, Any], definitions: dict[str, Any]
 
 
 def crd_fields(version: Version) -> Iterator[str]:
-    for definition in yaml.safe_load_all(subprocess.check_output([version.operator, "crd"])):
-        name, spec = definition["metadata"]["name"], definition["spec"]
+    for crd in yaml.safe_load_all(subprocess.check_output([version.operator, "crd"])):
+        name, spec = crd["metadata"]["name"], crd["spec"]
         yield from (
             f"{name} is called {other}" for other in [spec["names"]["kind"], *spec["names"].get("shortNames", [])]
         )
@@ -241,6 +278,8 @@ OBSERVERS: list[Callable[[Version], Iterator[str]]] = [
     routes,
     remoting_requests,
     admin_calls,
+    import_calls,
+    grpc_calls,
     crd_fields,
     chart_values,
 ]

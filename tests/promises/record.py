@@ -1,9 +1,10 @@
-"""Records the data and the interface of a release in a new folder of `recorded`.
+"""Records the data, the archive and the interface of a release in a new folder of `recorded`.
 
 tests/python tests/promises/record.py target/release/raftmq target/release/raftmq-operator
 """
 
 import argparse
+import os
 import shutil
 import subprocess
 import sys
@@ -12,6 +13,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in ("", "e2e")]
+# As in tests/conftest.py.
+os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 import cluster as e2e
 from promises import RECORDED
@@ -19,6 +22,8 @@ from promises.contents import contents, restored
 from promises.deployment import JUST_AFTER, Deployment
 from promises.interface import OBSERVERS, Version
 from promises.workload import store_everything
+
+PACKED_BYTES_MAX = 256 << 10
 
 
 def write_lines(path: Path, lines: Iterable[str]) -> None:
@@ -30,7 +35,9 @@ def record(program: str, operator: str, source: Path, scratch: Path) -> Path:
     recording.mkdir()
     store_everything(Deployment(program, scratch))
     pack = ["tar", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mtime=2026-01-01 12:00Z"]
-    subprocess.run([*pack, "-cJf", recording / "data.tar.xz", "-C", scratch, "data"], check=True)
+    for file, folder in (("data.tar.xz", "data"), ("archive.tar.xz", "bucket")):
+        subprocess.run([*pack, "-cJf", recording / file, "-C", scratch, folder], check=True)
+        assert (recording / file).stat().st_size < PACKED_BYTES_MAX, f"{file} is too large for the repository"
 
     def copy() -> Deployment:
         return restored(recording, program, Path(tempfile.mkdtemp(dir=scratch)))
@@ -53,8 +60,8 @@ def main() -> None:
     folder = RECORDED / subprocess.check_output([program, "--version"], text=True).split()[1]
     if folder.exists():
         parser.error(f"{folder} exists, and a recording never changes")
-    with tempfile.TemporaryDirectory() as scratch:
-        shutil.copytree(record(program, operator, arguments.source, Path(scratch)), folder)
+    with e2e.temporary_folder() as scratch:
+        shutil.copytree(record(program, operator, arguments.source, scratch), folder)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """The requests with which the interface is observed. Recorded lines quote them, so add new ones and change none."""
 
-from promises.deployment import NAME_SERVER
+from promises.deployment import HOST, NAME_SERVER
 
 HIDDEN_ALIASES = ["consume orders --count 1", "topic list --output text"]
 
@@ -11,6 +11,10 @@ OFFLINE_COMMANDS = [
     "context use test",
     "context list",
     "context remove test",
+    f"context set secured --namesrv {NAME_SERVER} --access-key user --secret-key-file archive.keys --tls-insecure",
+    "context remove secured",
+    "backup list -c n0.conf",
+    "backup verify -c n0.conf",
 ]
 # The unique key of the message "plain".
 KEY = "00000000000000000000000089A21ACA"
@@ -49,9 +53,25 @@ ONLINE_COMMANDS = [
     f"bench consume -n {NAME_SERVER} -t raft_logged -m 1",
     f"bench pop -n {NAME_SERVER} -t raft_logged -m 1",
     "cluster copy raft pair",
+    "user list",
+    "user show raft_logged_user",
+    "user create new",
+    "user disable new",
+    "user enable new",
+    "user rotate new",
+    "acl list",
+    "acl grant new --producer --topic new",
+    "acl deny new --actions Sub --topic new",
+    "acl revoke new --topic new",
+    "user delete new --yes",
+    f"status --address {HOST}:8642",
+    f"backup create new --keep 1d --address {HOST}:8642",
+    f"restore -c n0.conf --topic raft_checkpointed --into restored -n {NAME_SERVER}",
 ]
+# The data folder of this broker is empty.
+RESTORE_COMMAND = "restore -c master.conf --backup pair_logged"
 # Fields whose keys are data.
-MAPS = {"properties", "attributes", "failures"}
+MAPS = {"properties", "attributes", "failures", "failed"}
 
 HEARTBEAT = {
     "clientID": "client",
@@ -102,7 +122,9 @@ BROKER_PATHS = [
     "/live",
     "/frame",
     "/assets/console.css",
+    "/users",
 ]
+SECURED_BROKER_PATHS = ["/sign-in", "/sign-out"]
 
 KUBECONFIG = """
 clusters: [{name: test, cluster: {server: "http://%s:%d"}}]

@@ -6,13 +6,16 @@ import json
 import pytest
 
 import cluster as e2e
+import messaging
 import remoting
 from promises import RECORDED, releases
 from promises.contents import contents, restored, table
-from promises.deployment import BROKERS, GROUPS, JUST_AFTER, NEXT_DAY
-from promises.workload import COMMIT, HOUR_MS, RUNS, Client, Code
+from promises.deployment import AUDITED, BROKERS, ENCRYPTED, GROUPS, INNER_USER, JUST_AFTER, NEXT_DAY
+from promises.workload import COMMIT, HELD_OFFSET, HOUR_MS, RUNS, Client, Code
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("promises"), pytest.mark.parametrize("release", releases())]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("promises")]
+every_release = pytest.mark.parametrize("release", releases())
+since_level_6 = pytest.mark.parametrize("release", releases(since="0.2.0"))
 
 
 @pytest.fixture
@@ -25,6 +28,7 @@ def clients(deployment):
     return [Client(deployment, group, run) for group in GROUPS for run in RUNS]
 
 
+@every_release
 def test_no_file_is_taken_for_damaged(deployment):
     # A running broker would hide this by rebuilding an index, or by using an older checkpoint.
     for broker in BROKERS:
@@ -32,6 +36,7 @@ def test_no_file_is_taken_for_damaged(deployment):
         assert report.count(", whole") >= 3, report
 
 
+@every_release
 def test_every_replica_serves_what_the_release_served(release, deployment):
     recorded = set((RECORDED / release / "contents.txt").read_text().splitlines())
     with deployment.running(JUST_AFTER):
@@ -41,6 +46,7 @@ def test_every_replica_serves_what_the_release_served(release, deployment):
             assert [name for name in names if name.endswith("_deleted")] == []
 
 
+@every_release
 def test_locks_and_popped_messages_are_still_held(deployment, clients):
     with deployment.running(JUST_AFTER):
         for client in clients:
@@ -51,6 +57,7 @@ def test_locks_and_popped_messages_are_still_held(deployment, clients):
                 client.pop(2, HOUR_MS, order="true")
 
 
+@every_release
 def test_only_undecided_transactions_can_be_committed(deployment, clients):
     exported = [
         half
@@ -68,6 +75,7 @@ def test_only_undecided_transactions_can_be_committed(deployment, clients):
             assert client.bodies() == sorted([*before, "transaction given up", "transaction open"])
 
 
+@every_release
 def test_waiting_messages_are_delivered_once_when_they_are_due(deployment, clients):
     def delivered(client):
         timed = [body for body in client.bodies() if body.startswith(("delay", "timer"))]
@@ -82,3 +90,54 @@ def test_waiting_messages_are_delivered_once_when_they_are_due(deployment, clien
         for client in clients:
             assert delivered(client) == expected
             assert b"pop ordered" in client.pop(2, HOUR_MS, order="true")[1]
+
+
+@since_level_6
+def test_secrets_and_policies_hold_at_every_replica(deployment, clients):
+    def is_allowed(broker, user, secret, code, fields):
+        with remoting.Connection(broker.address, e2e.LEADER_TIMEOUT, credentials=(user, secret)) as connection:
+            header, _ = connection.call(code, fields, b"body")
+        assert header["code"] in (remoting.SUCCESS, remoting.NO_PERMISSION), header
+        return header["code"] == remoting.SUCCESS
+
+    cases = [
+        ("user", "secret-of-user", True),
+        ("user", "old-secret", True),
+        ("user", "secret-of-super", False),
+        ("super", "secret-of-super", True),
+        ("disabled", "secret-of-disabled", False),
+        ("deleted", "secret-of-deleted", False),
+    ]
+    with deployment.running(JUST_AFTER, f"{ENCRYPTED} {AUDITED}"):
+        for broker in BROKERS:
+            remoting.ask(broker.address, Code.UPDATE_CONFIG, body=b"authAuditOnly=false", credentials=INNER_USER)
+        for client in clients:
+            for broker in deployment.members(client.group):
+                for kind, secret, expected in cases:
+                    request = (remoting.GET_MAX_OFFSET, {"topic": client.name, "queueId": 0})
+                    assert is_allowed(broker, f"{client.name}_{kind}", secret, *request) == expected, (broker, kind)
+            user = (deployment.leading(client.group), f"{client.name}_user", "secret-of-user", remoting.SEND_MESSAGE)
+            assert is_allowed(*user, remoting.send_fields(client.name, ""))
+            assert not is_allowed(*user, remoting.send_fields(client.lite, ""))
+
+
+@since_level_6
+def test_subscribers_of_lite_topics_go_on_where_they_were(deployment, clients):
+    expected = {"first": [(b"kept invisible", 2), (b"kept waiting", 1)], "second": [(b"taken waiting", 1)]}
+    with deployment.running(NEXT_DAY):
+        for client in clients:
+            for name, deliveries in expected.items():
+                with client.subscriber(name) as subscriber:
+                    received = messaging.ok(subscriber.receive(client.lite, client.lite)).messages
+                assert [(one.body, one.system_properties.delivery_attempt) for one in received] == deliveries
+
+
+@since_level_6
+def test_the_master_adopts_the_offsets_that_its_slave_held(deployment):
+    master, slave = deployment.members("pair")
+    file = deployment.folder / "data" / slave.name / "held-offsets"
+    assert file.exists()
+    with deployment.running(JUST_AFTER):
+        e2e.await_that("the hand-over", e2e.CATCH_UP_TIMEOUT, lambda: not file.exists())
+        for name in (Client(deployment, "pair", run).held for run in RUNS):
+            assert remoting.committed_offset(master.address, name, name, 0) == HELD_OFFSET

@@ -13,15 +13,21 @@ from promises.interface import OBSERVERS, Version
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("promises")]
 
 
-@pytest.mark.parametrize("release", releases())
 @pytest.mark.parametrize("observe", OBSERVERS)
-def test_nothing_was_removed(release, observe, tmp_path):
-    recorded = set((RECORDED / release / f"{observe.__name__}.txt").read_text().splitlines())
+def test_nothing_was_removed(observe, tmp_path):
+    files = sorted(RECORDED.glob(f"*/{observe.__name__}.txt"))
+    recorded = [(file.parent.name, line) for file in files for line in file.read_text().splitlines()]
     assert recorded
     operator = os.environ.get("RAFTMQ_OPERATOR_BINARY") or str(e2e.built("raftmq-operator"))
-    version = Version(restored(RECORDED / release, e2e.binary(), tmp_path), operator, e2e.REPOSITORY)
-    removed = sorted(recorded - set(observe(version)))
-    assert not removed, "\n".join([f"{release} offered:", *removed])
+    # The workload only grows, so the newest data has all that the samples of any release need.
+    version = Version(restored(RECORDED / releases()[-1], e2e.binary(), tmp_path), operator, e2e.REPOSITORY)
+    offered = set(observe(version))
+    removed = [f"{release} offered: {line}" for release, line in recorded if line not in offered]
+    assert not removed, "\n".join(removed)
+
+
+def test_every_recorded_list_is_compared():
+    assert {file.stem for file in RECORDED.glob("*/*.txt")} == {"contents", *(each.__name__ for each in OBSERVERS)}
 
 
 @pytest.mark.parametrize(("text", "port"), [("", 5557), ("httpPort=0", 0), ("httpPort=6000", 6000)])

@@ -1,5 +1,6 @@
 """Stores every kind of message and state. The body of a message is the name of its kind."""
 
+import contextlib
 import enum
 import functools
 import itertools
@@ -9,18 +10,31 @@ import signal
 import struct
 import time
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
+import grpc
+
 import cluster as e2e
+import messaging
 import remoting
-from promises.deployment import BROKERS, FIRST_RUN, GROUPS, PREPARATION, SECOND_RUN, Deployment, request
+from promises.deployment import BROKERS, ENCRYPTED, FIRST_RUN, GROUPS, PREPARATION, SECOND_RUN, Deployment, request
+from support.admin import generated_modules
 
 # The workload runs twice, with a topic and a consumer group of each name. The state of the first run is read from
 # checkpoints, and that of the second one from the log.
 RUNS = ["checkpointed", "logged"]
+# Each run must end before the clock of the next start.
+RUN_SECONDS_MAX = 29
+# A change of the leader would fail a step.
+CALM = "raftElectionTimeoutMinMs=2000 raftElectionTimeoutMaxMs=2500"
 HOUR_MS = 3_600_000
 COMPRESSED, PREPARED, COMMIT, ROLL_BACK = 1, 4, 8, 12
+# The version of the stored subscriptions, and the offset that only the slave knows.
+SUBSCRIPTION_VERSION = 1767268800000
+HELD_OFFSET = 2
+
+admin_pb, admin_services = generated_modules()
 
 
 class Code(enum.IntEnum):
@@ -36,6 +50,10 @@ class Code(enum.IntEnum):
     POP = 200050
     ACK = 200051
     CHANGE_INVISIBLE = 200053
+    LITE_PARENT = 200075
+    LITE_TOPIC = 200076
+    LITE_CLIENT = 200077
+    LITE_GROUP = 200078
 
 
 class Client:
@@ -45,6 +63,9 @@ class Client:
         self.deployment = deployment
         self.group = group
         self.name = f"{group}_{run}"
+        self.lite = f"{self.name}_lite"
+        # Without "_", so that `contents` leaves it out: its offset changes after a start.
+        self.held = f"held-{run}"
 
     def ask(self, code: int, body: bytes = b"", **fields: object) -> tuple[dict[str, str], bytes]:
         fields = {"topic": self.name, "consumerGroup": self.name, "producerGroup": self.name, **fields}
@@ -83,6 +104,31 @@ class Client:
 
     def await_topic(self, topic: str) -> None:
         e2e.await_that(topic, e2e.LEADER_TIMEOUT, lambda: self.deployment.registered(topic))
+
+    def admin(self, method: str, **fields: object) -> Any:
+        """Makes a call of the admin service. Unlike the other protocols, it passes nothing on to a new leader."""
+
+        def answers() -> list[Any]:
+            address, request = self.deployment.leading(self.group).http, getattr(admin_pb, f"{method}Request")(**fields)
+            with grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel:
+                try:
+                    return [getattr(admin_services.AdminStub(channel), method)(request, timeout=e2e.LEADER_TIMEOUT)]
+                except grpc.RpcError as error:
+                    if "not the leader" not in error.details():
+                        raise
+                    return []
+
+        return e2e.await_that("a leader", e2e.LEADER_TIMEOUT, answers)[0]
+
+    @contextlib.contextmanager
+    def subscriber(self, client_id: str) -> Iterator[Any]:
+        """Yields a gRPC client that has the route of the parent of the lite topics."""
+        with messaging.Client(self.deployment.leading(self.group).grpc, client_id=client_id) as client:
+            e2e.await_that("a route", e2e.LEADER_TIMEOUT, lambda: messaging.code(client.route(self.lite)) == "OK")
+            yield client
+
+    def lite_count(self, parent: str) -> int:
+        return int(json.loads(self.ask(Code.LITE_PARENT, topic=parent)[1])["liteTopicCount"])
 
 
 def log_offset(sent: dict[str, str]) -> int:
@@ -162,6 +208,110 @@ def store_pops(client: Client) -> None:
     client.await_topic(f"%RETRY%{client.name}_{client.name}")
 
 
+def store_subscription(client: Client) -> None:
+    group = f"{client.name}_filtered"
+    client.run(f"group create {group}")
+    wanted = {"topic": client.name, "subString": "tag", "expressionType": "TAG", "subVersion": SUBSCRIPTION_VERSION}
+    consumer = {"groupName": group, "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING"}
+    consumer["consumeFromWhere"] = "CONSUME_FROM_FIRST_OFFSET"
+    heartbeat = {"clientID": "filtering", "consumerDataSet": [{**consumer, "subscriptionDataSet": [wanted]}]}
+    client.ask(remoting.HEART_BEAT, json.dumps(heartbeat).encode())
+
+
+def store_users(client: Client) -> None:
+    name = client.name
+    policies = [
+        {"resource": f"Topic:{name}*", "actions": ["Pub", "Get"], "source_ips": ["127.0.0.0/8", "2001:db8::1"]},
+        {"resource": f"Topic:{name}_lite", "actions": ["Pub"], "deny": True},
+        {"resource": f"Group:{name}", "actions": ["Sub"]},
+        {"resource": "Cluster:*", "actions": ["List"], "is_default": True},
+    ]
+    users: dict[str, dict[str, object]] = {
+        "user": {"old_secret": "old-secret", "owner": "operator", "policies": policies},
+        "super": {"super_user": True},
+        "disabled": {"super_user": True, "disabled": True},
+        "deleted": {"super_user": True},
+    }
+    for kind, fields in users.items():
+        client.admin("PutUser", user={"name": f"{name}_{kind}", "secret": f"secret-of-{kind}", **fields})
+    client.admin("DeleteUser", name=f"{name}_deleted")
+
+
+def store_lite_topics(client: Client) -> None:
+    """The client "first" has the lite topic "kept", and has lost "taken" to the client "second"."""
+    name = client.lite
+    client.run(f"topic create {name} --queues 2 --type lite")
+    attributes = f"--attribute lite.bind.topic={name} --attribute lite.sub.model=Exclusive"
+    client.run(f"group create {name} --orderly true {attributes}")
+
+    def sync(subscriber: Any, action: str, *lite_topics: str) -> None:
+        both = {"topic": messaging.named(name), "group": messaging.named(name)}
+        messaging.ok(subscriber.call("SyncLiteSubscription", action=action, lite_topic_set=lite_topics, **both))
+
+    def receive(subscriber: Any) -> Any:
+        hour = messaging.seconds(HOUR_MS / 1000)
+        (message,) = subscriber.receive(name, name, batch_size=1, invisible_duration=hour).messages
+        return message
+
+    with client.subscriber("first") as first, client.subscriber("second") as second:
+        sync(first, "PARTIAL_ADD", "kept", "taken", "left")
+        sync(first, "PARTIAL_REMOVE", "left")
+        sync(second, "PARTIAL_ADD", "taken")
+        for kind in ("kept acknowledged", "kept invisible", "kept waiting", "taken waiting", "left waiting"):
+            message = messaging.message(name, kind.encode(), {"colour": "grün"}, lite_topic=kind.split()[0], tag="tag")
+            messaging.ok(first.send(message))
+        messaging.ok(first.ack(name, receive(first)))
+        receive(first)
+
+
+def prepare_expiry(client: Client) -> None:
+    parent = f"{client.name}_expired"
+    client.run(f"topic create {parent} --queues 1 --type lite")
+    client.send("lite expired", {"__LITE_TOPIC": "expired"}, topic=parent)
+
+
+def store_expiry(client: Client) -> None:
+    """Ends with a long lifetime, so that a broker that missed the expiry would not repeat it."""
+    parent = f"{client.name}_expired"
+    assert client.lite_count(parent) == 1
+    client.run(f"topic update {parent} --attribute lite.topic.expiration=1")
+    e2e.await_that("a lite topic to expire", e2e.LEADER_TIMEOUT, lambda: client.lite_count(parent) == 0)
+    client.run(f"topic update {parent} --attribute lite.topic.expiration=10000")
+
+
+def store_epoch(client: Client) -> None:
+    """Only a master keeps the epochs of offsets. A reset begins a new one."""
+    if client.group == "pair":
+        client.run(f"topic create {client.held} --queues 1")
+        client.await_topic(client.held)
+        client.run(f"group create {client.held}")
+        for _ in range(HELD_OFFSET + 1):
+            client.send("held", topic=client.held)
+        remoting.commit_offset(client.deployment.leader("pair"), client.held, client.held, 0, 1)
+        client.deployment.run(f"group reset {client.held} {client.held} --to earliest --yes")
+
+
+def hold_offsets(deployment: Deployment) -> None:
+    """Leaves the slave with offsets that its master lacks. They count only in the epoch of their commit."""
+    master, slave = deployment.members("pair")
+    deployment.processes[master.name].kill()
+    names = [Client(deployment, "pair", run).held for run in RUNS]
+    file = deployment.folder / "data" / slave.name / "held-offsets"
+
+    def is_held() -> bool:
+        with contextlib.suppress(OSError, remoting.Failed):
+            for name in names:
+                remoting.commit_offset(slave.address, name, name, 0, HELD_OFFSET)
+        return file.exists() and all(name.encode() in file.read_bytes() for name in names)
+
+    e2e.await_that("the slave to hold offsets", e2e.CATCH_UP_TIMEOUT, is_held)
+
+
+def store_backup(client: Client) -> None:
+    """When this returns, the archive has everything."""
+    client.deployment.run(f"backup create {client.name} --address {client.deployment.leading(client.group).http}")
+
+
 def fill_segments(client: Client) -> None:
     """Brokers write a checkpoint at the end of each segment."""
     for number in range(3):
@@ -179,7 +329,10 @@ def purge_segments(client: Client) -> None:
 
 
 def store_everything(deployment: Deployment) -> None:
-    """Leaves logs whose beginning was purged, of servers that were killed."""
+    """Leaves logs whose beginning was purged, of servers that were killed, and their archive.
+
+    The second run is archived with encryption, and the rest without: its large messages must remain compressible.
+    """
 
     def statuses(field: str) -> list[int]:
         return [json.loads(request(broker.http, "/status")[1])[field] for broker in BROKERS]
@@ -190,17 +343,33 @@ def store_everything(deployment: Deployment) -> None:
         time.sleep(e2e.STATUS_AGE_MAX)
         deployment.settle()
 
-    every_kind = (store_metadata, store_messages, store_pops, store_timers, store_transactions)
-    with deployment.running(PREPARATION):
-        e2e.await_that("the feature level", e2e.START_TIMEOUT, lambda: min(statuses("featureLevel")) >= 3)
-        store("large", fill_segments, purge_segments)
-    with deployment.running(FIRST_RUN):
+    @contextlib.contextmanager
+    def timed_run(clock: str, more_keys: str) -> Iterator[None]:
+        begin = time.monotonic()
+        with deployment.running(clock, f"{CALM} {more_keys}"):
+            yield
+        assert time.monotonic() - begin < RUN_SECONDS_MAX, "the clocks of two runs overlap: record on an idle machine"
+
+    every_kind = [store_metadata, store_messages, store_pops, store_timers, store_transactions]
+    every_kind += [store_subscription, store_epoch, store_users, store_lite_topics, store_expiry]
+    (deployment.folder / "bucket").mkdir()
+    with deployment.running(PREPARATION, f"{CALM} archiveIntervalMillis=200"):
+        e2e.await_that("the feature level", e2e.START_TIMEOUT, lambda: min(statuses("featureLevel")) >= 6)
+        for run in RUNS:
+            store(run, prepare_expiry)
+        # The archive gets these users from a checkpoint.
+        store("large", store_users, fill_segments, purge_segments)
+    # With many small slices, the next run would merge them with a large one, and encrypt that.
+    with timed_run(FIRST_RUN, "archiveIntervalMillis=600000"):
         store("checkpointed", *every_kind)
         ends = statuses("lastIndex")
         store("large", fill_segments)
+        store("checkpointed", store_backup)
         deployment.stop(signal.SIGTERM)
-    with deployment.running(SECOND_RUN):
+    with timed_run(SECOND_RUN, ENCRYPTED):
         store("logged", *every_kind)
+        store("logged", store_backup)
+        hold_offsets(deployment)
     for broker, end in zip(BROKERS, ends, strict=True):
         (start,) = re.findall(r"a start begins at entry (\d+)", deployment.run(f"log verify data/{broker.name}"))
         assert int(start) >= end, f"no checkpoint of {broker.name} covers the first run"
