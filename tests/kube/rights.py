@@ -55,9 +55,13 @@ def await_in_force(client: api.Api, account: str, role: dict[str, Any]) -> None:
     rule = role["rules"][0]
     request = {"group": rule["apiGroups"][0], "resource": rule["resources"][0], "verb": rule["verbs"][0]}
     request["namespace"] = role["metadata"].get("namespace", "")
-    review = {"spec": {"user": f"system:serviceaccount:{NAMESPACE}:{account}", "resourceAttributes": request}}
-    path = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
-    e2e.await_that(role["metadata"]["name"], GRANTED, lambda: client.call("POST", path, review)["status"]["allowed"])
+    user = f"system:serviceaccount:{NAMESPACE}:{account}"
+    e2e.await_that(role["metadata"]["name"], GRANTED, lambda: is_allowed(client, user, request))
+
+
+def is_allowed(client: api.Api, user: str, request: dict[str, str]) -> bool:
+    review = {"spec": {"user": user, "resourceAttributes": request}}
+    return client.call("POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", review)["status"]["allowed"]
 
 
 @contextlib.contextmanager
@@ -85,17 +89,26 @@ def forbidden(offset: int) -> str:
         if offset:
             log.readline()
         refused = [json.loads(line) for line in log if b'"code":403' in line and line.endswith(b"\n")]
-    counts = collections.Counter(describe(event) for event in refused if lacks_right(event))
+    client = api.Api()
+    counts = collections.Counter(describe(event) for event in refused if lacks_right(client, event))
     listed = ", ".join(f"{request} ({count} times)" for request, count in counts.items())
     return listed and f"the chart does not let the operator {listed}"
 
 
-def lacks_right(event: dict[str, Any]) -> bool:
+def lacks_right(client: api.Api, event: dict[str, Any]) -> bool:
     """Quotas, policies and namespaces that are being deleted answer with 403 too, whatever the rights."""
     if control_plane.OPERATOR_GROUP not in event["user"].get("groups", []):
         return False
     is_denied = event.get("annotations", {}).get("authorization.k8s.io/decision") == "forbid"
-    return is_denied or bool(OF_OWNERS.search(event["responseStatus"].get("message", "")))
+    if not is_denied:
+        return bool(OF_OWNERS.search(event["responseStatus"].get("message", "")))
+    # An API server that has just restarted denies everything until it has read the roles, so it is asked again.
+    target = event.get("objectRef")
+    if target is None:
+        return True
+    request = {key: target.get(key, "") for key in ("namespace", "resource", "subresource", "name")}
+    request.update(group=target.get("apiGroup", ""), verb=event["verb"])
+    return not is_allowed(client, event["user"]["username"], request)
 
 
 def describe(event: dict[str, Any]) -> str:
