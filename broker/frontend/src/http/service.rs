@@ -577,6 +577,7 @@ fn to_message(status: &RaftStatus, ops: &dyn AdminOps) -> admin::NodeStatus {
         drain: ops.drain().map(drain::to_message),
         security: ops.security(),
         archive: ops.archive().map(archive::status_message),
+        problems: Vec::new(),
     }
 }
 
