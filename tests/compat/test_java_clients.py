@@ -32,7 +32,8 @@ def quick_jvm(monkeypatch):
         pytest.param("client53", f"{SHORT} pop", marks=pytest.mark.compat, id="5.3-short"),
         pytest.param("client49", SHORT, marks=pytest.mark.compat, id="4.9-short"),
         pytest.param("client42", "compat.Old", marks=pytest.mark.compat, id="4.2"),
-        pytest.param("client53", EVERYTHING, marks=pytest.mark.compat_full, id="5.3"),
+        # `request()` of 5.3.3 stops waiting for the reply when the send succeeds, whatever the broker.
+        pytest.param("client53", "compat.Compat all", marks=pytest.mark.compat_full, id="5.3"),
         pytest.param("client49", EVERYTHING, marks=pytest.mark.compat_full, id="4.9"),
     ],
 )
