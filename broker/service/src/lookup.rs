@@ -69,7 +69,7 @@ pub fn offset_at(
         return index.offset_by_time(queue, timestamp_ms);
     }
     let min = index.bounds(queue).0;
-    let after = index.offset_by_time(queue, timestamp_ms.saturating_add(1))?;
+    let after = index.end_by_time(queue, timestamp_ms)?;
     Ok(after.saturating_sub(1).max(min))
 }
 

@@ -96,7 +96,7 @@ pub(crate) fn newest(
         let (min, end) = machine.index().bounds(number);
         let mut end = end;
         if let Some(until_ms) = wanted.until_ms {
-            let after = machine.index().offset_by_time(number, until_ms + 1)?;
+            let after = machine.index().end_by_time(number, until_ms)?;
             end = end.min(after);
         }
         if let Some(before) = wanted.before {

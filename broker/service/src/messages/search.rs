@@ -12,7 +12,7 @@ use raftmq_store::{CommitLog, EntryKind, StoreError, keys::KeyIndex};
 
 use super::keys::{hash_of_key, hash_of_tag};
 use crate::{
-    lookup::{find, first_from_address, offset_at, patched},
+    lookup::{find, first_from_address, patched},
     node::Node,
 };
 
@@ -228,10 +228,9 @@ fn scan_queue(
     is_abandoned: impl Fn() -> bool,
 ) -> Result<(), StoreError> {
     let index = node.machine.index();
-    let time = |time_ms: u64| i64::try_from(time_ms).unwrap_or(i64::MAX);
-    let begin = offset_at(node, queue, time(search.begin_ms), false)?;
+    let begin = index.offset_by_time(queue, search.begin_ms)?;
     let begin = begin.max(first_from_address(node, queue, addresses.start)?);
-    let end = offset_at(node, queue, time(search.end_ms.saturating_add(1)), false)?;
+    let end = index.end_by_time(queue, search.end_ms)?;
     let mut end = end.min(first_from_address(node, queue, addresses.end)?);
     let (mut looked, mut taken) = (0, 0);
     while end > begin && taken < search.messages_max && !is_abandoned() {

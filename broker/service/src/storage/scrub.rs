@@ -2,7 +2,7 @@
 //! replicas still have the data. `raft/mend.rs` repairs damage in the log; a damaged checkpoint is replaced
 //! by another one.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use raftmq_host::process::blocking;
 use raftmq_store::{Scrub, Scrubbed};
@@ -19,10 +19,13 @@ const START_PAUSE: Duration = Duration::from_secs(5);
 const PASS_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// Back-off after a segment that could not be read, or was purged during the read.
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
+/// Pause after each MiB of the consume queue.
+const SUMMARY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Scrubs for as long as the process runs.
 pub(super) async fn run(node: Arc<Node>) {
     sleep(START_PAUSE).await;
+    summarise_index(&node).await;
     let mut scrub = Scrub::default();
     let mut pass_began = Instant::now();
     loop {
@@ -57,6 +60,19 @@ pub(super) async fn run(node: Arc<Node>) {
                 sleep(ERROR_PAUSE).await;
             }
         }
+    }
+}
+
+/// Reads the consume queue from before the start once, so that searches by time need not.
+async fn summarise_index(node: &Node) {
+    loop {
+        let index = Arc::clone(node.machine.index());
+        // Retention reports damage.
+        let Ok(Ok(ControlFlow::Continue(()))) = blocking(move || index.summarise_step()).await
+        else {
+            return;
+        };
+        sleep(SUMMARY_PAUSE).await;
     }
 }
 

@@ -25,6 +25,7 @@ mod manifest;
 mod memory;
 pub(crate) mod merge;
 mod run;
+mod times;
 mod view;
 
 #[cfg(test)]
@@ -258,16 +259,6 @@ impl QueueIndex {
             now.min_for = Some(min_physical);
         }
         (min, entry.next.max(min))
-    }
-
-    /// First offset with a store timestamp at or after `timestamp_ms`; max if all are older, min if all are newer.
-    /// Source: RocketMQ SEARCH_OFFSET_BY_TIMESTAMP (29), lower boundary. Assumes that store timestamps rise along a
-    /// queue.
-    pub fn offset_by_time(&self, queue: QueueNo, timestamp_ms: u64) -> Result<u64, StoreError> {
-        let (min, _) = self.bounds(queue);
-        self.partition(queue, min, |unit| {
-            Ok(unit?.store_timestamp_ms < timestamp_ms)
-        })
     }
 
     /// Removes a queue. Its units stay in run files until the next merge.

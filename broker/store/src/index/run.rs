@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::format::{self, PAGE_BYTES, Row, RunHeader, UNITS_PER_BLOCK};
+use super::times::Summaries;
 use super::{IndexUnit, QueueNo};
 use crate::behind::is_bad_sector;
 use crate::disk::{Disk, DiskFile};
@@ -59,6 +60,7 @@ pub(crate) struct Run {
     pub(crate) units: u32,
     /// Largest physical offset of its units. When that is purged, so is the whole run.
     pub(crate) max_physical: u64,
+    pub(crate) summaries: Summaries,
     rows: Box<[Row]>,
     file: Arc<dyn DiskFile>,
     path: PathBuf,
@@ -108,6 +110,7 @@ impl Run {
             level,
             units,
             max_physical,
+            summaries: Summaries::unknown(units),
             rows,
             file,
             path,
@@ -207,6 +210,7 @@ pub(crate) struct RunWriter {
     rows: Vec<Row>,
     units: u32,
     max_physical: u64,
+    summaries: Summaries,
     /// Queue offset that the next unit of the current queue must have.
     next_offset: u64,
     /// Bytes not yet written. They belong at offset `written` of the file, and begin with a block.
@@ -237,6 +241,7 @@ impl RunWriter {
             rows: Vec::new(),
             units: 0,
             max_physical: 0,
+            summaries: Summaries::default(),
             next_offset: 0,
             buffer: Vec::new(),
             block_start: 0,
@@ -273,6 +278,7 @@ impl RunWriter {
         }
         self.next_offset = queue_offset + 1;
         self.max_physical = self.max_physical.max(unit.physical_offset);
+        self.summaries.push(self.units, unit);
         format::encode_unit(unit, &mut self.buffer);
         self.units = self
             .units
@@ -318,6 +324,7 @@ impl RunWriter {
             level: self.level,
             units: self.units,
             max_physical: self.max_physical,
+            summaries: self.summaries,
             rows: self.rows.into_boxed_slice(),
             file: self.file,
             path: self.path,

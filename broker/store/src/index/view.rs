@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::memory::FrozenPart;
 use super::run::{Run, Slice};
+use super::times::Wanted;
 use super::{IndexUnit, QueueNo};
 use crate::error::StoreError;
 
@@ -124,6 +125,26 @@ impl View {
             }
         }
         Ok(low)
+    }
+
+    /// Searches the units from the offset `from` on, and returns an offset.
+    pub(crate) fn find(&self, wanted: Wanted, from: u64) -> Result<Option<u64>, StoreError> {
+        let search = |piece: &Piece| match &piece.source {
+            Source::Run { run, first_unit } => {
+                let position = |offset: u64| first_unit + (offset - piece.base) as u32;
+                let found =
+                    run.find(wanted, position(from.max(piece.base))..position(piece.end))?;
+                Ok(found.map(|position| piece.base + (position - u64::from(*first_unit))))
+            }
+            Source::Frozen(part) => {
+                let slice = part.memory.slice(self.queue);
+                Ok(slice.and_then(|slice| wanted.find(&slice.units, slice.base, from..piece.end)))
+            }
+        };
+        let pieces = self.pieces.iter().filter(|piece| piece.end > from);
+        wanted
+            .among(pieces, |piece| search(piece).transpose())
+            .transpose()
     }
 
     fn unit(&self, queue_offset: u64) -> Result<Option<IndexUnit>, StoreError> {
