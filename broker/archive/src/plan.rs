@@ -226,11 +226,14 @@ impl Source {
     #[must_use]
     pub fn base_for(&self, plan: &Plan, room: u64) -> Option<Base> {
         let (outline, end) = (&plan.outline, plan.end.at.physical);
+        // The time of a base is that of its last message, which a clock that was behind may have stamped. So nothing
+        // counts as old after a base that does not.
+        let last_old = |is_old: &dyn Fn(u64) -> bool| {
+            let bases = outline.bases_before(end);
+            bases.take_while(|base| is_old(base.newest_ms)).last()
+        };
         if let Some(since_ms) = self.since_ms {
-            let late = outline
-                .bases_before(end)
-                .rfind(|base| base.newest_ms < since_ms);
-            return late
+            return last_old(&|newest_ms| newest_ms < since_ms)
                 .or(outline.bases_before(end).next())
                 .or(outline.kept_base_at(end))
                 .copied();
@@ -238,8 +241,10 @@ impl Source {
         let mut base = outline
             .kept_base_at(end)
             .or(outline.bases_before(end).next())?;
+        let expired =
+            last_old(&|newest_ms| newest_ms.saturating_add(self.keep_ms) <= plan.end.time_ms);
         for older in outline.bases_before(end).rev() {
-            let has_expired = base.newest_ms.saturating_add(self.keep_ms) <= plan.end.time_ms;
+            let has_expired = expired.is_some_and(|expired| base.at <= expired.at);
             if older.at < base.at && !has_expired && end - older.at.physical <= room {
                 base = older;
             }
@@ -300,6 +305,25 @@ mod tests {
             (base.at.physical, limit)
         };
         assert_eq!([150, 450].map(bounds), [(0, 450), (100, 450)]);
+    }
+
+    #[test]
+    fn a_base_that_was_stamped_behind_hides_no_earlier_message() {
+        let mut outline = outline(&[(0, 0), (100, 100), (200, 200)], 500);
+        let behind = Base {
+            newest_ms: 1,
+            ..base(300, 300)
+        };
+        outline.extend([Meta::Base(behind)]);
+        let end = End {
+            at: at(500),
+            time_ms: 500,
+        };
+        let (plan, mut source) = (Plan { outline, end }, source(Goal::End));
+        source.keep_ms = 350;
+        assert_eq!(source.base_for(&plan, u64::MAX).unwrap().at.physical, 100);
+        source.since_ms = Some(150);
+        assert_eq!(source.base_for(&plan, u64::MAX).unwrap().at.physical, 100);
     }
 
     #[test]
