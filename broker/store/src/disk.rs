@@ -15,6 +15,25 @@ const NO_LINK: i32 = rustix::fs::OFlags::NOFOLLOW.bits() as i32;
 /// Permissions of new folders: all for the owner, and reading for the group, for example that of a backup program.
 const FOLDER_MODE: u32 = 0o750;
 
+/// With fewer free inodes, a file system counts as full: a new segment and a checkpoint take several.
+const INODES_MIN: u64 = 16;
+
+/// Tells a file from every other one that exists at the same time, whatever their names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FileId {
+    device: u64,
+    inode: u64,
+}
+
+impl FileId {
+    fn of(file: &fs::Metadata) -> Self {
+        Self {
+            device: file.dev(),
+            inode: file.ino(),
+        }
+    }
+}
+
 /// Space of a file system, counted as `df` and RocketMQ do: blocks reserved for root are neither used nor available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DiskSpace {
@@ -74,6 +93,16 @@ pub trait Disk: Send + Sync + Debug {
     /// Takes the exclusive lock file at `path`, created if missing, until the returned value is dropped or the process
     /// ends. Fails with `WouldBlock` if the lock is held elsewhere.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>>;
+
+    /// Whether the file system that holds `path` can take next to no new files, however many bytes are free.
+    fn is_out_of_inodes(&self, _path: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    /// The file to which a path leads now; `None` where the system cannot tell.
+    fn file_id(&self, _path: &Path) -> io::Result<Option<FileId>> {
+        Ok(None)
+    }
 }
 
 /// An open file. All calls carry their position, so that threads can share a handle.
@@ -118,6 +147,11 @@ pub trait DiskFile: Send + Sync + Debug {
     /// Whether the file is known to have no name left, in any folder.
     fn is_unlinked(&self) -> bool {
         false
+    }
+
+    /// See [`Disk::file_id`].
+    fn id(&self) -> io::Result<Option<FileId>> {
+        Ok(None)
     }
 
     /// Reads exactly `buf.len()` bytes at `offset`; fails with `UnexpectedEof` if the file ends before.
@@ -250,6 +284,16 @@ impl Disk for RealDisk {
             Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
             Err(TryLockError::Error(error)) => Err(error),
         }
+    }
+
+    fn is_out_of_inodes(&self, path: &Path) -> io::Result<bool> {
+        let stat = rustix::fs::statvfs(path)?;
+        // File systems without a limit report none at all.
+        Ok(stat.f_files > 0 && stat.f_ffree < INODES_MIN)
+    }
+
+    fn file_id(&self, path: &Path) -> io::Result<Option<FileId>> {
+        Ok(Some(FileId::of(&fs::metadata(path)?)))
     }
 }
 
@@ -427,6 +471,10 @@ impl DiskFile for RealFile {
 
     fn is_unlinked(&self) -> bool {
         self.0.metadata().is_ok_and(|found| found.nlink() == 0)
+    }
+
+    fn id(&self) -> io::Result<Option<FileId>> {
+        Ok(Some(FileId::of(&self.0.metadata()?)))
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
 
+use crate::commit_log::CommitLog;
 use crate::error::StoreError;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::{Mutex, MutexGuard};
@@ -18,6 +20,34 @@ pub struct NotedDamage {
     waiter: Mutex<Option<Waker>>,
     repairable: AtomicBool,
     gone_until: AtomicU64,
+    /// The last round of the repair has left something damaged.
+    is_unrepaired: AtomicBool,
+    removed_at: Mutex<Option<Instant>>,
+}
+
+impl CommitLog {
+    /// Whether a part of the log is missing or damaged, and no peer has provided it.
+    pub fn has_gap(&self) -> bool {
+        let (damage, begin) = (self.damage(), self.min_physical());
+        match damage.is_repairable() {
+            true => damage.is_unrepaired.load(Ordering::Relaxed),
+            false => damage.places().range(begin..).next().is_some(),
+        }
+    }
+
+    /// How long ago it was last noticed that another program had deleted a file that the broker needs.
+    pub fn since_removal(&self) -> Option<Duration> {
+        let removed_at = self.damage().removed_at.lock();
+        removed_at
+            .expect("a panic ends the process")
+            .map(|at| self.age(at))
+    }
+
+    /// Records that another program has deleted a file that the broker needs.
+    pub fn note_removal(&self) {
+        let removed_at = self.damage().removed_at.lock();
+        *removed_at.expect("a panic ends the process") = Some(self.now());
+    }
 }
 
 impl NotedDamage {
@@ -65,6 +95,11 @@ impl NotedDamage {
     /// Sets whether damage is repaired from peers, in which case it is worth waiting for a damaged entry.
     pub fn set_repairable(&self, is_repairable: bool) {
         self.repairable.store(is_repairable, Ordering::Relaxed);
+    }
+
+    /// Records whether a round of the repair has left something damaged.
+    pub fn set_unrepaired(&self, is_unrepaired: bool) {
+        self.is_unrepaired.store(is_unrepaired, Ordering::Relaxed);
     }
 
     /// Whether damage is repaired from peers.

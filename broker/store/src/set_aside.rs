@@ -89,7 +89,7 @@ pub(crate) fn free_name(
 }
 
 /// Moves those of `names` that exist from a folder into its subfolder `to`.
-fn move_names<'a>(
+pub(crate) fn move_names<'a>(
     disk: &dyn Disk,
     folder: &Path,
     to: &str,

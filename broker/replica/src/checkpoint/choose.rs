@@ -1,7 +1,7 @@
 //! Chooses a checkpoint when the wanted one is damaged, or none reaches far enough. Each is read in
 //! full before it is chosen: its name and position say nothing about its content.
 
-use std::{ops::RangeInclusive, sync::atomic::Ordering};
+use std::{io::ErrorKind, ops::RangeInclusive, sync::atomic::Ordering};
 
 use bytes::Bytes;
 use raftmq_state::State;
@@ -86,6 +86,27 @@ impl Checkpoints {
             tracing::error!(index, %error, "a checkpoint is damaged; using another one, or writing a new one");
             self.wanted.store(true, Ordering::SeqCst);
         }
+    }
+
+    /// Drops the checkpoints whose files another program has deleted; the apply task soon takes another one. Returns
+    /// whether there were any.
+    pub fn forget_removed(&self) -> bool {
+        // A checkpoint is known only while its file exists, so one that is known before and after has been there.
+        let mut removed = self.indexes();
+        match self.dir.list() {
+            Ok(there) => removed.retain(|index| there.binary_search(index).is_err()),
+            Err(StoreError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
+            Err(_) => return false,
+        }
+        removed.retain(|index| self.known().remove(index).is_some());
+        if !removed.is_empty() {
+            tracing::error!(
+                ?removed,
+                "another program has deleted checkpoints; writing a new one"
+            );
+            self.wanted.store(true, Ordering::SeqCst);
+        }
+        !removed.is_empty()
     }
 
     /// Returns whether a damaged checkpoint must be replaced; checked by the apply task.

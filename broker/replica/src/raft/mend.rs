@@ -51,6 +51,7 @@ async fn run(log: Arc<CommitLog>, peers: RepairPeers) {
                 }
             }
         }
+        log.damage().set_unrepaired(left);
         if left {
             rounds.wait().await;
         } else {
