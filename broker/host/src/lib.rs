@@ -10,6 +10,7 @@ pub mod clock;
 pub mod framing;
 pub mod limits;
 pub mod lobby;
+pub mod log_output;
 mod memory;
 pub mod net;
 pub mod process;

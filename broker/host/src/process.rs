@@ -16,7 +16,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::{bucket::Bucket, memory};
+use crate::{bucket::Bucket, log_output, memory};
 
 /// Replaces the operating system of a simulated process.
 pub trait Simulation {
@@ -161,6 +161,7 @@ pub fn random_id() -> String {
 /// Ends the process at once: what it has in memory must not reach the disk or the network any more.
 pub fn end_process(reason: &str) {
     if simulated(|simulation| simulation.end_process(reason)).is_none() {
+        log_output::flush();
         std::process::abort();
     }
 }
