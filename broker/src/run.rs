@@ -5,6 +5,7 @@ mod disk_threads;
 mod error;
 #[cfg(test)]
 mod errors_test;
+mod folders;
 mod grpc_port;
 mod import;
 mod peer_tls;
@@ -24,10 +25,10 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::Router;
 use raftmq_service::access::Authorizer;
-use raftmq_store::Disk;
+use raftmq_store::{Disk, PinnedDisk};
 use raftmq_tls::Tls;
 use tokio::{
-    sync::watch,
+    sync::{oneshot, watch},
     task::{JoinHandle, JoinSet},
     time::sleep,
 };
@@ -35,6 +36,7 @@ use tokio::{
 pub(crate) use self::survivor::LocalSurvivors;
 use self::{
     disk_threads::start_disk_threads,
+    folders::Folders,
     grpc_port::GrpcPort,
     ports::{ClosedPorts, HttpPort, bind_raft},
     registration::{register, register_send_only},
@@ -130,12 +132,15 @@ pub(crate) async fn run_authorized(
     peer_tls::warn_if_open(&config);
     let peers = peer_tls::install(&config, &mut host.net, &metrics)?;
     let tls = Arc::new(Tls::load(&config.tls, metrics.tls.clone())?.with_peers(peers));
+    let (opened, folders) = oneshot::channel::<Folders>();
     let run = Box::pin(start_and_serve(
-        host, authorizer, config, metrics, &tls, shutdown,
+        host, authorizer, config, metrics, &tls, opened, shutdown,
     ));
+    let lost = async { Some(folders.await.ok()?.until_lost().await) };
     tokio::select! {
         biased;
         ended = run => ended,
+        Some(error) = lost => Err(error),
         // Never ends. A start may be waiting for a renewed certificate.
         () = tls.follow_files() => Ok(()),
     }
@@ -148,9 +153,11 @@ async fn start_and_serve(
     mut config: BrokerConfig,
     metrics: Arc<Metrics>,
     tls: &Arc<Tls>,
+    folders: oneshot::Sender<Folders>,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
-    let (net, clock, disk) = (host.net, host.clock, host.disk);
+    let pinned = Arc::new(PinnedDisk::new(host.disk));
+    let (net, clock, disk) = (host.net, host.clock, Arc::clone(&pinned) as Arc<dyn Disk>);
     let waiting = Waiting::new(&config, &net, tls, &shutdown);
     let mut early_http = None;
     if restore::is_wanted(&config, &disk).await? {
@@ -203,6 +210,8 @@ async fn start_and_serve(
     let Some((opened, raft_listener)) = start.await? else {
         return Ok(());
     };
+    // The receiver outlives this function.
+    let _ = folders.send(Folders::pin(&config, pinned, &opened)?);
     start_disk_threads(opened.flusher, opened.preallocator, &metrics)?;
     let long_poll = Arc::new(LongPoll::default());
     let machine = Arc::new(Machine::new(

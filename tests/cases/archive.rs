@@ -170,8 +170,9 @@ impl Group {
     }
 
     fn status(&self, at: usize) -> ArchiveStatus {
-        let admin = self.cluster.nodes[at].admin().expect("it serves");
-        admin.archive().expect("an archive")
+        self.cluster.nodes[at]
+            .archive_status()
+            .expect("it serves, with an archive")
     }
 
     /// Returns the address at which the log of each node begins.

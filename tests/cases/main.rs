@@ -7,6 +7,7 @@
 )]
 
 mod archive;
+mod clocks;
 mod hand_over;
 mod leaders;
 mod lost_ends;

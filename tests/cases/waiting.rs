@@ -86,6 +86,8 @@ fn timer_messages_come_also_when_the_clock_was_ahead_before() {
     bed.set_clocks(HOUR_MS);
     assert!(bed.come(1), "it is due by the clock");
     bed.set_clocks(0);
+    // A jump counts once the members have compared their clocks.
+    bed.cluster.step_until(1_500, |_| false);
     for delay_ms in [4_000, 1_000] {
         bed.send(&format!("TIMER_DELAY_MS\u{1}{delay_ms}\u{2}"));
     }

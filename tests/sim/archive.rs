@@ -367,7 +367,7 @@ pub fn catch_up(cluster: &mut Cluster) -> Result<String, String> {
         let leader = leader.ok_or("B5: there is no leader")?;
         let admin = leader.admin().ok_or("B5: the leader has ended")?;
         let goal = *goal.get_or_insert(admin.log_end().physical);
-        let status = admin.archive().ok_or("B5: there is no archive")?;
+        let status = leader.archive_status().ok_or("B5: there is no archive")?;
         let bucket = &leader.archiving.as_ref().ok_or("B5: no bucket")?.bucket;
         let outlines = promises::outlines(bucket)?;
         let own = (outlines.iter()).find(|outline| outline.timeline.id == status.timeline);

@@ -15,7 +15,7 @@ use raftmq::clock::Clock;
 use raftmq::config::{BrokerConfig, BrokerRole, FlushDiskType, HostInfo};
 use raftmq::host::{Host, Simulation, simulate};
 use raftmq::http::AdminOps;
-use raftmq::status::RaftStatus;
+use raftmq::status::{ArchiveStatus, RaftStatus};
 use raftmq_host::bucket::Bucket;
 use raftmq_store::{Disk, synced_watermark};
 use tokio::runtime::Runtime;
@@ -420,6 +420,12 @@ impl Node {
     /// Returns the administrative interface of the process, once it serves.
     pub fn admin(&self) -> Option<Arc<dyn AdminOps>> {
         self.process.as_ref()?.admin.borrow().clone()
+    }
+
+    /// Returns what the process knows about its archive, by its own clock.
+    pub fn archive_status(&self) -> Option<ArchiveStatus> {
+        let _entered = self.process.as_ref()?.runtime.enter();
+        self.admin()?.archive()
     }
 
     /// Runs an administrative task on the process, ignoring the result.

@@ -3,7 +3,8 @@
 use std::{env, io, os::unix::process::CommandExt as _, path::PathBuf, process::Command};
 
 use clap::Args;
-use raftmq_tools::{ConfigArgs, check_first_start, print, shutdown_signal};
+use raftmq_host::log_output;
+use raftmq_tools::{ConfigArgs, check_first_start, print, shutdown_signal, temporary_folder};
 
 use super::proxy::ProxyArgs;
 use crate::{
@@ -111,6 +112,12 @@ pub(crate) async fn run(mut args: BrokerArgs) -> Result<(), ServerError> {
     if let Some(problem) = hidden(&config) {
         tracing::warn!("{problem}: set namesrvAddr, {NAMESRV_VARIABLE} or -n");
     }
+    if let Some(folder) = temporary_folder(&config) {
+        tracing::warn!(
+            "{} is in a temporary directory, where cleaners delete files; keep real messages elsewhere",
+            folder.display()
+        );
+    }
     let checked = check_first_start(&config).await;
     checked.map_err(|error| RunError::Import(error.to_string()))?;
     let shutdown = shutdown_signal()?;
@@ -128,6 +135,7 @@ pub(crate) async fn run(mut args: BrokerArgs) -> Result<(), ServerError> {
 /// Replaces the process with a new instance of this program. It keeps its process id, by which
 /// supervisors know it, and nothing else. Returns only on failure, with the reason.
 fn start_again() -> io::Error {
+    log_output::flush();
     let mut arguments = env::args_os();
     let called = arguments.next().map(PathBuf::from);
     // After an upgrade the running executable no longer exists; the new one has the name this process was called by.

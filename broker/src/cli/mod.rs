@@ -8,6 +8,7 @@ mod page_test;
 mod port_keeper;
 mod proxy;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write as _};
@@ -16,12 +17,13 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use raftmq_bench::BenchCommand;
 use raftmq_cli::ClientCommand;
+use raftmq_host::log_output::{self, LogOutput};
 use raftmq_host::usage::raise_open_files;
 use raftmq_tools::{
     ToolCommand,
     local::{self, LocalArgs},
 };
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
 use tracing_subscriber::EnvFilter;
 
 use self::broker::BrokerArgs;
@@ -93,18 +95,9 @@ pub fn main() -> ExitCode {
             runtime.shutdown_background();
             return code;
         }
-        Command::Broker(args) => {
-            start_log();
-            text(runtime.block_on(broker::run(args)))
-        }
-        Command::Namesrv(args) => {
-            start_log();
-            text(runtime.block_on(namesrv::run(args)))
-        }
-        Command::PortKeeper(args) => {
-            start_log();
-            text(runtime.block_on(port_keeper::run(args)))
-        }
+        Command::Broker(args) => return serve(runtime, broker::run(args)),
+        Command::Namesrv(args) => return serve(runtime, namesrv::run(args)),
+        Command::PortKeeper(args) => return serve(runtime, port_keeper::run(args)),
     };
     // Threads that are still blocked, for example on standard input, must not keep the process alive.
     runtime.shutdown_background();
@@ -126,20 +119,47 @@ fn exit(result: &Result<(), String>) -> ExitCode {
     }
 }
 
+/// Runs a server. Everything that it writes to standard error goes through the queue of the log output.
+fn serve<E: Display>(runtime: Runtime, server: impl Future<Output = Result<(), E>>) -> ExitCode {
+    let mut output = match start_log() {
+        Ok(output) => output,
+        Err(error) => return exit(&Err(format!("start the log output: {error}"))),
+    };
+    let result = runtime.block_on(server);
+    runtime.shutdown_background();
+    if let Err(error) = &result {
+        let _ = output.write_all(format!("raftmq: {error}\n").as_bytes());
+    }
+    log_output::flush();
+    result.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
 /// Logs to standard error, in colour only on a terminal.
-fn start_log() {
+fn start_log() -> io::Result<LogOutput> {
+    let output = LogOutput::start()?;
+    // The usual hook would wait for standard error, and keep a process alive that must end.
+    std::panic::set_hook(Box::new(move |panic| {
+        let (thread, trace) = (std::thread::current(), Backtrace::capture());
+        let mut text = format!("thread '{}' {panic}\n", thread.name().unwrap_or_default());
+        if trace.status() == BacktraceStatus::Captured {
+            text += &trace.to_string();
+        }
+        let _ = { output }.write_all(text.as_bytes());
+        log_output::flush();
+        std::process::abort();
+    }));
     let (filter, problem) = log_filter(std::env::var_os(LOG_VARIABLE).as_deref());
     tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr)
+        .with_writer(move || output)
         .with_ansi(io::stderr().is_terminal())
-        // These errors are printed to standard error, which has just failed, and that panics: a
-        // full disk with the log on it would end the broker.
+        // These errors would be printed straight to standard error.
         .log_internal_errors(false)
         .init();
     if let Some(problem) = problem {
         tracing::warn!("{LOG_VARIABLE} is ignored: {problem}");
     }
+    Ok(output)
 }
 
 /// Returns the filter in [`LOG_VARIABLE`], or the default filter and why the variable is not used.
@@ -202,6 +222,7 @@ mod tests {
             "raftmq recover --only-survivor --accept-loss -c broker.conf --set dLegerSelfId=n1",
             "raftmq namesrv -c namesrv.conf",
             "raftmq log verify /x/store",
+            "raftmq log skip-gap --accept-loss /x/store",
             "raftmq log dump --from 100 --limit 10 --topic orders --output json /x/store",
             "raftmq log export --topic orders --from 2026-12-18T18:20:05Z --to 1800000000000 /x/store",
             "raftmq log export --output rocketmq /x/store",

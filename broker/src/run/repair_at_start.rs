@@ -13,6 +13,7 @@ use tokio::{sync::watch, time::sleep};
 
 use super::{
     RunError,
+    folders::skip_deleted_beginning,
     store::{Folder, Opened, open_store, read_folder},
 };
 use crate::{
@@ -73,6 +74,9 @@ pub(super) async fn open(
         metrics,
     )?;
     if peers.is_alone() {
+        tracing::error!(
+            "no other member can repair the data folder; `raftmq log verify` says what can be done"
+        );
         return Err(error);
     }
     tracing::error!(%error, "the data folder is damaged; repairing it from the peers before joining the group");
@@ -137,7 +141,16 @@ async fn repair_and_open(
 
 async fn open_once(config: &BrokerConfig, disk: &Arc<dyn Disk>) -> Result<Opened, RunError> {
     let (config, disk) = (config.clone(), Arc::clone(disk));
-    let opened = host::blocking(move || open_store(&config, disk)).await;
+    let opened = host::blocking(move || match open_store(&config, Arc::clone(&disk)) {
+        // If this fails too, the first error says more.
+        Err(RunError::Store { source, .. })
+            if source.is_corrupt() && skip_deleted_beginning(&config, &disk).unwrap_or(false) =>
+        {
+            open_store(&config, disk)
+        }
+        opened => opened,
+    })
+    .await;
     opened.map_err(io::Error::other)?
 }
 

@@ -9,6 +9,7 @@
 //! | 4 | key-values `subscription` and `offset-epochs`; between members, callers and offsets that a slave has held |
 //! | 5 | command 26 (users), checkpoint version 5 |
 //! | 6 | lite topics, with commands 27-28 and checkpoint version 6; what members exchange for gRPC clients |
+//! | 7 | between members, readings of their clocks, and problems in their reports |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -30,10 +31,13 @@ use crate::output::Reject;
 pub const LEVEL_MIN: u8 = 1;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 6;
+pub const LEVEL_MAX: u8 = 7;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub const LEVEL_GRPC: u8 = 6;
+
+/// Level from which members compare their clocks.
+pub const LEVEL_CLOCKS: u8 = 7;
 
 impl Tag {
     /// The level that this command belongs to.

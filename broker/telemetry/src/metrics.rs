@@ -43,7 +43,10 @@ pub use self::raft::{ElectionReason, RaftMetrics};
 pub use self::timers::TimerMetrics;
 pub use self::tls::TlsMetrics;
 pub use self::transactions::TransactionMetrics;
-use crate::status::RaftStatus;
+use crate::{
+    problem::{Problem, Reason},
+    status::RaftStatus,
+};
 
 /// Prefix of every metric name.
 const PREFIX: &str = "raftmq";
@@ -113,6 +116,8 @@ pub struct Metrics {
     pub memory: MemoryMetrics,
     /// Topics and consumer groups.
     pub names: NameMetrics,
+    problems: IntGaugeVec,
+    log_lines_dropped_total: IntCounter,
 }
 
 impl Metrics {
@@ -138,6 +143,17 @@ impl Metrics {
             tls: TlsMetrics::register(&registry),
             pops: PopMetrics::register(&registry),
             names: NameMetrics::default(),
+            problems: labelled_gauge(
+                &registry,
+                "problem",
+                "1 while the broker has this problem, else 0.",
+                &["reason"],
+            ),
+            log_lines_dropped_total: counter(
+                &registry,
+                "log_lines_dropped_total",
+                "Lines of the log output that standard error did not take in time.",
+            ),
             scrape: Mutex::new(()),
             registry,
         }
@@ -166,6 +182,23 @@ impl Metrics {
     pub fn flushed(&self, bytes: u64, duration: Duration) {
         self.log.flush_bytes.observe(bytes as f64);
         self.log.flush_seconds.observe(duration.as_secs_f64());
+    }
+
+    /// Records the present problems of a broker.
+    pub fn set_problems(&self, problems: &[Problem]) {
+        for reason in Reason::ALL.map(Reason::name) {
+            let is_present = problems.iter().any(|problem| problem.reason == reason);
+            self.problems
+                .with_label_values(&[reason])
+                .set(is_present.into());
+        }
+    }
+
+    /// Records how many lines of its log output the process has dropped since its start.
+    pub fn set_log_lines_dropped(&self, total: u64) {
+        let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        let counter = &self.log_lines_dropped_total;
+        counter.inc_by(total.saturating_sub(counter.get()));
     }
 
     /// Returns all metrics in the Prometheus text format, version 0.0.4. The gauges of Raft and of

@@ -45,8 +45,8 @@ use self::{
     log::LogCommand, recover::RecoverArgs, restore::RestoreArgs, status::StatusArgs,
 };
 pub use self::{
-    config_args::ConfigArgs, import::check_first_start, recover::Survivors,
-    shutdown::shutdown_signal, terminal::print,
+    config_args::ConfigArgs, doctor::temporary_folder, import::check_first_start,
+    recover::Survivors, shutdown::shutdown_signal, terminal::print,
 };
 
 /// Commands for groups, machines and data folders.
@@ -72,7 +72,7 @@ pub enum ToolCommand {
     Import(Box<ImportArgs>),
     /// Check the machine, the configuration and the group of a broker, and say what to change.
     Doctor(DoctorArgs),
-    /// Read the log of a stopped broker.
+    /// Read the log of a stopped broker, or give up a lost part of it.
     #[command(subcommand)]
     Log(LogCommand),
     /// Convert properties files of RocketMQ.

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::{extract::Extension, http::HeaderMap, response::Response};
-use raftmq_telemetry::status::ArchiveStatus;
+use raftmq_telemetry::{problem::Reason, status::ArchiveStatus};
 
 use super::{Console, Frame, Problem, render};
 use crate::{
@@ -213,18 +213,34 @@ fn concerns(overview: &Overview, groups: &[GroupRow]) -> Vec<Concern> {
             add("bad", format!("{name} does not answer."), String::new());
             continue;
         };
-        if report.is_disk_full {
+        for problem in &report.problems {
+            let is_felt = problem.refuses_sends || problem.stops_deliveries;
+            let class = if is_felt { "bad" } else { "warn" };
+            add(
+                class,
+                format!("{name}: {}.", problem.message),
+                String::new(),
+            );
+        }
+        // Below feature level 7, members report no problems.
+        let has = |reason: Reason| {
+            report
+                .problems
+                .iter()
+                .any(|one| one.reason == reason.name())
+        };
+        if report.is_disk_full && !has(Reason::DiskFull) {
             let text = format!("The disk of {name} is full: it refuses messages.");
             add("bad", text, String::new());
         } else if let Some(percent) = member
             .disk_percent()
-            .filter(|used| *used >= DISK_WARN_PERCENT)
+            .filter(|used| *used >= DISK_WARN_PERCENT && !report.is_disk_full)
         {
             let free = Size(report.disk_free_bytes);
             let text = format!("The disk of {name} is {percent} % full; {free} are left.");
             add("warn", text, String::new());
         }
-        if report.damaged_places > 0 {
+        if report.damaged_places > 0 && !has(Reason::LogGap) {
             let places = plural(report.damaged_places, "place");
             let damaged = Count(report.damaged_places);
             let text =

@@ -26,6 +26,7 @@ use raftmq_service::{
 };
 use raftmq_telemetry::{
     metrics::{LogReading, NameReading},
+    problem::Problem,
     status::{ArchiveStatus, Member, RaftStatus},
 };
 use tokio::sync::watch;
@@ -41,6 +42,8 @@ use crate::{
 /// Time without progress after which the liveness probe fails. Far longer than a busy disk or a large
 /// snapshot takes, and than the half second after which a leader hands over by itself.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
+/// Time without an answer from Raft after which a node is not ready. A healthy one answers once a second.
+const UNREADY_AFTER: Duration = Duration::from_secs(5);
 
 /// Implements the admin service of a broker for one caller.
 #[derive(Clone, Debug)]
@@ -187,6 +190,12 @@ impl AdminOps for Admin {
         let asked = self.authorize(ViewCluster);
         let reading = asked.map(|asked| self.broker.services.monitoring.log(asked));
         reading.unwrap_or_default()
+    }
+
+    fn problems(&self) -> Vec<Problem> {
+        let asked = self.authorize(ViewCluster);
+        let problems = asked.map(|asked| self.broker.services.monitoring.problems(asked));
+        problems.unwrap_or_default()
     }
 
     fn log_start(&self) -> u64 {
@@ -477,7 +486,11 @@ impl AdminOps for Admin {
         let status = self.status();
         let status = status.borrow();
         if status.ready {
-            return Ok(());
+            // That status comes from Raft's thread.
+            return match self.consensus().silent_for() > UNREADY_AFTER {
+                true => Err("raft does not answer".to_owned()),
+                false => Ok(()),
+            };
         }
         Err(status
             .not_ready_reason

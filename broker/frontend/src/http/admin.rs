@@ -18,6 +18,7 @@ use raftmq_service::archive::{CreatedBackup, RestorePlan};
 pub use raftmq_service::membership::{DrainStatus, Promotion};
 use raftmq_telemetry::{
     metrics::{LogReading, NameReading},
+    problem::Problem,
     status::{ArchiveStatus, Member, RaftStatus},
 };
 use thiserror::Error;
@@ -72,6 +73,11 @@ pub trait AdminOps: Send + Sync {
 
     /// Returns the current metrics of the log.
     fn log(&self) -> LogReading;
+
+    /// Returns what is wrong at this node. Called for each message of a status stream.
+    fn problems(&self) -> Vec<Problem> {
+        Vec::new()
+    }
 
     /// Returns the current end of the log. Called for each message of a status stream.
     fn log_end(&self) -> LogEnd;

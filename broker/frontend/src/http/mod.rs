@@ -36,8 +36,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post_service};
 use prometheus::TEXT_FORMAT;
 use raftmq_api::admin::admin_server::{AdminServer, SERVICE_NAME};
-use raftmq_host::{process::blocking, usage};
-use raftmq_telemetry::status::ArchiveStatus;
+use raftmq_host::{log_output, process::blocking, usage};
+use raftmq_telemetry::{problem::Problem, status::ArchiveStatus};
 use serde::Serialize;
 use tokio::sync::{oneshot, watch};
 
@@ -184,10 +184,20 @@ async fn show_metrics(
         tracing::error!(%error, "failed to write the metrics of topics, groups and the process");
         String::new()
     });
-    let node = admin
-        .as_ref()
-        .map(|admin| (Arc::clone(&admin.status().borrow()), admin.log()));
-    let node = node.as_ref().map(|(status, log)| (&**status, *log));
+    shared
+        .metrics
+        .set_log_lines_dropped(log_output::dropped_lines());
+    if let Some(admin) = &admin {
+        shared.metrics.set_problems(&admin.problems());
+    }
+    let node = admin.map(|Extension(admin)| {
+        let status = Arc::clone(&admin.status().borrow());
+        (
+            service::with_readiness(&status, &*admin).into_owned(),
+            admin.log(),
+        )
+    });
+    let node = node.as_ref().map(|(status, log)| (status, *log));
     match shared.metrics.scrape(node) {
         Ok(text) => ([(header::CONTENT_TYPE, TEXT_FORMAT)], text + &written).into_response(),
         Err(error) => {
@@ -241,6 +251,8 @@ struct StatusAnswer<'a> {
     disk_used_percent: u8,
     /// Whether messages are refused because the disk is full.
     disk_full: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    problems: Vec<Problem>,
     #[serde(skip_serializing_if = "Option::is_none")]
     security: Option<serde_json::Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -251,10 +263,11 @@ async fn show_status(Extension(admin): Extension<Arc<dyn AdminOps>>) -> Response
     let status = Arc::clone(&admin.status().borrow());
     let log = admin.log();
     let answer = StatusAnswer {
-        status: &status,
+        status: &service::with_readiness(&status, &*admin),
         version: env!("CARGO_PKG_VERSION"),
         disk_used_percent: log.disk_used_percent,
         disk_full: log.disk_full,
+        problems: admin.problems(),
         security: admin.security().as_ref().map(security::to_json),
         archive: admin.archive(),
     };

@@ -1,10 +1,13 @@
 //! The admin gRPC service: converts between protobuf and [`AdminOps`].
 
-use std::{collections::BTreeSet, pin::Pin, sync::Arc, time::Duration};
+use std::{borrow::Cow, collections::BTreeSet, pin::Pin, sync::Arc, time::Duration};
 
 use futures::stream::{self, Stream, StreamExt as _};
 use raftmq_api::admin;
-use raftmq_telemetry::status::{Member, PeerProgress, RaftRole, RaftStatus};
+use raftmq_telemetry::{
+    problem::Problem,
+    status::{Member, PeerProgress, RaftRole, RaftStatus},
+};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, watch},
     time::{Interval, MissedTickBehavior, interval, timeout},
@@ -532,6 +535,7 @@ pub(super) fn check_voters(voters: &[u64]) -> Result<BTreeSet<u64>, String> {
 
 fn to_message(status: &RaftStatus, ops: &dyn AdminOps) -> admin::NodeStatus {
     let (log_end, followed) = (ops.log_end(), ops.followed());
+    let status = with_readiness(status, ops);
     let role = match status.role {
         RaftRole::Leader => admin::Role::Leader,
         RaftRole::Follower => admin::Role::Follower,
@@ -577,7 +581,31 @@ fn to_message(status: &RaftStatus, ops: &dyn AdminOps) -> admin::NodeStatus {
         drain: ops.drain().map(drain::to_message),
         security: ops.security(),
         archive: ops.archive().map(archive::status_message),
-        problems: Vec::new(),
+        problems: ops.problems().into_iter().map(to_problem).collect(),
+    }
+}
+
+/// Returns a status that agrees with `/readyz`, which also fails when Raft no longer updates that status.
+pub(super) fn with_readiness<'a>(
+    status: &'a RaftStatus,
+    ops: &dyn AdminOps,
+) -> Cow<'a, RaftStatus> {
+    match ops.ready() {
+        Err(reason) if status.ready => Cow::Owned(RaftStatus {
+            ready: false,
+            not_ready_reason: Some(reason),
+            ..status.clone()
+        }),
+        _ => Cow::Borrowed(status),
+    }
+}
+
+fn to_problem(problem: Problem) -> admin::Problem {
+    admin::Problem {
+        reason: problem.reason,
+        message: problem.message,
+        refuses_sends: problem.refuses_sends,
+        stops_deliveries: problem.stops_deliveries,
     }
 }
 

@@ -10,7 +10,7 @@ use raftmq_replica::raft::Consensus;
 use raftmq_service::{
     access::Caller,
     membership::{
-        Condition, MemberPeers, MembershipService,
+        ClockReading, Condition, MemberPeers, MembershipService, ReadClock,
         ha::{Candidate, HandedOver, Joined, Newcomer, Successor, TurnResponse},
     },
 };
@@ -28,8 +28,32 @@ pub(crate) const JOIN: RequestCode = RequestCode(0x5253);
 pub(crate) const HAND_OVER: RequestCode = RequestCode(0x5254);
 /// A slave asks another one for the turn.
 pub(crate) const TURN: RequestCode = RequestCode(0x5256);
+/// A member asks another one for the time.
+pub(crate) const CLOCK: RequestCode = RequestCode(0x5257);
+
+pub(crate) fn answer_clock(
+    membership: &MembershipService,
+    member: &Caller,
+    command: &RemotingCommand,
+) -> Option<RemotingCommand> {
+    let reading = membership.read_clock(member.authorize(ReadClock::default()).ok()?);
+    Some(
+        RemotingCommand::response_to(command, ResponseCode::SUCCESS)
+            .with_body(body::encode(&reading)),
+    )
+}
 
 impl MemberPeers for PeerClient {
+    fn clock(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<ClockReading>> {
+        Box::pin(async move {
+            let answer = self
+                .ask(member, &RemotingCommand::request(CLOCK), deadline)
+                .await
+                .ok()??;
+            body::decode(&answer.body).ok()
+        })
+    }
+
     fn condition(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<Condition>> {
         Box::pin(async move {
             let question = body::encode(&Question::without_samples());

@@ -28,7 +28,8 @@ use crate::{
         self,
         members::CHANGE_MEMBERS,
         membership::{
-            HAND_OVER, JOIN, MEMBER_REPORT, TURN, answer_hand_over, answer_join, answer_turn,
+            CLOCK, HAND_OVER, JOIN, MEMBER_REPORT, TURN, answer_clock, answer_hand_over,
+            answer_join, answer_turn,
         },
     },
 };
@@ -43,6 +44,7 @@ async fn answer_replica(
     let answer = match RequestCode(command.code) {
         CHANGE_MEMBERS => Some(peer::members::answer(broker, member, command).await),
         JOIN => Box::pin(answer_join(&broker.services.membership, member, command)).await,
+        CLOCK => answer_clock(&broker.services.membership, member, command),
         TURN => answer_turn(&broker.services.membership, member, command),
         HAND_OVER => {
             Box::pin(answer_hand_over(

@@ -1,6 +1,7 @@
 //! The members of the group, who leads them, and whether their broker name is in service.
 
 mod changes;
+mod clocks;
 mod drain;
 pub(crate) mod formation;
 pub mod ha;
@@ -19,6 +20,7 @@ use raftmq_store::Disk;
 
 pub use self::{
     changes::{AddLearner, ChangeVoters, FormGroup, RemoveLearner, TransferLeader},
+    clocks::{ClockReading, ReadClock},
     drain::{DrainStatus, GetDrain, SetDrain},
     ha::promote::{GetPromotion, Promote, Promotion},
     peers::{Condition, MemberPeers},
@@ -74,6 +76,7 @@ impl MembershipService {
             Box::pin(levels::run(node())),
             Box::pin(drain::run(Arc::clone(&self.drain), self.backlog.clone())),
             Box::pin(successor::leave_full_disk(node(), Arc::clone(&self.peers))),
+            Box::pin(clocks::run(node(), Arc::clone(&self.peers))),
             Box::pin(relocation::run(node())),
         ]
     }

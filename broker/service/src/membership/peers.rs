@@ -5,7 +5,10 @@ use std::{fmt::Debug, io, time::Duration};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::ha::{Candidate, HandedOver, Joined, Newcomer, Successor, TurnResponse};
+use super::{
+    ClockReading,
+    ha::{Candidate, HandedOver, Joined, Newcomer, Successor, TurnResponse},
+};
 
 /// What decides how well a voter would lead.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +23,11 @@ pub struct Condition {
 pub trait MemberPeers: Debug + Send + Sync {
     /// Returns the condition of a member; `None` if it does not tell in time.
     fn condition(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<Condition>>;
+
+    /// Returns the time at a member; `None` if it does not tell in time.
+    fn clock(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<ClockReading>> {
+        Box::pin(std::future::ready(None))
+    }
 
     /// Asks a master to take this slave in. `None` if its release does not know the question.
     fn join<'a>(

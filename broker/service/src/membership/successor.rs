@@ -56,6 +56,25 @@ pub(super) async fn leave_full_disk(node: Arc<Node>, peers: Arc<dyn MemberPeers>
     }
 }
 
+/// Hands over to one of these members, whose clocks are right, if it can serve all that this leader can.
+pub(super) async fn leave_wrong_clock(node: &Node, peers: &dyn MemberPeers, right: &[u64]) {
+    let log = node.machine.log();
+    let own_bytes = log.max_physical().saturating_sub(log.min_physical());
+    let mut voters = survey(node, peers, own_bytes).await.into_iter();
+    let Some((_, voter)) =
+        voters.find(|(fitness, id)| *fitness == Fitness::Complete && right.contains(id))
+    else {
+        return;
+    };
+    match node.consensus.transfer_leader(Some(voter)).await {
+        Ok(leader) => tracing::warn!(
+            leader,
+            "the machine's clock is wrong; another node leads now"
+        ),
+        Err(error) => tracing::warn!(%error, "the machine's clock is wrong; failed to hand over"),
+    }
+}
+
 /// Returns the voter that takes over from a leader whose disk has been full for this time.
 fn relief(others: &[(Fitness, u64)], full_for: Duration) -> Option<u64> {
     let roomy = others

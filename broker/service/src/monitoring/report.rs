@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
+use raftmq_telemetry::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 /// A request for a member's report.
@@ -63,6 +64,9 @@ pub struct Report {
     pub log_bytes: u64,
     /// Damaged ranges of its log that have not been repaired yet.
     pub damaged_places: u64,
+    /// What is wrong at it, from feature level 7 on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
     /// Timer messages that are not due yet.
     pub timers_waiting: u64,
     /// Its address for clients.

@@ -4,6 +4,7 @@ use std::{fmt::Debug, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use raftmq_replica::raft::ForwardError;
+use raftmq_state::level::LEVEL_CLOCKS;
 use raftmq_telemetry::status::RaftRole;
 use tokio::time::{Instant, timeout};
 
@@ -184,6 +185,10 @@ impl MonitoringService {
             is_disk_full: !self.node.accepts_message(0),
             log_bytes: log.max_physical().saturating_sub(log.min_physical()),
             damaged_places: log.damage().count() as u64,
+            problems: match self.node.machine.level() >= LEVEL_CLOCKS {
+                true => self.node.problems(),
+                false => Vec::new(),
+            },
             timers_waiting: u64::try_from(self.node.metrics.timers.waiting.get()).unwrap_or(0),
             broker_address: status.addresses.broker.clone(),
             http_address: status.addresses.http.clone(),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use raftmq_remoting::{body::BrokerStatsData, name::SCHEDULE_TOPIC};
 use raftmq_store::EntryKind;
-use raftmq_telemetry::metrics::LogReading;
+use raftmq_telemetry::{metrics::LogReading, problem::Problem};
 
 use super::{MonitoringService, SendTimes, ViewCluster};
 use crate::{
@@ -89,6 +89,11 @@ impl MonitoringService {
         self.stats.view(name, key, self.node.uptime_ms())
     }
 
+    /// Returns what is wrong at this node, without waiting for the disk.
+    pub fn problems(&self, _: Authorized<'_, ViewCluster>) -> Vec<Problem> {
+        self.node.problems()
+    }
+
     /// Reads the gauges of the log, without waiting for the disk.
     pub fn log(&self, _: Authorized<'_, ViewCluster>) -> LogReading {
         let log = self.node.machine.log();
@@ -122,7 +127,7 @@ impl MonitoringService {
     fn read_runtime_info(&self) -> RuntimeInfo {
         let node = &self.node;
         // Before the disk is asked: tools compare clocks with it.
-        let now_ms = node.clock.now_ms();
+        let now_ms = node.time.wall_ms();
         let status = Arc::clone(&node.consensus.status().borrow());
         let log = node.machine.log();
         let space = log.look_at_space().unwrap_or_default();

@@ -4,7 +4,9 @@
 pub mod disk_queue;
 pub mod live_config;
 mod peer_logs;
+mod problems;
 pub mod purged;
+pub(crate) mod time;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -24,7 +26,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     error::{Cause, Error},
-    node::{disk_queue::DiskQueue, live_config::LiveConfig, peer_logs::PeerLogs, purged::LogPeers},
+    node::{
+        disk_queue::DiskQueue, live_config::LiveConfig, peer_logs::PeerLogs, purged::LogPeers,
+        time::GroupTime,
+    },
 };
 
 /// How long a leader keeps asking for a quorum. RocketMQ's tools give up after 3 s.
@@ -40,8 +45,10 @@ pub struct Node {
     /// Address at which clients find the leader: `leaderServiceAddress`, else `brokerIP1:listenPort`. Part of
     /// every offset message id.
     pub store_host: SocketAddr,
-    /// Wall clock.
+    /// Wall clock, corrected if the machine's is wrong.
     pub clock: Arc<dyn Clock>,
+    /// The same, with what is known of its worth.
+    pub(crate) time: Arc<GroupTime>,
     /// State machine, consume queue, commit log.
     pub machine: Arc<Machine>,
     /// Raft.
@@ -71,6 +78,8 @@ impl Node {
         metrics: Arc<Metrics>,
         log_peers: Arc<dyn LogPeers>,
     ) -> Arc<Self> {
+        let time = Arc::new(GroupTime::new(clock, machine.last_store_timestamp_ms()));
+        let clock: Arc<dyn Clock> = time.clone();
         Arc::new(Self {
             proposer: Proposer::start(&consensus, Arc::clone(&clock), Arc::clone(&metrics)),
             disk: DiskGuard::new(&config),
@@ -83,6 +92,7 @@ impl Node {
             started: Instant::now(),
             log_peers,
             clock,
+            time,
             metrics,
         })
     }

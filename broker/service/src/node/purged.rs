@@ -50,7 +50,7 @@ impl Operation for QueueStart<'_> {
 pub async fn consumer_may_skip(node: &Arc<Node>, topic: &str, queue_id: u32) -> bool {
     let begin = node.machine.log().min_physical();
     let kept_ms = node.config().retention.reserved_ms();
-    let expired_ms = node.clock.now_ms().saturating_sub(kept_ms);
+    let expired_ms = node.time.expired_ms(kept_ms);
     let mut rolls = node.consensus.checkpoints().rolls().into_iter();
     let first = rolls.find(|roll| roll.physical_offset >= begin);
     first.is_some_and(|roll| roll.last_store_timestamp_ms <= expired_ms)

@@ -80,6 +80,7 @@ pub(super) async fn run(node: &Arc<Node>, waits: &PopWaits) {
     let mut ahead = Ahead::default();
     loop {
         node.until_serving().await;
+        node.time.until_checked().await;
         changes.borrow_and_update();
         ahead.end(node).await;
         let now_ms = node.clock.now_ms();

@@ -1,5 +1,6 @@
 //! Upkeep of the data folder.
 
+mod ages;
 pub mod disk_space;
 mod disk_watch;
 mod retention;

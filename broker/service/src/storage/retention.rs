@@ -30,6 +30,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use super::ages::Ages;
 use crate::{
     archive::ArchiveService,
     membership::MembershipService,
@@ -46,51 +47,14 @@ const FORCED_INTERVAL: Duration = Duration::from_secs(1);
 /// elect this one again.
 const LEAVE_INTERVAL: Duration = Duration::from_secs(600);
 const MS_PER_HOUR: u64 = 3_600_000;
-/// How far the clock may run ahead of the monotonic clock; corrections are smaller. Unit: ms.
-const STEP_MAX_MS: u64 = 600_000;
-/// How long the clock must have been further ahead than that before messages expire by it.
-const AHEAD_MIN: Duration = Duration::from_secs(3_600);
-
-/// The time by which messages expire. If the wall clock briefly jumped days ahead, all messages would be
-/// deleted for good. So a jump counts only after it has lasted for an hour.
-#[derive(Debug)]
-struct Age {
-    /// The last trusted time, and when it was read. Unit: ms since 1970.
-    known: (u64, Instant),
-    ahead_since: Option<Instant>,
-}
-
-impl Age {
-    /// `newest_ms` is the time of the newest message, or 0 if there is none. It reveals a clock that is wrong
-    /// from the start.
-    fn begin(newest_ms: u64, clock_ms: u64) -> Self {
-        let begin_ms = if newest_ms > 0 { newest_ms } else { clock_ms };
-        Self {
-            known: (begin_ms, Instant::now()),
-            ahead_since: None,
-        }
-    }
-
-    /// Returns the trusted time when the wall clock shows `clock_ms`. Unit: ms since 1970.
-    fn now_ms(&mut self, clock_ms: u64) -> u64 {
-        let (then_ms, then) = self.known;
-        let passed_ms = u64::try_from(then.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let expected_ms = then_ms.saturating_add(passed_ms);
-        if clock_ms > expected_ms.saturating_add(STEP_MAX_MS) {
-            let since = self.ahead_since.get_or_insert_with(Instant::now);
-            if since.elapsed() < AHEAD_MIN {
-                return expected_ms;
-            }
-        }
-        *self = Self::begin(clock_ms, clock_ms);
-        clock_ms
-    }
-}
 
 /// Input of the decision.
 #[derive(Clone, Copy, Debug)]
 struct Situation {
+    /// The time by which messages age. Unit: ms since 1970.
     now_ms: u64,
+    /// Messages stamped until then have expired; 0 while no clock can tell.
+    expired_ms: u64,
     /// Whether the local hour is one of `deleteWhen`, or an administrator asks for a cleanup.
     delete_now: bool,
     /// Whether an administrator asks for a cleanup.
@@ -136,8 +100,11 @@ fn decide(situation: Situation, rolls: &[RollPoint], purged: Option<u64>) -> Opt
         };
         has_messages && roll.last_store_timestamp_ms.saturating_add(kept_ms) <= situation.now_ms
     };
-    let due = situation.delete_now || situation.disk_used > situation.max_used;
-    let newest_expired = candidates.iter().rev().find(expired).filter(|_| due);
+    let newest_expired = candidates
+        .iter()
+        .rev()
+        .find(expired)
+        .filter(|_| situation.is_due());
     if let Some(roll) = newest_expired {
         return Some(**roll);
     }
@@ -163,6 +130,11 @@ fn spare_for_archive(
 }
 
 impl Situation {
+    /// Whether expired segments are deleted now.
+    fn is_due(&self) -> bool {
+        self.delete_now || self.disk_used > self.max_used
+    }
+
     /// Whether expired messages may be kept for a while.
     fn is_patient(&self) -> bool {
         !self.is_asked && self.disk_used <= self.max_used && self.gone_until.is_none()
@@ -184,8 +156,7 @@ pub(super) async fn run(
     asked: Arc<Notify>,
 ) {
     let mut cleaned = Instant::now();
-    let newest_ms = node.machine.last_store_timestamp_ms();
-    let mut age = Age::begin(newest_ms, node.clock.now_ms());
+    let mut ages = Ages::default();
     let mut left = None;
     loop {
         let asked = tokio::select! {
@@ -193,13 +164,13 @@ pub(super) async fn run(
             () = asked.notified() => true,
             () = sleep(node.until_tick(FORCED_INTERVAL)) => false,
         };
-        let situation = observe(&node, &mut age, asked);
+        let situation = observe(&node, asked);
         let is_forced = situation
             .clean_forcibly
             .is_some_and(|limit| situation.disk_used > limit);
         let is_damaged = situation.gone_until.is_some();
         if asked || is_forced || is_damaged || cleaned.elapsed() >= CLEAN_INTERVAL {
-            clean(&node, &timers, situation, archive.needed_from()).await;
+            clean(&node, &timers, &mut ages, situation, archive.needed_from()).await;
             leave_damaged_index(&node, &membership, &mut left).await;
             cleaned = Instant::now();
         }
@@ -209,12 +180,15 @@ pub(super) async fn run(
 async fn clean(
     node: &Arc<Node>,
     timers: &Arc<Upcoming>,
+    ages: &mut Ages,
     mut situation: Situation,
     archived: Option<u64>,
 ) {
     let (log, consensus) = (node.machine.log(), &node.consensus);
     let mut rolls = consensus.checkpoints().rolls();
     let purged = log.purged_id().map(|id| id.index);
+    let times = (situation.expired_ms, situation.now_ms);
+    ages.date(node, &mut rolls, times, situation.is_due()).await;
     if let Some(archived) = archived.filter(|_| situation.gone_until.is_none()) {
         let is_pressed = situation.disk_used > node.config().retention.clean_forcibly_ratio;
         rolls = spare_for_archive(rolls, purged, archived, is_pressed);
@@ -345,7 +319,7 @@ async fn waiting_from(node: &Arc<Node>, upcoming: &Arc<Upcoming>) -> Option<u64>
     oldest.await.ok().flatten()
 }
 
-fn observe(node: &Node, age: &mut Age, asked: bool) -> Situation {
+fn observe(node: &Node, asked: bool) -> Situation {
     let config = node.config();
     let log = node.machine.log();
     let gone_until = log.damage().gone_until();
@@ -356,15 +330,25 @@ fn observe(node: &Node, age: &mut Age, asked: bool) -> Situation {
         .delete_when_hours
         .iter()
         .any(|when| u64::from(*when) == hour);
+    let reserved_ms = retention.reserved_ms();
+    let expired_ms = match asked {
+        true => node.time.expired_on_request_ms(reserved_ms),
+        false => node.time.expired_ms(reserved_ms),
+    };
     Situation {
-        now_ms: age.now_ms(now_ms),
+        now_ms: if expired_ms > 0 {
+            expired_ms + reserved_ms
+        } else {
+            now_ms
+        },
+        expired_ms,
         delete_now: asked || is_delete_hour,
         is_asked: asked,
         popped_from: None,
         waiting_from: None,
         waiting_ms: config.timers.roll_window_sec.saturating_mul(1_000),
         disk_used: node.disk.used_percent(),
-        reserved_ms: retention.reserved_ms(),
+        reserved_ms,
         max_used: retention.max_used_ratio,
         clean_forcibly: retention
             .clean_forcibly
@@ -376,7 +360,6 @@ fn observe(node: &Node, age: &mut Age, asked: bool) -> Situation {
 #[cfg(test)]
 mod tests {
     use raftmq_store::LogId;
-    use tokio::time::advance;
 
     use super::*;
 
@@ -396,6 +379,7 @@ mod tests {
     fn situation(delete_now: bool, disk_used: u8) -> Situation {
         Situation {
             now_ms: 1000,
+            expired_ms: 900,
             delete_now,
             is_asked: false,
             popped_from: None,
@@ -407,26 +391,6 @@ mod tests {
             clean_forcibly: Some(85),
             gone_until: None,
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn nothing_expires_by_a_clock_that_is_ahead_for_a_moment() {
-        const DAY: u64 = 86_400_000;
-        let now = 1_700_000_000_000;
-        let minute = Duration::from_secs(60);
-        let mut age = Age::begin(now - 1_000, now);
-        assert_eq!(age.now_ms(now), now);
-        advance(minute).await;
-        assert_eq!(age.now_ms(now + 9 * DAY), now + 60_000);
-        assert_eq!(age.now_ms(now - 5), now - 5, "it is set back");
-        // Or it was behind before.
-        assert_eq!(age.now_ms(now + 9 * DAY), now - 5);
-        advance(AHEAD_MIN - minute).await;
-        assert!(age.now_ms(now + 9 * DAY) < now + DAY);
-        advance(minute).await;
-        assert_eq!(age.now_ms(now + 9 * DAY), now + 9 * DAY);
-        assert_eq!(Age::begin(0, now).now_ms(now), now);
-        assert!(Age::begin(now, now + 9 * DAY).now_ms(now + 9 * DAY) < now + DAY);
     }
 
     #[test]

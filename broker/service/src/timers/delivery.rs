@@ -147,6 +147,9 @@ pub(super) async fn run(node: Arc<Node>, upcoming: &Upcoming, disk: Arc<dyn Disk
     loop {
         changes.borrow_and_update();
         let serving = role.borrow_and_update().serving;
+        if serving {
+            node.time.until_checked().await;
+        }
         let pause = match look(&node, &due, serving, messages_max).await {
             Ok(Found::Behind) => continue,
             Ok(Found::Due(look)) => match deliver(&node, look).await {

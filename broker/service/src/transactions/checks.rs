@@ -110,7 +110,7 @@ async fn round(node: &Arc<Node>, sessions: &Sessions, turn: &mut usize) {
         let mut unknown = Vec::new();
         for (pending, found) in read(node, due).await {
             match found {
-                Ok(Some(record)) if is_over(node, &pending.1, began_ms) => {
+                Ok(Some(record)) if is_over(node, &pending.1) => {
                     give_up(node, &pending, Some(record)).await;
                 }
                 Ok(Some(record)) if producers(sessions, &record).is_empty() => {
@@ -177,12 +177,13 @@ fn is_due(half: &HalfMessage, timeout_ms: u64, now_ms: u64) -> bool {
     is_of_later || now_ms.saturating_sub(half.stored_ms) > immunity_ms
 }
 
-/// Whether a half message was checked often enough, or has outlived the retention time.
-fn is_over(node: &Node, half: &HalfMessage, now_ms: u64) -> bool {
+/// Whether a half message was checked often enough, or has outlived the retention time. Its store time may be wrong,
+/// so it gets one check in any case.
+fn is_over(node: &Node, half: &HalfMessage) -> bool {
     let config = node.config();
     let reserved_ms = config.retention.reserved_ms();
-    let is_old = reserved_ms > 0 && now_ms.saturating_sub(half.stored_ms) > reserved_ms;
-    half.checks >= config.transactions.check_max || is_old
+    let is_old = reserved_ms > 0 && half.stored_ms < node.time.expired_ms(reserved_ms);
+    half.checks >= config.transactions.check_max || (is_old && half.checks > 0)
 }
 
 /// Reads the records of half messages; `None` for a record that the log no longer has.

@@ -11,6 +11,8 @@ use raftmq_store::{Disk, DiskFile, DiskSpace};
 
 use super::finding::Finding;
 
+/// Directories that are emptied at a restart of the machine, or by age.
+const TEMPORARY: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/private/tmp"];
 /// Name of the temporary file.
 const FILE_NAME: &str = "raftmq-doctor.tmp";
 /// Size of each write in bytes, and maximum number of writes, one after the other in the file.
@@ -60,6 +62,28 @@ pub(super) fn look(disk: &dyn Disk, config: &BrokerConfig) -> Vec<Finding> {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let real = fs::canonicalize(&folder).unwrap_or_else(|_| folder.clone());
     findings.extend(file_system(&mounts, &real).map(judge_file_system));
+    findings.extend(temporary_folder(config).map(|folder| {
+        Finding::warning(
+            "data folder",
+            format_args!(
+                "{} is in a temporary directory, where cleaners delete files",
+                folder.display()
+            ),
+            "set storePathRootDir and storePathCommitLog to other folders",
+        )
+    }));
+    if disk.is_out_of_inodes(&folder).unwrap_or(false) {
+        let finding = format!(
+            "no inodes are free at {}: new messages are refused",
+            folder.display()
+        );
+        findings.push(Finding::problem(
+            "disk space",
+            finding,
+            "delete other files of that file system",
+        ));
+        return findings;
+    }
     findings.push(match measure(disk, &folder) {
         Ok(times) => judge_syncs(times),
         Err(error) => Finding::problem(
@@ -68,10 +92,31 @@ pub(super) fn look(disk: &dyn Disk, config: &BrokerConfig) -> Vec<Finding> {
                 "{} cannot be written by this user: {error}",
                 folder.display()
             ),
-            "change the owner of the folder, or run this as the user of the broker",
+            match error.kind() {
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space",
+                io::ErrorKind::PermissionDenied => {
+                    "change the owner of the folder, or run this as the user of the broker"
+                }
+                _ => "check the disk, and that it is mounted for writing",
+            },
         ),
     });
     findings
+}
+
+/// Returns a data folder of a broker that lies in a temporary directory.
+pub fn temporary_folder(config: &BrokerConfig) -> Option<&Path> {
+    let is_temporary = |folder: &&Path| {
+        let real = existing(folder).and_then(|there| fs::canonicalize(there).ok());
+        real.is_some_and(|real| {
+            TEMPORARY
+                .iter()
+                .any(|directory| real.starts_with(directory))
+        })
+    };
+    [&*config.store_root, &*config.store_commitlog]
+        .into_iter()
+        .find(is_temporary)
 }
 
 /// Returns the folder or its nearest existing ancestor, in which it would be created.

@@ -118,6 +118,18 @@ impl Subject {
         judge_status(self.status.as_ref())
     }
 
+    /// Returns the problems that the broker itself reports.
+    pub(super) fn problems(&self) -> impl Iterator<Item = Finding> {
+        let problems = self.status.iter().flat_map(|status| &status.problems);
+        problems.map(|problem| {
+            let (finding, change) = problem
+                .message
+                .split_once("; ")
+                .unwrap_or((&problem.message, "see its log"));
+            Finding::problem("broker", finding, change)
+        })
+    }
+
     /// Checks the other members and the name servers.
     pub(super) async fn look_around(&self) -> Vec<Finding> {
         let mut findings = self.peers().await;

@@ -14,6 +14,7 @@ use raftmq_client::ClientError;
 use raftmq_config::ConfigError;
 use raftmq_store::RealDisk;
 
+pub use self::disk::temporary_folder;
 use self::{
     finding::{Finding, Level},
     group::Subject,
@@ -71,6 +72,7 @@ pub(crate) enum DoctorError {
 pub(crate) async fn run(args: &DoctorArgs) -> Result<(), DoctorError> {
     let subject = Subject::find(args).await?;
     let mut findings = vec![subject.judge()];
+    findings.extend(subject.problems());
     findings.extend(look_at_machine(&subject).await);
     findings.extend(subject.look_around().await);
     match args.output {

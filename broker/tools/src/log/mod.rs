@@ -1,9 +1,10 @@
-//! `raftmq log`: reads the data folder of a stopped broker without changing it.
+//! `raftmq log`: reads the data folder of a stopped broker. Only `skip-gap` changes it.
 
 mod dump;
 mod export;
 mod folder;
 mod replay;
+mod skip_gap;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -16,7 +17,7 @@ use std::{
 use clap::{Args, Subcommand};
 use raftmq_store::StoreError;
 
-use self::{dump::DumpArgs, export::ExportArgs};
+use self::{dump::DumpArgs, export::ExportArgs, skip_gap::SkipGapArgs};
 
 /// Bytes of the log read between updates of the progress and checks for closed output.
 const STEP_BYTES: u64 = 16 << 20;
@@ -30,6 +31,8 @@ pub enum LogCommand {
     Dump(DumpArgs),
     /// Write the messages of a log to standard output.
     Export(ExportArgs),
+    /// Let a log begin behind a part that no member has any more. Consumers skip everything up to there.
+    SkipGap(SkipGapArgs),
 }
 
 /// Selects the log to read.
@@ -60,6 +63,16 @@ pub(crate) enum LogError {
     Incomplete(usize),
     #[error("damaged places: {0}")]
     Damaged(usize),
+    #[error(
+        "no segment with a checkpoint begins after the gap, which ends at physical offset {0}; restore a backup, or \
+         save the intact messages with `raftmq log export`"
+    )]
+    NoCheckpoint(u64),
+    #[error(
+        "nothing was changed. A member that has the lost part repairs this log when both run; if there is none, repeat \
+         this with --accept-loss"
+    )]
+    NotAccepted,
 }
 
 pub(crate) fn run(command: &LogCommand) -> Result<(), LogError> {
@@ -67,6 +80,8 @@ pub(crate) fn run(command: &LogCommand) -> Result<(), LogError> {
         LogCommand::Verify(args) => verify::run(args),
         LogCommand::Dump(args) => dump::run(args),
         LogCommand::Export(args) => export::run(args),
+        // It has not done its work if its output was closed.
+        LogCommand::SkipGap(args) => return skip_gap::run(args),
     };
     match done {
         // The reader has enough, for example `head`.

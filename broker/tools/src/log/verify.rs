@@ -15,7 +15,8 @@ use crate::{progress::Progress, terminal::print};
 const RANGES_SHOWN: usize = 10;
 
 const MEND: &str = "what to do: start this broker together with the others of its group; it replaces the damaged \
-    part with their copies.\nA single broker has no other copy; `raftmq log export` writes the undamaged messages";
+    part with their copies.\nIf there is no other copy, `raftmq log export` writes the undamaged messages, \
+    and `raftmq log skip-gap` lets the broker go on with those after the damage";
 const MEND_END: &str = "what to do: start this broker together with the others of its group, which have the \
     missing part. It does not vote until it has received it";
 

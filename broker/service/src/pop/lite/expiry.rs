@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use raftmq_state::{
     Command, State,
-    lite::{self, Lite, LiteTopic},
+    lite::{self, Lite},
 };
 use tokio::{task::yield_now, time::sleep};
 
@@ -72,15 +72,15 @@ fn is_in_use(state: &State) -> bool {
 }
 
 async fn expire_topics(node: &Node) -> Result<(), Error> {
-    let (now_ms, lifetime_min_ms) = (node.clock.now_ms(), node.config().lite.lifetime_min_ms);
+    let lifetime_min_ms = node.config().lite.lifetime_min_ms;
     let mut next = Some(Arc::<str>::from(""));
     while let Some(after) = next.take() {
         let mut expired = Vec::new();
         {
             let state = node.machine.state();
             for (name, topic) in state.topics.lite.after(&after).take(TOPICS_AT_A_TIME) {
-                let is_over = end_ms(&state, name, topic, lifetime_min_ms)
-                    .is_some_and(|end_ms| end_ms < now_ms);
+                let is_over = lifetime_ms(&state, name, lifetime_min_ms)
+                    .is_some_and(|lifetime_ms| topic.stored_ms < node.time.expired_ms(lifetime_ms));
                 if is_over && !state.lite_subscriptions.is_awaited(name) {
                     expired.push((name.to_string(), topic.stored_ms));
                 }
@@ -95,10 +95,8 @@ async fn expire_topics(node: &Node) -> Result<(), Error> {
     Ok(())
 }
 
-/// When a lite topic expires unless it gets another message. Unit: ms since 1970.
-fn end_ms(state: &State, name: &str, topic: &LiteTopic, lifetime_min_ms: u64) -> Option<u64> {
+/// How long a lite topic lives after its last message. Unit: ms.
+fn lifetime_ms(state: &State, name: &str, lifetime_min_ms: u64) -> Option<u64> {
     let minutes = lite::expiration_minutes(&state.topic(lite::split(name)?.0)?.config)?;
-    topic
-        .stored_ms
-        .checked_add(lifetime_min_ms.max(u64::from(minutes) * 60_000))
+    Some(lifetime_min_ms.max(u64::from(minutes) * 60_000))
 }

@@ -1,0 +1,134 @@
+//! Compares the machine's clock with those of the other members, for [`crate::node::time`]. A leader that the majority
+//! overrules hands over: its time is right only for as long as it hears them.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use raftmq_state::level::LEVEL_CLOCKS;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::{MemberPeers, MembershipService, successor};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    node::{
+        Node,
+        time::{Witness, agree},
+    },
+};
+
+/// Interval between looks at the machine's clock, and between comparisons while it is in doubt.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between comparisons otherwise.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
+/// A reading that took longer says too little.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a leader that has just started waits for a majority of clocks, and how often it asks meanwhile.
+const FIRST_WAIT: Duration = Duration::from_secs(2);
+const FIRST_INTERVAL: Duration = Duration::from_millis(100);
+/// Pause after a hand-over or an attempt, each of which holds up sends for a moment.
+const HAND_OVER_PAUSE: Duration = Duration::from_secs(30);
+
+/// The time at a member. Unit: ms since 1970.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClockReading {
+    /// What its machine's clock shows.
+    wall_ms: u64,
+    /// The time that it goes by, if that goes back to a majority of clocks.
+    agreed_ms: Option<u64>,
+}
+
+/// Another member's question for the time.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ReadClock;
+
+impl Operation for ReadClock {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Replicate)]
+    }
+}
+
+impl MembershipService {
+    pub fn read_clock(&self, _: Authorized<'_, ReadClock>) -> ClockReading {
+        let time = &self.node.time;
+        ClockReading {
+            wall_ms: time.wall_ms(),
+            agreed_ms: time.agreed_ms(),
+        }
+    }
+}
+
+/// Watches the clock for as long as the process runs.
+pub(super) async fn run(node: Arc<Node>, peers: Arc<dyn MemberPeers>) {
+    let (time, mut role) = (&node.time, node.consensus.role());
+    let (mut compare_at, mut leave_at) = (Instant::now(), Instant::now());
+    let mut serving_since = None;
+    loop {
+        let is_serving = role.borrow_and_update().serving;
+        serving_since = is_serving.then(|| serving_since.unwrap_or_else(Instant::now));
+        if !time.follow() || compare_at <= Instant::now() {
+            let mut members = node.other_members();
+            members.retain(|_| node.machine.level() >= LEVEL_CLOCKS);
+            let successors = compare(&node, &*peers, &members).await;
+            let is_agreed = time.agreed_ms().is_some();
+            if is_agreed {
+                compare_at = Instant::now() + COMPARE_INTERVAL;
+            }
+            let has_waited = |since: Instant| members.is_empty() || since.elapsed() >= FIRST_WAIT;
+            if is_agreed || serving_since.is_some_and(has_waited) {
+                time.set_checked();
+            }
+            if node.is_serving() && !successors.is_empty() && leave_at <= Instant::now() {
+                successor::leave_wrong_clock(&node, &*peers, &successors).await;
+                leave_at = Instant::now() + HAND_OVER_PAUSE;
+            }
+        }
+        let pause = match is_serving && !time.is_checked() {
+            true => FIRST_INTERVAL,
+            false => node.until_tick(CHECK_INTERVAL),
+        };
+        tokio::select! {
+            biased;
+            changed = role.changed() => if changed.is_err() { return },
+            () = sleep(pause) => {}
+        }
+    }
+}
+
+/// Has the time judged by these members. Returns those of the majority, if that overrules the machine's clock.
+async fn compare(node: &Node, peers: &dyn MemberPeers, members: &[u64]) -> Vec<u64> {
+    let time = &node.time;
+    let heard = join_all(members.iter().map(|member| ask(node, peers, *member))).await;
+    let witnesses: Vec<Witness> = heard.iter().copied().flatten().collect();
+    let was_skewed = time.is_skewed();
+    let majority = time.compare(&witnesses);
+    if time.is_skewed() != was_skewed {
+        let ahead_ms = time.wall_ms().cast_signed() - node.clock.now_ms().cast_signed();
+        match was_skewed {
+            true => tracing::info!("the machine's clock is believed again"),
+            false => tracing::warn!(
+                ahead_ms,
+                "the machine's clock has jumped, or disagrees with those of other members"
+            ),
+        }
+    }
+    let agrees = |witness: &Witness| majority.is_some_and(|majority| agree(witness.wall, majority));
+    let of_members = members.iter().zip(heard);
+    of_members
+        .filter_map(|(member, heard)| heard.filter(agrees).map(|_| *member))
+        .collect()
+}
+
+async fn ask(node: &Node, peers: &dyn MemberPeers, member: u64) -> Option<Witness> {
+    let asked = Instant::now();
+    let reading = peers.clock(member, asked + ANSWER_TIMEOUT).await?;
+    // This process may have been paused.
+    let took = Some(asked.elapsed()).filter(|took| *took <= ANSWER_TIMEOUT)?;
+    let offset = |time_ms| node.time.offset_of(time_ms, asked + took / 2);
+    Some(Witness {
+        wall: offset(reading.wall_ms),
+        agreed: reading.agreed_ms.map(offset),
+    })
+}

@@ -1,0 +1,68 @@
+//! Judges what is wrong at this node.
+
+use std::time::Duration;
+
+use raftmq_remoting::body::{PERM_READ, PERM_WRITE};
+use raftmq_telemetry::problem::{Problem, Reason};
+
+use super::Node;
+
+/// How long it is reported that files were deleted, although the broker has replaced them.
+const REMOVAL_REPORTED: Duration = Duration::from_secs(3_600);
+
+impl Node {
+    /// Returns the present problems, ordered by reason. Does not wait for the disk.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let log = self.machine.log();
+        let full = match log.space().is_out_of_inodes() {
+            true => {
+                "the disk has no free inodes, so new messages are refused and delayed ones wait; delete other files"
+            }
+            false => {
+                "the disk is full, so new messages are refused and delayed ones wait; free some space or enlarge it"
+            }
+        };
+        let checks = [
+            (
+                self.time.is_skewed(),
+                Reason::ClockSkew,
+                "the machine's clock has jumped or disagrees with those of other members, so nothing is deleted by it; \
+                 check the time synchronisation",
+            ),
+            (!self.accepts_message(0), Reason::DiskFull, full),
+            (
+                log.since_removal()
+                    .is_some_and(|since| since < REMOVAL_REPORTED),
+                Reason::FilesRemoved,
+                "another program has deleted segments or checkpoints within the last hour; keep cleaners away from \
+                 the data folder",
+            ),
+            (
+                self.machine.index().is_damaged(),
+                Reason::IndexDamaged,
+                "the consume queue is damaged, so some messages cannot be consumed here; restart the broker, which \
+                 rebuilds it",
+            ),
+            (
+                log.has_gap(),
+                Reason::LogGap,
+                "a part of the log is missing or damaged, and no member has provided it; start the members that are \
+                 down, or accept the loss with `raftmq log skip-gap`",
+            ),
+            (
+                self.broker_perm() & PERM_READ == 0,
+                Reason::ReadForbidden,
+                "brokerPermission forbids consuming; set it to 6 if that is not intended",
+            ),
+            (
+                self.broker_perm() & PERM_WRITE == 0,
+                Reason::WriteForbidden,
+                "brokerPermission forbids sending; set it to 6 if that is not intended",
+            ),
+        ];
+        let present = checks.into_iter().filter(|(is_present, ..)| *is_present);
+        present
+            .map(|(_, reason, message)| Problem::new(reason, message))
+            .collect()
+    }
+}

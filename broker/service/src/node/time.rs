@@ -1,0 +1,158 @@
+//! The time by which a broker stamps, delivers and deletes messages. It is that of the machine's clock while there is
+//! no reason to doubt it. Otherwise it is that of the other members, or the last good time carried on by the monotonic
+//! clock. `membership/clocks.rs` collects the evidence, and `time/judge.rs` weighs it.
+
+mod judge;
+
+use std::sync::{
+    Arc, Mutex, MutexGuard, PoisonError,
+    atomic::{AtomicBool, AtomicI64, Ordering},
+};
+
+use raftmq_host::clock::Clock;
+use tokio::{sync::watch, time::Instant};
+
+use self::judge::Judge;
+pub(crate) use self::judge::{Offset, Witness, agree};
+
+/// A wall clock that one wrong machine does not mislead.
+#[derive(Debug)]
+pub(crate) struct GroupTime {
+    wall: Arc<dyn Clock>,
+    started: Instant,
+    judge: Mutex<Judge>,
+    /// The judge's last word, for readers without the lock.
+    offset: AtomicI64,
+    follows_wall: AtomicBool,
+    /// Whether the other members have had their say since the start.
+    is_checked: watch::Sender<bool>,
+}
+
+impl GroupTime {
+    /// `newest_ms` is the store time of the newest message, or 0 if there is none.
+    pub(crate) fn new(wall: Arc<dyn Clock>, newest_ms: u64) -> Self {
+        let offset = wall.now_ms().cast_signed();
+        let newest = (newest_ms > 0).then_some(newest_ms.cast_signed());
+        Self {
+            wall,
+            started: Instant::now(),
+            judge: Mutex::new(Judge::new(offset, newest)),
+            offset: offset.into(),
+            follows_wall: true.into(),
+            is_checked: watch::Sender::new(false),
+        }
+    }
+
+    fn judge(&self) -> MutexGuard<'_, Judge> {
+        self.judge.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn uptime_ms(&self, at: Instant) -> u64 {
+        u64::try_from(at.duration_since(self.started).as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns the offset of a clock that showed `time_ms` at a moment.
+    pub(crate) fn offset_of(&self, time_ms: u64, at: Instant) -> Offset {
+        time_ms
+            .cast_signed()
+            .saturating_sub_unsigned(self.uptime_ms(at))
+    }
+
+    /// Returns what the machine's clock shows. Unit: ms since 1970.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.wall.now_ms()
+    }
+
+    /// Returns the time, if it goes back to a majority of clocks. Unit: ms since 1970.
+    pub(crate) fn agreed_ms(&self) -> Option<u64> {
+        let is_agreed = self.judge().is_agreed();
+        is_agreed.then(|| self.now_ms())
+    }
+
+    /// Whether the machine's clock is in doubt.
+    pub(crate) fn is_skewed(&self) -> bool {
+        self.judge().is_skewed()
+    }
+
+    /// Lets the time follow a small correction of the machine's clock. Returns false if that needs witnesses.
+    pub(crate) fn follow(&self) -> bool {
+        let own = self.offset_of(self.wall_ms(), Instant::now());
+        let mut judge = self.judge();
+        let follows = judge.follow(own);
+        self.offset.store(judge.offset(), Ordering::Relaxed);
+        follows
+    }
+
+    /// Judges the machine's clock by what other members have just told. Returns the offset of the majority, if that
+    /// disagrees with it.
+    pub(crate) fn compare(&self, others: &[Witness]) -> Option<Offset> {
+        let now = Instant::now();
+        let own = self.offset_of(self.wall_ms(), now);
+        let mut judge = self.judge();
+        let majority = judge.compare(self.uptime_ms(now), own, others);
+        self.offset.store(judge.offset(), Ordering::Relaxed);
+        self.follows_wall
+            .store(judge.offset() == own, Ordering::Relaxed);
+        majority.filter(|majority| *majority != own)
+    }
+
+    pub(crate) fn set_checked(&self) {
+        self.is_checked
+            .send_if_modified(|is_checked| !std::mem::replace(is_checked, true));
+    }
+
+    pub(crate) fn is_checked(&self) -> bool {
+        *self.is_checked.borrow()
+    }
+
+    /// Waits until a clock that was wrong from the start would have been noticed.
+    pub(crate) async fn until_checked(&self) {
+        // The sender lives as long as `self`.
+        let _ = self
+            .is_checked
+            .subscribe()
+            .wait_for(|is_checked| *is_checked)
+            .await;
+    }
+
+    /// Returns the latest store time of what has certainly existed for `span_ms`; 0 while no clock can tell. Unit: ms
+    /// since 1970.
+    pub(crate) fn expired_ms(&self, span_ms: u64) -> u64 {
+        let is_proven = self
+            .judge()
+            .is_proven(self.uptime_ms(Instant::now()), span_ms);
+        if is_proven {
+            self.expired_on_request_ms(span_ms)
+        } else {
+            0
+        }
+    }
+
+    /// Like [`Self::expired_ms`], when an administrator asks: a clock without witnesses then counts from the start.
+    pub(crate) fn expired_on_request_ms(&self, span_ms: u64) -> u64 {
+        let uptime_ms = self.uptime_ms(Instant::now());
+        let lowest = self.judge().lowest_offset(uptime_ms, span_ms);
+        lowest.map_or(0, |offset| {
+            let now_ms = uptime_ms.saturating_add_signed(offset);
+            now_ms.saturating_sub(span_ms)
+        })
+    }
+}
+
+impl Clock for GroupTime {
+    fn now_ms(&self) -> u64 {
+        let (wall_ms, uptime_ms) = (self.wall_ms(), self.uptime_ms(Instant::now()));
+        let steady_ms = uptime_ms.saturating_add_signed(self.offset.load(Ordering::Relaxed));
+        // A jump must not count even until it is judged.
+        let is_steady = agree(wall_ms.cast_signed(), steady_ms.cast_signed());
+        if is_steady && self.follows_wall.load(Ordering::Relaxed) {
+            wall_ms
+        } else {
+            steady_ms
+        }
+    }
+
+    fn local_offset_ms(&self) -> u64 {
+        self.wall.local_offset_ms()
+    }
+}

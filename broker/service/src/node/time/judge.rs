@@ -1,0 +1,272 @@
+//! Decides which clock to believe. It reads none itself.
+
+use std::collections::VecDeque;
+
+/// What a clock shows, less the uptime of this process. It stays the same until that clock is set. Unit: ms.
+pub(crate) type Offset = i64;
+
+/// Clocks that differ by no more agree, and a smaller step is a correction. Unit: ms.
+const TOLERANCE_MS: u64 = 5_000;
+/// How long a jump that no other clock confirms or contradicts must last before the time follows it. Unit: ms.
+const JUMP_HELD_MS: u64 = 300_000;
+/// How long a clock must run after a start before its word counts for the time in which the broker was down: that of
+/// a majority, that is. A lone clock has no word at all until then. Unit: ms.
+const PROBATION_MS: u64 = 3_600_000;
+/// Former offsets that are remembered separately.
+const FORMER_MAX: usize = 64;
+
+pub(crate) fn agree(one: Offset, other: Offset) -> bool {
+    one.abs_diff(other) <= TOLERANCE_MS
+}
+
+/// What another member has told.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Witness {
+    /// Its machine's clock.
+    pub wall: Offset,
+    /// Its time, if that goes back to a majority.
+    pub agreed: Option<Offset>,
+}
+
+#[derive(Debug)]
+pub(super) struct Judge {
+    /// The time that is believed.
+    offset: Offset,
+    /// Whether that goes back to a majority.
+    is_agreed: bool,
+    is_skewed: bool,
+    /// The uptime since which the machine's clock has shown another time, and which.
+    jump: Option<(u64, Offset)>,
+    /// The time as if the broker had started at its newest message.
+    before_start: Option<Offset>,
+    /// Offsets that were believed before a step, each with the uptime of that step. Oldest first.
+    former: VecDeque<(u64, Offset)>,
+}
+
+impl Judge {
+    pub(super) fn new(own: Offset, before_start: Option<Offset>) -> Self {
+        Self {
+            offset: own,
+            is_agreed: false,
+            is_skewed: false,
+            jump: None,
+            before_start,
+            former: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn offset(&self) -> Offset {
+        self.offset
+    }
+
+    pub(super) fn is_agreed(&self) -> bool {
+        self.is_agreed
+    }
+
+    pub(super) fn is_skewed(&self) -> bool {
+        self.is_skewed
+    }
+
+    /// Takes over the offset of the machine's clock, unless that is in doubt or has jumped.
+    pub(super) fn follow(&mut self, own: Offset) -> bool {
+        let follows = !self.is_skewed && agree(own, self.offset);
+        if follows {
+            self.offset = own;
+        }
+        follows
+    }
+
+    /// Weighs the machine's clock against others. Returns the offset of the majority, if there is one: at least two
+    /// clocks, and most of those that were heard.
+    pub(super) fn compare(
+        &mut self,
+        uptime_ms: u64,
+        own: Offset,
+        others: &[Witness],
+    ) -> Option<Offset> {
+        let clocks = || std::iter::once(own).chain(others.iter().map(|other| other.wall));
+        let majority = clocks().find(|one| {
+            let agreeing = clocks().filter(|other| agree(*one, *other)).count();
+            agreeing >= 2 && 2 * agreeing > others.len() + 1
+        });
+        let inherited = others.iter().find_map(|other| other.agreed);
+        let believed = match majority.or(inherited.filter(|_| !self.is_agreed)) {
+            Some(agreed) => {
+                (self.is_agreed, self.jump) = (true, None);
+                agreed
+            }
+            None => self.without_majority(uptime_ms, own, others),
+        };
+        let believed = if agree(own, believed) { own } else { believed };
+        if !agree(believed, self.offset) {
+            self.remember(uptime_ms);
+        }
+        self.offset = believed;
+        self.is_skewed = believed != own || !(self.is_agreed || others.is_empty());
+        majority
+    }
+
+    /// The time goes on as before, unless a jump has lasted and nobody shows the old time.
+    fn without_majority(&mut self, uptime_ms: u64, own: Offset, others: &[Witness]) -> Offset {
+        let confirms = |clock: Offset| agree(clock, self.offset);
+        if confirms(own) || others.iter().any(|other| confirms(other.wall)) {
+            self.jump = None;
+            return self.offset;
+        }
+        let lasting = self.jump.filter(|(_, to)| agree(*to, own));
+        let since_ms = lasting.map_or(uptime_ms, |(since_ms, _)| since_ms);
+        if uptime_ms - since_ms < JUMP_HELD_MS && !self.corrects_start(uptime_ms, own) {
+            self.jump = Some((since_ms, own));
+            return self.offset;
+        }
+        (self.is_agreed, self.jump) = (false, None);
+        own
+    }
+
+    /// Whether a jump soon after the start fits the log better than the time before it. Machines often set their clocks
+    /// only after their services have started.
+    fn corrects_start(&self, uptime_ms: u64, own: Offset) -> bool {
+        let fits = |newest: Offset| {
+            own >= newest
+                && (own < self.offset || self.offset < newest - TOLERANCE_MS.cast_signed())
+        };
+        !self.is_agreed && uptime_ms < JUMP_HELD_MS && self.before_start.is_some_and(fits)
+    }
+
+    fn remember(&mut self, uptime_ms: u64) {
+        self.former.push_back((uptime_ms, self.offset));
+        if self.former.len() > FORMER_MAX
+            && let Some((_, oldest)) = self.former.pop_front()
+            && let Some((_, next)) = self.former.front_mut()
+        {
+            *next = oldest.min(*next);
+        }
+    }
+
+    /// Whether ages of `span_ms` may be judged yet. The newest message may itself stem from a wrong clock.
+    pub(super) fn is_proven(&self, uptime_ms: u64, span_ms: u64) -> bool {
+        self.is_agreed || uptime_ms >= span_ms.min(PROBATION_MS)
+    }
+
+    /// Returns the lowest offset that was believed in the last `span_ms`; `None` while the clock is in doubt. Nothing
+    /// that was stamped in that time looks older than `span_ms` by it, so a step never shortens a life.
+    pub(super) fn lowest_offset(&self, uptime_ms: u64, span_ms: u64) -> Option<Offset> {
+        let former = self
+            .former
+            .iter()
+            .filter(|(until_ms, _)| uptime_ms - until_ms < span_ms);
+        let doubted_ms = if self.is_agreed {
+            span_ms.min(PROBATION_MS)
+        } else {
+            span_ms
+        };
+        let before_start = self.before_start.filter(|_| uptime_ms < doubted_ms);
+        let offsets = former.map(|(_, offset)| *offset).chain(before_start);
+        (!self.is_skewed).then(|| offsets.fold(self.offset, Offset::min))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Offset = 1_700_000_000_000;
+    const DAY: Offset = 86_400_000;
+    const KEPT: u64 = 3 * DAY as u64;
+
+    fn showing(clocks: &[Offset]) -> Vec<Witness> {
+        let witness = |wall: &Offset| Witness {
+            wall: *wall,
+            agreed: None,
+        };
+        clocks.iter().map(witness).collect()
+    }
+
+    #[test]
+    fn the_majority_overrules_a_clock_from_the_start_and_after_a_jump() {
+        for (at_start, wrong) in [(NOW, NOW + 5 * DAY), (NOW - 5 * DAY, NOW - 5 * DAY)] {
+            let mut judge = Judge::new(at_start, None);
+            assert_eq!(
+                judge.compare(0, wrong, &showing(&[NOW, NOW + 9])),
+                Some(NOW)
+            );
+            assert!(judge.is_skewed() && !judge.follow(wrong));
+            assert_eq!((judge.offset(), judge.lowest_offset(0, KEPT)), (NOW, None));
+            // One witness is enough to keep it so.
+            for uptime_ms in [1, KEPT] {
+                judge.compare(uptime_ms, wrong, &showing(&[NOW]));
+                assert_eq!(judge.offset(), NOW);
+            }
+            judge.compare(KEPT, NOW + 3, &showing(&[NOW]));
+            assert!(!judge.is_skewed() && judge.offset() == NOW + 3);
+        }
+    }
+
+    #[test]
+    fn of_two_clocks_that_disagree_the_one_that_once_had_a_majority_counts() {
+        let mut right = Judge::new(NOW, None);
+        right.compare(0, NOW, &showing(&[NOW + DAY]));
+        assert!(right.is_skewed(), "nobody can tell which is wrong");
+        right.compare(1, NOW, &showing(&[NOW + DAY, NOW]));
+        right.compare(2, NOW, &showing(&[NOW + DAY]));
+        assert!(!right.is_skewed());
+        let mut wrong = Judge::new(NOW + DAY, None);
+        wrong.compare(
+            0,
+            NOW + DAY,
+            &[Witness {
+                wall: NOW,
+                agreed: Some(NOW),
+            }],
+        );
+        assert!(wrong.is_skewed() && wrong.offset() == NOW);
+    }
+
+    #[test]
+    fn a_lone_clock_is_followed_when_its_jump_has_lasted_but_ages_nothing_by_it() {
+        let (mut judge, ahead) = (Judge::new(NOW, None), NOW + 5 * DAY);
+        judge.compare(0, NOW - DAY, &[]);
+        judge.compare(10, ahead, &[]);
+        judge.compare(JUMP_HELD_MS, ahead, &[]);
+        assert!(judge.is_skewed() && judge.offset() == NOW);
+        let followed = JUMP_HELD_MS + 10;
+        judge.compare(followed, ahead, &[]);
+        assert!(!judge.is_skewed() && judge.offset() == ahead);
+        assert_eq!(judge.lowest_offset(followed + KEPT - 1, KEPT), Some(NOW));
+        assert_eq!(judge.lowest_offset(followed + KEPT, KEPT), Some(ahead));
+    }
+
+    #[test]
+    fn a_lone_clock_that_is_set_right_after_the_start_is_followed_at_once() {
+        let follows = |at_start, jumped| {
+            let mut judge = Judge::new(at_start, Some(NOW - 60_000));
+            judge.compare(10_000, jumped, &[]);
+            judge.offset() == jumped
+        };
+        assert!(follows(NOW + DAY, NOW) && follows(NOW - DAY, NOW));
+        assert!(!follows(NOW, NOW + DAY) && !follows(NOW, NOW - DAY));
+    }
+
+    #[test]
+    fn downtime_ages_messages_only_on_the_word_of_a_majority() {
+        let newest = NOW - 5 * DAY;
+        let mut judge = Judge::new(NOW, Some(newest));
+        assert!(!judge.is_proven(PROBATION_MS - 1, KEPT) && judge.is_proven(0, 0));
+        assert_eq!(judge.lowest_offset(KEPT - 1, KEPT), Some(newest));
+        judge.compare(0, NOW, &showing(&[NOW]));
+        assert!(judge.is_proven(0, KEPT));
+        assert_eq!(judge.lowest_offset(PROBATION_MS - 1, KEPT), Some(newest));
+        assert_eq!(judge.lowest_offset(PROBATION_MS, KEPT), Some(NOW));
+    }
+
+    #[test]
+    fn the_lowest_offset_outlasts_any_number_of_steps() {
+        let mut judge = Judge::new(NOW, None);
+        for step in 1..1_000 {
+            let all = NOW + step * DAY;
+            judge.compare(step.cast_unsigned(), all, &showing(&[all]));
+        }
+        assert_eq!(judge.former.len(), FORMER_MAX);
+        assert_eq!(judge.lowest_offset(1_000, KEPT), Some(NOW));
+    }
+}
