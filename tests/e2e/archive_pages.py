@@ -73,7 +73,7 @@ def fill(brokers):
     first = brokers.names()[0]
     leader = e2e.await_that("a leader", e2e.LEADER_TIMEOUT, lambda: brokers.leader(brokers.names()))
     if leader != first:
-        brokers.must(f"raftmq admin transfer --address {brokers.http(leader)} --to {first}")
+        brokers.must(f"raftmq admin transfer --address {brokers.http(leader)} --to {brokers.status(first)['nodeId']}")
     address = brokers.address_of(first)
     remoting.create_topic(address, TOPIC, QUEUES)
     remoting.create_group(address, GROUP)

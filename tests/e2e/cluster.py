@@ -140,6 +140,13 @@ def end_with_parent():
     ctypes.CDLL(None).prctl(1, signal.SIGTERM)
 
 
+def send_signal(process: subprocess.Popen[bytes], number: int) -> None:
+    """Signals a child. After SIGSTOP it waits for all threads, which on a busy machine go on serving for a moment."""
+    process.send_signal(number)
+    if number == signal.SIGSTOP and process.returncode is None:
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+
 def memory_bytes(pid, field="VmRSS"):
     """Returns the memory of a process as the kernel reports it; VmHWM is the peak of VmRSS."""
     for line in pathlib.Path(f"/proc/{pid}/status").read_text().splitlines():

@@ -154,7 +154,7 @@ class Brokers(e2e.Cluster):
     def signal(self, names, number):
         """Sends nodes a signal that does not end them."""
         for name in names:
-            self.processes[name].send_signal(number)
+            e2e.send_signal(self.processes[name], number)
 
     def kill(self, *names):
         """Kills nodes with SIGKILL, all at once."""

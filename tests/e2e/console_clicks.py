@@ -67,6 +67,7 @@ def run(checks):
                 one_message(checks, page, folder)
                 members(checks, group, page, leader)
                 click(checks, page, *LAST)
+                without_users(checks, page)
                 untouched(checks, page)
                 errors = [error for error in page.errors if TOLD not in error]
                 checks.check(not errors, "no error in the browser's console", errors[:3])
@@ -128,6 +129,15 @@ def members(checks, group, page, leader):
     group.forget_newcomer()
     # Reloading the answer to that form must lead to the page of the members.
     page.open(page.run("location.origin") + "/members/look")
+
+
+def without_users(checks, page):
+    """No link leads to the page of the users while authentication is off, but its address says why it is empty."""
+    known = len(page.errors)
+    page.open(page.run("location.origin") + "/users")
+    checks.check(shows(page, "Nobody is signed in"), "the page of the users asks for a sign-in", page.text()[:800])
+    page.errors[known:] = [error for error in page.errors[known:] if "404" not in error]
+    page.open(page.run("location.origin") + "/")
 
 
 def untouched(checks, page):

@@ -185,7 +185,7 @@ class Theirs:
 
     def signal(self, who, number):
         """Sends a signal that does not end the broker."""
-        self.programs[who].process.send_signal(number)
+        e2e.send_signal(self.programs[who].process, number)
 
     def kill(self, who):
         """Kills a broker with SIGKILL."""

@@ -71,7 +71,7 @@ class Server:
 
     def signal(self, number):
         """Sends a signal that does not end the process."""
-        self.process.send_signal(number)
+        e2e.send_signal(self.process, number)
 
     def kill(self):
         """Kills the process with SIGKILL."""
