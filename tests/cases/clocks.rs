@@ -15,6 +15,8 @@ use tokio::time::sleep;
 const SOON_MS: u64 = 15_000;
 /// Longer than the interval of retention. Unit: ms.
 const CLEANED_MS: u64 = 12_000;
+/// Longer than a broker without witnesses doubts its clock. Unit: ms.
+const DOUBTED_MS: u64 = 301_000;
 const DAY_MS: i64 = 86_400_000;
 /// More messages than a segment holds.
 const SEGMENT: u64 = 120;
@@ -206,6 +208,8 @@ fn times_that_go_back_in_the_log_delete_no_earlier_message() {
     let mut bed = Bed::new(3, 3, 0, "raftFeatureLevelMax=6");
     bed.send(10);
     bed.restart([0], -5 * DAY_MS);
+    // At first it stamps by its newest message.
+    bed.wait(DOUBTED_MS);
     bed.make_leader(0);
     bed.send(2 * SEGMENT);
     bed.restart([0], 0);

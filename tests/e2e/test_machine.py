@@ -81,8 +81,9 @@ def replace(folder):
         lambda log: shutil.rmtree(log.folder.parent),
         lambda log: replace(log.folder),
         lambda log: log.path(log.segments()[-1]).unlink(),
+        lambda log: log.path(log.segments()[-1]).write_bytes(bytes(1 << 20)),
     ],
-    ids=["deleted", "replaced", "newest-segment"],
+    ids=["deleted", "replaced", "newest-segment", "newest-overwritten"],
 )
 def test_a_broker_ends_when_a_restart_would_not_find_what_it_writes(mishap):
     with configured.running_brokers(SETTINGS, count=1) as group:
@@ -108,6 +109,10 @@ def test_a_broker_goes_on_without_its_oldest_segments(is_running):
         group.start()
         assert first <= 18
         assert readable(group, "n1", 40) == list(range(first, 40))
+        group.stop()
+        shutil.rmtree(log.folder.parent / "checkpoint")
+        verified = raftmq("log", "verify", log.folder.parent)
+        assert verified.returncode != 0 and "there is no checkpoint" in verified.stdout
 
 
 def test_deleted_checkpoints_and_open_segments_are_written_again():
@@ -120,11 +125,10 @@ def test_deleted_checkpoints_and_open_segments_are_written_again():
         await_problem(group, "n1", "FilesRemoved")
         assert "another program has deleted" in doctor_problems(group, "n1")
         e2e.await_that("the segment", TIMEOUT, lambda: "has been written again" in group.log_of("n1").read_text())
-        assert send(group, 1) == [0]
         e2e.await_that("a checkpoint", TIMEOUT, lambda: list(checkpoints.glob("checkpoint-*[0-9]")))
         group.stop()
         group.start()
-        assert readable(group, "n1", 31) == list(range(31))
+        assert readable(group, "n1", 30) == list(range(30))
 
 
 def test_a_gap_that_nobody_can_fill_is_reported_and_given_up_by_one_command():
@@ -146,7 +150,11 @@ def test_a_gap_that_nobody_can_fill_is_reported_and_given_up_by_one_command():
         asked = raftmq("log", "skip-gap", log.folder)
         assert asked.returncode != 0 and f"lost: physical offsets {second} to" in asked.stdout
         assert log.path(first).exists()
+        vote, linked = log.folder.parent / "vote", group.folder / "vote-of-a-linked-copy"
+        os.link(vote, linked)
+        before = linked.read_bytes()
         assert raftmq("log", "skip-gap", "--accept-loss", log.folder).returncode == 0
+        assert linked.read_bytes() == before != vote.read_bytes()
         assert "no gap" in raftmq("log", "skip-gap", "--accept-loss", log.folder).stdout
         assert 6 <= len(raftmq("log", "export", log.folder / "before-gap-1").stdout.splitlines()) <= 9
         group.start()

@@ -318,6 +318,11 @@ impl Checkpoints {
         self.dir.space()
     }
 
+    /// Whether the file system that holds the folder takes no new files.
+    pub fn is_out_of_inodes(&self) -> bool {
+        self.dir.is_out_of_inodes()
+    }
+
     /// Returns how many bytes to reserve on a disk with this space. The reserve is released for a
     /// checkpoint and taken again afterwards.
     pub fn reserve_bytes(&self, space: &DiskSpace) -> u64 {

@@ -12,7 +12,7 @@ use crate::{
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
     monitoring::ViewCluster,
-    node::Node,
+    node::{Node, time::StoreTime},
 };
 
 /// Interval between updates of the metrics.
@@ -94,8 +94,8 @@ impl From<ArchiveError> for Error {
 impl ArchiveService {
     pub(crate) fn new(node: Arc<Node>) -> Self {
         let replica = (Arc::clone(&node.machine), Arc::clone(&node.consensus));
-        let (clock, metrics) = (Arc::clone(&node.clock), Arc::clone(&node.metrics));
-        let archiver = Archiver::new(&node.config(), replica, clock, metrics);
+        let clock = Arc::new(StoreTime(Arc::clone(&node.time)));
+        let archiver = Archiver::new(&node.config(), replica, clock, Arc::clone(&node.metrics));
         if let Err(error) = &archiver {
             tracing::error!(%error, "there is no archive");
         }

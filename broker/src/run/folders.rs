@@ -68,7 +68,9 @@ impl Folders {
         if self.checkpoints.forget_removed() {
             self.log.note_removal();
         }
-        let lines = match self.segments.look(&self.log) {
+        let rolls = self.checkpoints.rolls().into_iter();
+        let beginnings: Vec<u64> = rolls.map(|roll| roll.physical_offset).collect();
+        let lines = match self.segments.look(&self.log, &beginnings) {
             Ok(removed) => removed?.into_iter().map(describe).collect(),
             Err(error) => vec![format!("failed to check the segments of the log: {error}")],
         };
@@ -101,7 +103,7 @@ fn describe((segment, removal): (String, Removal)) -> String {
 }
 
 /// Lets a log whose oldest segments were deleted begin behind them. Returns whether that was the case, and there is a
-/// checkpoint to begin at.
+/// checkpoint just there: a later one would cost intact segments, which is for `raftmq log skip-gap` to decide.
 pub(super) fn skip_deleted_beginning(
     config: &BrokerConfig,
     disk: &Arc<dyn Disk>,
@@ -115,10 +117,10 @@ pub(super) fn skip_deleted_beginning(
     let (Some(missing), Some(newest)) = (survey.missing_beginning(), folder.restored) else {
         return Ok(false);
     };
-    let Some(roll) = folder
+    let roll = folder
         .checkpoints
-        .roll_after(missing.end - 1, newest.id.index)
-    else {
+        .roll_after(missing.end - 1, newest.id.index);
+    let Some(roll) = roll.filter(|roll| roll.position.end_physical == missing.end) else {
         return Ok(false);
     };
     tracing::error!(

@@ -210,6 +210,11 @@ impl CheckpointDir {
         Ok(indexes)
     }
 
+    /// Whether the file system of the folder takes no new files.
+    pub fn is_out_of_inodes(&self) -> bool {
+        self.disk.is_out_of_inodes(&self.dir).unwrap_or(false)
+    }
+
     /// Reads and verifies one checkpoint.
     pub fn read(&self, index: u64) -> Result<Checkpoint, StoreError> {
         let path = self.path(index);

@@ -9,7 +9,7 @@ use crate::position::LogPosition;
 use crate::segment::file_name;
 use crate::set_aside::{free_name, move_names};
 use crate::survey::Survey;
-use crate::vote;
+use crate::vote::{self, VoteFile};
 
 impl Survey {
     /// Returns the addresses of the oldest segments, if their files are missing and later ones are there.
@@ -28,6 +28,9 @@ impl Survey {
             .map_err(|source| StoreError::io("create", &aside, source))?;
         let marks = read_small_file(disk, &dir, vote::FILE_NAME)?.unwrap_or_default();
         replace_file(disk, &aside, vote::FILE_NAME, &marks)?;
+        // It is changed in place, and in a copy made of hard links it is also that of the original.
+        replace_file(disk, &dir, vote::FILE_NAME, &marks)?;
+        self.vote = VoteFile::open(disk, &dir, false)?;
         let older = self
             .files
             .iter()

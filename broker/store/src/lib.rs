@@ -24,6 +24,7 @@ mod append;
 mod behind;
 mod blocks;
 mod cached;
+mod clock_step;
 mod commit_log;
 mod config;
 mod cut;
@@ -87,6 +88,7 @@ mod recover_tests;
 mod repair_tests;
 
 pub use cached::CachedReader;
+pub use clock_step::ClockStep;
 pub use commit_log::{CommitLog, Completion};
 pub use config::{FlushPolicy, LogConfig};
 pub use cut::PurgedSegments;

@@ -5,6 +5,7 @@
 //! Nothing here is needed for correctness, and a full disk does no harm. The space preallocated before is then all that
 //! the log has left, so it is kept across restarts.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -285,14 +286,17 @@ impl PreallocState {
     pub(crate) fn make_file(&self, disk: &dyn Disk, segment: &Segment) -> Result<(), StoreError> {
         let path = segment.path();
         let io = |source| StoreError::io("create segment", path, source);
-        let spare = self.spare().take();
-        match spare {
-            Some(spare) => {
-                disk.rename(&path.with_file_name(SPARE_NAME), path)
-                    .map_err(io)?;
-                self.spare_bytes.store(0, Ordering::Release);
-                segment.set_file(spare.file, spare.bytes);
+        let mut spare = self.spare().take();
+        if spare.is_some() {
+            match disk.rename(&path.with_file_name(SPARE_NAME), path) {
+                // Another program has deleted it.
+                Err(error) if error.kind() == ErrorKind::NotFound => spare = None,
+                renamed => renamed.map_err(io)?,
             }
+            self.spare_bytes.store(0, Ordering::Release);
+        }
+        match spare {
+            Some(spare) => segment.set_file(spare.file, spare.bytes),
             None => segment.set_file(disk.create(path).map_err(io)?, 0),
         }
         Ok(())

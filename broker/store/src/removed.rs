@@ -9,6 +9,7 @@ use crate::commit_log::CommitLog;
 use crate::error::StoreError;
 use crate::extend::SYNC_BYTES;
 use crate::pinned::{displaced, is_displaced};
+use crate::record::HEADER_BYTES;
 use crate::segment::{Segment, base_of};
 
 /// What became of a deleted segment.
@@ -31,43 +32,57 @@ pub struct SegmentWatch {
     /// What the last look missed. Only a second look counts: the log may have been cut in between, and a program that
     /// deletes many files does so in any order.
     missed: Vec<Arc<Segment>>,
+    written: Written,
 }
 
 impl SegmentWatch {
-    /// Returns the file names of deleted segments, and what became of them. The inner error says that the segment that
-    /// is being written is gone: nothing more may be acknowledged.
+    /// Returns the file names of deleted segments, and what became of them. The log can begin only at the addresses
+    /// `beginnings`. The inner error says that the segment that is being written is gone: nothing more may be
+    /// acknowledged.
     pub fn look(
         &mut self,
         log: &CommitLog,
+        beginnings: &[u64],
     ) -> Result<std::io::Result<Vec<(String, Removal)>>, StoreError> {
         let mut segments = log.state().segments.clone();
         segments.retain(|segment| segment.is_on_disk());
+        let Some(last) = segments.last() else {
+            return Ok(Ok(Vec::new()));
+        };
         let names = log.disk().list(log.dir());
         let names = names.map_err(|source| StoreError::io("list", log.dir(), source))?;
         let bases: Vec<u64> = names.iter().filter_map(|name| base_of(name)).collect();
+        let is_there = |segment: &Segment| bases.binary_search(&segment.base).is_ok();
         let before = std::mem::take(&mut self.missed);
-        let (mut removed, mut is_oldest) = (Vec::new(), true);
-        for (at, segment) in segments.iter().enumerate() {
-            let is_last = at + 1 == segments.len();
-            let file = is_last.then(|| segment.handle.if_open()).flatten();
-            let is_replaced =
-                file.is_some_and(|file| is_displaced(log.disk(), segment.path(), &*file));
-            if bases.binary_search(&segment.base).is_ok() && !is_replaced {
-                is_oldest = false;
+        let missed = &mut self.missed;
+        let mut is_missed_again = |segment: &Arc<Segment>| {
+            missed.push(Arc::clone(segment));
+            before.iter().any(|one| Arc::ptr_eq(one, segment))
+        };
+        let file = last.handle.if_open();
+        let is_replaced = file.is_some_and(|file| is_displaced(log.disk(), last.path(), &*file));
+        let is_gone = (is_replaced || !is_there(last)) && is_missed_again(last);
+        if is_gone || self.written.is_erased(log, last) {
+            return Ok(Err(displaced(last.path())));
+        }
+        let oldest = segments.windows(2).take_while(|pair| !is_there(&pair[0]));
+        let begin = oldest
+            .map(|pair| pair[1].base)
+            .filter(|base| beginnings.contains(base))
+            .last();
+        let (mut removed, gone_until) = (Vec::new(), log.damage().gone_until());
+        for pair in segments.windows(2) {
+            let (segment, end) = (&pair[0], pair[1].base);
+            if segment.base < gone_until || is_there(segment) || !is_missed_again(segment) {
                 continue;
             }
-            self.missed.push(Arc::clone(segment));
-            let is_given_up = segment.base < log.damage().gone_until() && !is_last;
-            if is_given_up || !before.iter().any(|one| Arc::ptr_eq(one, segment)) {
-                continue;
-            }
-            let removal = match segments.get(at + 1) {
-                None => return Ok(Err(displaced(segment.path()))),
-                Some(next) if is_oldest => {
-                    log.damage().note_gone(segment.base, &[next.base]);
+            log.note_removal();
+            let removal = match begin.filter(|begin| end <= *begin) {
+                Some(begin) => {
+                    log.damage().note_gone(segment.base, &[begin]);
                     Removal::GivenUp
                 }
-                Some(next) => replace(log, segment, next.base - segment.base)?,
+                None => replace(log, segment, end - segment.base)?,
             };
             removed.push((segment.name(), removal));
         }
@@ -75,9 +90,34 @@ impl SegmentWatch {
     }
 }
 
+/// The newest entry on the disk at the last look: the epoch of the log then, and its address.
+#[derive(Debug, Default)]
+struct Written(Option<(u64, u64)>);
+
+impl Written {
+    /// Whether that entry is gone from the last segment: its file was emptied, or overwritten with an older copy.
+    fn is_erased(&mut self, log: &CommitLog, last: &Segment) -> bool {
+        let newest = {
+            let state = log.state();
+            let entry = state.flushed_index.and_then(|index| state.tail.get(index));
+            let first = (state.flushed_physical > last.base).then_some(last.base);
+            let physical = entry.map(|newest| newest.entry.physical_offset).or(first);
+            physical.map(|physical| (log.cut_epoch(), physical))
+        };
+        let before = std::mem::replace(&mut self.0, newest);
+        let mut entries = before.into_iter().chain(newest);
+        entries.any(|(epoch, physical)| {
+            let within = (last.base..last.written()).contains(&physical);
+            let (mut header, file) = ([0; HEADER_BYTES], last.handle.if_open().filter(|_| within));
+            let is_read =
+                file.is_some_and(|file| file.read_at(&mut header, physical - last.base).is_ok());
+            is_read && header == [0; HEADER_BYTES] && log.cut_epoch() == epoch
+        })
+    }
+}
+
 /// Gives a sealed segment of `bytes` bytes a file again.
 fn replace(log: &CommitLog, segment: &Segment, bytes: u64) -> Result<Removal, StoreError> {
-    log.note_removal();
     let (disk, old) = (log.disk(), segment.handle.if_open());
     if old.is_some() && log.space().available_bytes() / 2 < bytes {
         return Ok(Removal::NoRoom);
@@ -130,10 +170,11 @@ mod tests {
             disk.remove(segments[*place].path()).unwrap();
         }
         let mut watch = SegmentWatch::default();
-        assert_eq!(watch.look(&log).unwrap().unwrap(), []);
-        let found = watch.look(&log).unwrap();
+        let mut look = || watch.look(&log, &[segments[2].base]).unwrap();
+        assert_eq!(look().unwrap(), []);
+        let found = look();
         if found.is_ok() {
-            assert_eq!(watch.look(&log).unwrap().unwrap(), [], "it is told once");
+            assert_eq!(look().unwrap(), [], "it is told once");
         }
         let found = found.map(|found| found.into_iter().map(|(_, what)| what).collect());
         (disk, log, found)
@@ -144,6 +185,34 @@ mod tests {
         let (_, log, found) = delete(&[1, 0]);
         assert_eq!(found.unwrap(), [Removal::GivenUp; 2]);
         assert_eq!(log.damage().gone_until(), log.segment_bases()[2]);
+    }
+
+    #[test]
+    fn no_intact_segment_is_given_up_for_want_of_a_checkpoint() {
+        let (_, log, found) = delete(&[0]);
+        assert_ne!(found.unwrap(), [Removal::GivenUp]);
+        assert_eq!(log.damage().gone_until(), 0);
+    }
+
+    #[test]
+    fn an_emptied_segment_is_noticed_although_it_has_grown_again() {
+        let (disk, log, _) = delete(&[]);
+        let mut watch = SegmentWatch::default();
+        watch.look(&log, &[]).unwrap().unwrap();
+        let last = log.state().segments.last().cloned().unwrap();
+        disk.edit(last.path(), |bytes| bytes.fill(0));
+        append_flushed(&log, 1, 1, 10);
+        assert!(watch.look(&log, &[]).unwrap().is_err());
+    }
+
+    #[test]
+    fn the_next_segment_needs_no_spare_file() {
+        let disk = MemoryDisk::default();
+        let (log, _flusher, mut preallocator, _) = open(&disk, None).unwrap();
+        preallocator.run_ready();
+        disk.remove(&log.dir().join("spare")).unwrap();
+        append_flushed(&log, 1, 8, 1000);
+        assert_eq!(log.read(0, 8, u64::MAX).unwrap().len(), 8);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::commit_log::CommitLog;
 use crate::disk::{Disk, DiskSpace};
 use crate::error::StoreError;
-use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering};
 
 /// The space as last measured. Read for every send, so it takes no lock.
 #[derive(Debug, Default)]
@@ -15,7 +15,6 @@ pub struct Space {
     preallocated: AtomicU64,
     available: AtomicU64,
     claimed: AtomicU64,
-    is_out_of_inodes: AtomicBool,
 }
 
 impl Space {
@@ -25,11 +24,6 @@ impl Space {
         let claimed = self.claimed.load(Ordering::Relaxed);
         let available = self.available.load(Ordering::Relaxed);
         available.saturating_sub(claimed)
-    }
-
-    /// Whether no bytes are available because no files can be made, as last measured.
-    pub fn is_out_of_inodes(&self) -> bool {
-        self.is_out_of_inodes.load(Ordering::Relaxed)
     }
 
     /// Sets how many bytes of the file system other parts of this process may release and take back at any moment. They
@@ -53,7 +47,6 @@ impl Space {
         let io = |source| StoreError::io("stat", dir, source);
         let space = disk.space(dir).map_err(io)?;
         let is_out = disk.is_out_of_inodes(dir).map_err(io)?;
-        self.is_out_of_inodes.store(is_out, Ordering::Relaxed);
         let available = if is_out { 0 } else { space.available_bytes };
         self.available.store(available, Ordering::Relaxed);
         Ok(space)

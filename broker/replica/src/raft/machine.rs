@@ -208,6 +208,23 @@ impl RaftMachine {
         self.submit_checkpoint(applied, entry_physical, roll).await
     }
 
+    /// Takes a checkpoint if one was found damaged or deleted. A restart may not be possible without it.
+    pub(super) async fn replace_checkpoint(&mut self) {
+        let is_due = self.checkpoints.needs_replacement() && self.writer.is_idle();
+        let is_new =
+            |applied: &LogId| is_due && !self.checkpoints.indexes().contains(&applied.index());
+        let Some(applied) = self.applied.filter(is_new) else {
+            return;
+        };
+        let physical = self
+            .log
+            .end_near(applied.index())
+            .unwrap_or(self.checkpoint_physical);
+        if let Err(error) = self.submit_checkpoint(applied, physical, false).await {
+            tracing::error!(%error, "failed to replace a checkpoint");
+        }
+    }
+
     /// Encodes the state away from Raft's thread, since a large one takes longer than an election
     /// timeout. Nothing is applied meanwhile, so it is the state at one point of the log.
     pub(super) async fn submit_checkpoint(

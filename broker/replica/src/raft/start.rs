@@ -266,11 +266,12 @@ pub(super) fn pulse_of(runtime: &Handle, raft: Raft<TypeConfig, RaftMachine>) ->
     Pulse::start(runtime, PULSE_PAUSE, move || answers(raft.clone()))
 }
 
-/// Waits until Raft's core and the state machine have answered; returns false when they have stopped.
+/// Waits until Raft's core and the state machine have answered; returns false when they have stopped. The state machine
+/// has no other turn while the group is idle, so it uses this one to replace a lost checkpoint.
 async fn answers(raft: Raft<TypeConfig, RaftMachine>) -> bool {
     raft.with_raft_state(|_| ()).await.is_ok()
         && raft
-            .with_state_machine(|_| Box::pin(async {}))
+            .with_state_machine(|machine| Box::pin(machine.replace_checkpoint()))
             .await
             .is_ok()
 }

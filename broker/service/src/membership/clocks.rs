@@ -4,7 +4,9 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
+use raftmq_host::process::blocking;
 use raftmq_state::level::LEVEL_CLOCKS;
+use raftmq_store::{ClockStep, Disk};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -61,7 +63,8 @@ impl MembershipService {
 }
 
 /// Watches the clock for as long as the process runs.
-pub(super) async fn run(node: Arc<Node>, peers: Arc<dyn MemberPeers>) {
+pub(super) async fn run(node: Arc<Node>, peers: Arc<dyn MemberPeers>, disk: Arc<dyn Disk>) {
+    let mut saved = SavedStep::recall(&node, disk).await;
     let (time, mut role) = (&node.time, node.consensus.role());
     let (mut compare_at, mut leave_at) = (Instant::now(), Instant::now());
     let mut serving_since = None;
@@ -80,6 +83,7 @@ pub(super) async fn run(node: Arc<Node>, peers: Arc<dyn MemberPeers>) {
             if is_agreed || serving_since.is_some_and(has_waited) {
                 time.set_checked();
             }
+            saved.update(&node).await;
             if node.is_serving() && !successors.is_empty() && leave_at <= Instant::now() {
                 successor::leave_wrong_clock(&node, &*peers, &successors).await;
                 leave_at = Instant::now() + HAND_OVER_PAUSE;
@@ -93,6 +97,50 @@ pub(super) async fn run(node: Arc<Node>, peers: Arc<dyn MemberPeers>) {
             biased;
             changed = role.changed() => if changed.is_err() { return },
             () = sleep(pause) => {}
+        }
+    }
+}
+
+/// The step forward that the data folder tells of.
+struct SavedStep {
+    disk: Arc<dyn Disk>,
+    step: Option<ClockStep>,
+}
+
+impl SavedStep {
+    /// Differences that are not worth a write. Unit: ms.
+    const SLACK_MS: u64 = 60_000;
+
+    async fn recall(node: &Node, disk: Arc<dyn Disk>) -> Self {
+        let (reader, root) = (Arc::clone(&disk), node.config().store_root.clone());
+        let read = blocking(move || ClockStep::read(&*reader, &root)).await;
+        let step = read.unwrap_or(Ok(None)).unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to read how the clock was set");
+            None
+        });
+        step.into_iter().for_each(|step| node.time.recall(step));
+        Self { disk, step }
+    }
+
+    async fn update(&mut self, node: &Node) {
+        let is_news = |step: &ClockStep| {
+            let (until_ms, behind_ms) = self
+                .step
+                .map_or((0, 0), |saved| (saved.until_ms, saved.behind_ms));
+            let change_ms = step
+                .until_ms
+                .abs_diff(until_ms)
+                .max(step.behind_ms.abs_diff(behind_ms));
+            step.behind_ms.min(change_ms) > Self::SLACK_MS
+        };
+        let kept_ms = node.config().retention.reserved_ms();
+        let Some(step) = node.time.step(kept_ms).filter(is_news) else {
+            return;
+        };
+        self.step = Some(step);
+        let (disk, root) = (Arc::clone(&self.disk), node.config().store_root.clone());
+        if let Ok(Err(error)) = blocking(move || step.write(&*disk, &root)).await {
+            tracing::warn!(%error, "failed to save how the clock was set");
         }
     }
 }

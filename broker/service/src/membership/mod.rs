@@ -72,11 +72,11 @@ impl MembershipService {
         let node = || Arc::clone(&self.node);
         let root = self.node.config().store_root.clone();
         vec![
-            Box::pin(formation::save(node(), root, disk)),
+            Box::pin(formation::save(node(), root, Arc::clone(&disk))),
             Box::pin(levels::run(node())),
             Box::pin(drain::run(Arc::clone(&self.drain), self.backlog.clone())),
             Box::pin(successor::leave_full_disk(node(), Arc::clone(&self.peers))),
-            Box::pin(clocks::run(node(), Arc::clone(&self.peers))),
+            Box::pin(clocks::run(node(), Arc::clone(&self.peers), disk)),
             Box::pin(relocation::run(node())),
         ]
     }

@@ -27,8 +27,11 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::{
     error::{Cause, Error},
     node::{
-        disk_queue::DiskQueue, live_config::LiveConfig, peer_logs::PeerLogs, purged::LogPeers,
-        time::GroupTime,
+        disk_queue::DiskQueue,
+        live_config::LiveConfig,
+        peer_logs::PeerLogs,
+        purged::LogPeers,
+        time::{GroupTime, StoreTime},
     },
 };
 
@@ -81,7 +84,11 @@ impl Node {
         let time = Arc::new(GroupTime::new(clock, machine.last_store_timestamp_ms()));
         let clock: Arc<dyn Clock> = time.clone();
         Arc::new(Self {
-            proposer: Proposer::start(&consensus, Arc::clone(&clock), Arc::clone(&metrics)),
+            proposer: Proposer::start(
+                &consensus,
+                Arc::new(StoreTime(Arc::clone(&time))),
+                Arc::clone(&metrics),
+            ),
             disk: DiskGuard::new(&config),
             live_config: LiveConfig::new(config, Arc::clone(&clock)),
             store_host,

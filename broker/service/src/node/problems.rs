@@ -14,14 +14,8 @@ impl Node {
     /// Returns the present problems, ordered by reason. Does not wait for the disk.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let log = self.machine.log();
-        let full = match log.space().is_out_of_inodes() {
-            true => {
-                "the disk has no free inodes, so new messages are refused and delayed ones wait; delete other files"
-            }
-            false => {
-                "the disk is full, so new messages are refused and delayed ones wait; free some space or enlarge it"
-            }
-        };
+        let full = "the disk is full or has no free inodes, so new messages are refused and delayed ones wait; free some \
+                    space, or enlarge it";
         let checks = [
             (
                 self.time.is_skewed(),

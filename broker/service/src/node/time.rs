@@ -1,4 +1,4 @@
-//! The time by which a broker stamps, delivers and deletes messages. It is that of the machine's clock while there is
+//! The time by which a broker delivers and deletes messages. It is that of the machine's clock while there is
 //! no reason to doubt it. Otherwise it is that of the other members, or the last good time carried on by the monotonic
 //! clock. `membership/clocks.rs` collects the evidence, and `time/judge.rs` weighs it.
 
@@ -10,6 +10,7 @@ use std::sync::{
 };
 
 use raftmq_host::clock::Clock;
+use raftmq_store::ClockStep;
 use tokio::{sync::watch, time::Instant};
 
 use self::judge::Judge;
@@ -24,6 +25,8 @@ pub(crate) struct GroupTime {
     /// The judge's last word, for readers without the lock.
     offset: AtomicI64,
     follows_wall: AtomicBool,
+    /// See [`Judge::later`]; `Offset::MIN` if there is none.
+    later: AtomicI64,
     /// Whether the other members have had their say since the start.
     is_checked: watch::Sender<bool>,
 }
@@ -33,10 +36,12 @@ impl GroupTime {
     pub(crate) fn new(wall: Arc<dyn Clock>, newest_ms: u64) -> Self {
         let offset = wall.now_ms().cast_signed();
         let newest = (newest_ms > 0).then_some(newest_ms.cast_signed());
+        let judge = Judge::new(offset, newest);
         Self {
+            later: judge.later(0).unwrap_or(Offset::MIN).into(),
             wall,
             started: Instant::now(),
-            judge: Mutex::new(Judge::new(offset, newest)),
+            judge: Mutex::new(judge),
             offset: offset.into(),
             follows_wall: true.into(),
             is_checked: watch::Sender::new(false),
@@ -93,7 +98,25 @@ impl GroupTime {
         self.offset.store(judge.offset(), Ordering::Relaxed);
         self.follows_wall
             .store(judge.offset() == own, Ordering::Relaxed);
+        let later = judge.later(self.uptime_ms(now)).unwrap_or(Offset::MIN);
+        self.later.store(later, Ordering::Relaxed);
         majority.filter(|majority| *majority != own)
+    }
+
+    /// Returns what a restart must know of the steps forward within the last `span_ms`.
+    pub(crate) fn step(&self, span_ms: u64) -> Option<ClockStep> {
+        let judge = self.judge();
+        let (until_ms, behind) = judge.behind(self.uptime_ms(Instant::now()), span_ms)?;
+        let until_ms = u64::try_from(until_ms.saturating_add(judge.offset())).ok()?;
+        Some(ClockStep::new(until_ms, judge.offset().abs_diff(behind)))
+    }
+
+    /// Takes a step from before the start into account.
+    pub(crate) fn recall(&self, step: ClockStep) {
+        let mut judge = self.judge();
+        let offset = judge.offset();
+        let until_ms = step.until_ms.cast_signed().saturating_sub(offset).min(0);
+        judge.remember(until_ms, offset.saturating_sub_unsigned(step.behind_ms));
     }
 
     pub(crate) fn set_checked(&self) {
@@ -154,5 +177,23 @@ impl Clock for GroupTime {
 
     fn local_offset_ms(&self) -> u64 {
         self.wall.local_offset_ms()
+    }
+}
+
+/// The time that messages are stamped with: the same, unless a later one may be right.
+#[derive(Debug)]
+pub(crate) struct StoreTime(pub Arc<GroupTime>);
+
+impl Clock for StoreTime {
+    fn now_ms(&self) -> u64 {
+        let time = &self.0;
+        match time.later.load(Ordering::Relaxed) {
+            Offset::MIN => time.now_ms(),
+            later => time.uptime_ms(Instant::now()).saturating_add_signed(later),
+        }
+    }
+
+    fn local_offset_ms(&self) -> u64 {
+        self.0.local_offset_ms()
     }
 }

@@ -20,7 +20,11 @@ pub fn look(node: &Node) {
     let checkpoints = node.consensus.checkpoints();
     let root = checkpoints.space();
     if let Ok(space) = &root {
-        log.space().claim(checkpoints.reserve_bytes(space));
+        // Without checkpoints nothing is purged, so the log must not grow either.
+        log.space().claim(match checkpoints.is_out_of_inodes() {
+            true => u64::MAX,
+            false => checkpoints.reserve_bytes(space),
+        });
     }
     let mut used = None;
     for (folder, space) in [("commitlog", log.look_at_space()), ("store", root)] {

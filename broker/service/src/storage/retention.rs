@@ -10,7 +10,7 @@
 //! disk has the space and no administrator asks for a cleanup.
 //!
 //! Delayed and timer messages wait for at most half of `fileReservedTime` at a time, and are then stored
-//! again. Messages that are already waiting when that time is reduced are kept nevertheless.
+//! again. Those that wait for longer, because that time was reduced or a clock was ahead, do not expire.
 //!
 //! What the archive lacks is kept until the usage exceeds `diskSpaceCleanForciblyRatio`: a gap in the archive is
 //! better than a broker that takes no messages.
@@ -61,10 +61,8 @@ struct Situation {
     is_asked: bool,
     /// Address of the oldest popped message, if there is time to wait for its consumer.
     popped_from: Option<u64>,
-    /// Lower bound for the addresses of messages waiting for delivery, if these are kept, and the minimum
-    /// time to keep them.
+    /// Lower bound for the addresses of messages waiting for delivery, if these are kept.
     waiting_from: Option<u64>,
-    waiting_ms: u64,
     /// Used space of the file system. Unit: percent.
     disk_used: u8,
     reserved_ms: u64,
@@ -90,11 +88,10 @@ fn decide(situation: Situation, rolls: &[RollPoint], purged: Option<u64>) -> Opt
         // Without messages, nothing expires and no space is gained.
         let has_messages = roll.last_store_timestamp_ms > 0;
         let has = |from: Option<u64>| from.is_some_and(|from| from < roll.physical_offset);
-        let twice_ms = situation.reserved_ms.saturating_mul(2);
         let kept_ms = if has(situation.waiting_from) {
-            twice_ms.max(situation.waiting_ms)
+            u64::MAX
         } else if has(situation.popped_from) {
-            twice_ms
+            situation.reserved_ms.saturating_mul(2)
         } else {
             situation.reserved_ms
         };
@@ -346,7 +343,6 @@ fn observe(node: &Node, asked: bool) -> Situation {
         is_asked: asked,
         popped_from: None,
         waiting_from: None,
-        waiting_ms: config.timers.roll_window_sec.saturating_mul(1_000),
         disk_used: node.disk.used_percent(),
         reserved_ms,
         max_used: retention.max_used_ratio,
@@ -384,7 +380,6 @@ mod tests {
             is_asked: false,
             popped_from: None,
             waiting_from: None,
-            waiting_ms: 150,
             disk_used,
             reserved_ms: 100,
             max_used: 75,
@@ -433,12 +428,9 @@ mod tests {
             decide(waiting_from(3_000, 10), &rolls, None),
             Some(rolls[2])
         );
-        // It is kept for as long as it may wait at a time; two are older than that.
-        assert_eq!(decide(waiting_from(0, 80), &rolls, None), Some(rolls[1]));
-        let young = [roll(10, 851), roll(20, 900)];
-        assert_eq!(decide(waiting_from(0, 80), &young, None), None);
+        assert_eq!(decide(waiting_from(0, 80), &rolls, None), None);
         // Then only deleting one segment at a time frees space.
-        assert_eq!(decide(waiting_from(0, 86), &young, None), Some(young[0]));
+        assert_eq!(decide(waiting_from(0, 86), &rolls, None), Some(rolls[0]));
         let has_no_way_out = Situation {
             clean_forcibly: None,
             ..situation(true, 76)

@@ -132,37 +132,6 @@ impl Run {
     }
 }
 
-/// A search for the unit with the lowest address in a range that was stored at or after a time.
-struct Lowest {
-    addresses: Range<u64>,
-    timestamp_ms: u64,
-    found: Option<IndexUnit>,
-}
-
-impl Lowest {
-    fn look_at(&mut self, units: &[IndexUnit]) {
-        for unit in units {
-            let is_recent = unit.store_timestamp_ms >= self.timestamp_ms;
-            if is_recent && self.addresses.contains(&unit.physical_offset) {
-                self.addresses.end = unit.physical_offset;
-                self.found = Some(*unit);
-            }
-        }
-    }
-
-    fn look_in(&mut self, memory: &MemoryPart) {
-        for (_, slice) in memory.iter() {
-            // X2: addresses rise along a queue.
-            let is_below = |unit: &IndexUnit| unit.physical_offset < self.addresses.end;
-            self.look_at(&slice.units[..slice.units.partition_point(is_below)]);
-        }
-    }
-
-    fn may_be_in(&self, chunk: &Summary) -> bool {
-        chunk.newest_ms >= self.timestamp_ms && chunk.lowest_physical < self.addresses.end
-    }
-}
-
 impl QueueIndex {
     /// First offset with a store timestamp at or after `timestamp_ms`; max if all are older, min if all are newer.
     /// Source: RocketMQ SEARCH_OFFSET_BY_TIMESTAMP (29), lower boundary.
@@ -204,37 +173,51 @@ impl QueueIndex {
         Ok((bounds, found))
     }
 
-    /// Returns the first message of the log, in any queue, that lies below an address and was stored at or after
-    /// `timestamp_ms`. It may be one of a queue that has been removed.
-    pub fn first_stored_since(
+    /// Whether a message of the log, in any queue, lies below an address and was stored within these times. It may be one
+    /// of a queue that has been removed.
+    pub fn has_stored_within(
         &self,
-        timestamp_ms: u64,
+        times_ms: Range<u64>,
         below_physical: u64,
-    ) -> Result<Option<IndexUnit>, StoreError> {
-        let (mut search, runs, frozen) = {
-            let inner = self.read_lock();
-            let mut search = Lowest {
-                addresses: inner.min_physical..below_physical,
-                timestamp_ms,
-                found: None,
-            };
-            search.look_in(&inner.active);
-            (search, inner.runs.clone(), inner.frozen.clone())
+    ) -> Result<bool, StoreError> {
+        let inner = self.read_lock();
+        let addresses = inner.min_physical..below_physical;
+        let has = |units: &[IndexUnit]| {
+            let mut within = units
+                .iter()
+                .filter(|unit| addresses.contains(&unit.physical_offset));
+            within.any(|unit| times_ms.contains(&unit.store_timestamp_ms))
         };
-        if let Some(frozen) = frozen {
-            search.look_in(&frozen.memory);
+        let is_in = |memory: &MemoryPart| {
+            memory.iter().any(|(_, slice)| {
+                let below = slice
+                    .units
+                    .partition_point(|unit| unit.physical_offset < below_physical);
+                has(&slice.units[..below])
+            })
+        };
+        if is_in(&inner.active) {
+            return Ok(true);
         }
+        let (runs, frozen) = (inner.runs.clone(), inner.frozen.clone());
+        drop(inner);
+        let may_have = |chunk: &Summary| {
+            let overlaps = chunk.newest_ms >= times_ms.start && chunk.oldest_ms < times_ms.end;
+            overlaps && chunk.lowest_physical < below_physical
+        };
         for run in runs {
             for chunk in 0..run.units.div_ceil(CHUNK_UNITS) {
-                let units = run.chunk_if(chunk, |known| search.may_be_in(known));
-                search.look_at(&units.inspect_err(|error| self.note_damage(error))?);
+                let units = run.chunk_if(chunk, may_have);
+                if has(&units.inspect_err(|error| self.note_damage(error))?) {
+                    return Ok(true);
+                }
             }
             // Later runs have higher addresses.
-            if run.max_physical >= search.addresses.end {
+            if run.max_physical >= below_physical {
                 break;
             }
         }
-        Ok(search.found)
+        Ok(frozen.is_some_and(|frozen| is_in(&frozen.memory)))
     }
 
     /// Prepares searches by time in the runs from before the start, which would otherwise have to read them. Reads
@@ -301,8 +284,9 @@ mod tests {
                 index.set_min_physical(purged);
                 for &(time_ms, below) in &questions {
                     let is_wanted = |unit: &IndexUnit| unit.physical_offset >= purged && unit.store_timestamp_ms >= time_ms;
-                    let first = log.iter().copied().find(is_wanted).filter(|unit| unit.physical_offset < below);
-                    assert_eq!(index.first_stored_since(time_ms, below).unwrap(), first);
+                    let times = time_ms..time_ms + 50;
+                    let has = log.iter().any(|unit| (purged..below).contains(&unit.physical_offset) && times.contains(&unit.store_timestamp_ms));
+                    assert_eq!(index.has_stored_within(times, below).unwrap(), has);
                     let mut queue = log.iter().step_by(QUEUES);
                     let first = queue.position(is_wanted).unwrap_or(log.len().div_ceil(QUEUES));
                     assert_eq!(index.offset_by_time(0, time_ms).unwrap(), first as u64);

@@ -69,6 +69,11 @@ pub(crate) enum LogError {
     )]
     NoCheckpoint(u64),
     #[error(
+        "the end of the log is lost from physical offset {0} on, which is no gap to skip. Other members provide it; \
+         without them, restore a backup, or save the intact messages with `raftmq log export`"
+    )]
+    LostEnd(u64),
+    #[error(
         "nothing was changed. A member that has the lost part repairs this log when both run; if there is none, repeat \
          this with --accept-loss"
     )]

@@ -24,6 +24,9 @@ pub(super) fn run(args: &SkipGapArgs) -> Result<(), LogError> {
     let folder = DataFolder::find(&args.folder.folder)?;
     let mut log = folder.open()?;
     let gaps = find_gaps(&mut log)?;
+    if let Some(end) = gaps.last().filter(|last| last.is_end) {
+        return Err(LogError::LostEnd(end.from));
+    }
     let Some(last) = gaps.last() else {
         return Ok(print("the log has no gap; nothing was changed")?);
     };
@@ -32,7 +35,8 @@ pub(super) fn run(args: &SkipGapArgs) -> Result<(), LogError> {
         print(format_args!("lost: physical offsets {from} to {to}"))?;
     }
     print(format_args!(
-        "consumers will skip everything before physical offset {}: the messages stored until {}",
+        "consumers will skip everything before physical offset {}: the messages stored until {}, \
+         also delayed ones that are not due yet and those of open transactions",
         begin.position.end_physical,
         utc(begin.last_store_timestamp_ms)
     ))?;
@@ -48,14 +52,14 @@ pub(super) fn run(args: &SkipGapArgs) -> Result<(), LogError> {
     ))?)
 }
 
-/// Returns the damaged ranges after which the log goes on.
+/// Returns the damaged ranges.
 fn find_gaps(log: &mut OfflineLog) -> Result<Vec<DamagedRange>, StoreError> {
     let mut gaps = Vec::new();
     loop {
         match log.read_on(STEP_BYTES, |_| ControlFlow::Continue(()))? {
-            ReadOn::Damaged(range) if !range.is_end => gaps.push(range),
+            ReadOn::Damaged(range) => gaps.push(range),
             ReadOn::More => {}
-            ReadOn::Damaged(_) | ReadOn::End => return Ok(gaps),
+            ReadOn::End => return Ok(gaps),
         }
     }
 }

@@ -19,6 +19,8 @@ const MEND: &str = "what to do: start this broker together with the others of it
     and `raftmq log skip-gap` lets the broker go on with those after the damage";
 const MEND_END: &str = "what to do: start this broker together with the others of its group, which have the \
     missing part. It does not vote until it has received it";
+const NO_CHECKPOINT: &str = "there is no checkpoint, and the beginning of the log has been deleted\nwhat to do: \
+    replace this broker, or restore a backup. If there is neither, `raftmq log export` writes the messages";
 
 pub(super) fn run(args: &FolderArgs) -> Result<(), LogError> {
     let report = look(&DataFolder::find(&args.folder)?)?;
@@ -45,7 +47,11 @@ pub(super) fn look(folder: &DataFolder) -> Result<Report, LogError> {
     if let Some(newest) = points.iter().rev().find(|point| !point.is_installed) {
         log.expect(&newest.position);
     }
+    let is_purged = log.physical() > 0 && !log.is_being_replaced();
     Contents::read(&mut log)?.tell(&log, &mut report);
+    if is_purged && folder.checkpoints()?.is_empty() {
+        report.damage(format_args!("{NO_CHECKPOINT}"));
+    }
     if let Some(manifest) = points.last().and_then(|newest| newest.manifest.as_deref()) {
         match folder.check_index(manifest) {
             Ok(found) => report.line(format_args!(

@@ -35,12 +35,12 @@ pub(super) struct Judge {
     /// Whether that goes back to a majority.
     is_agreed: bool,
     is_skewed: bool,
-    /// The uptime since which the machine's clock has shown another time, and which.
+    /// The uptime since which the machine's clock has shown another time that nobody contradicts, and which.
     jump: Option<(u64, Offset)>,
     /// The time as if the broker had started at its newest message.
     before_start: Option<Offset>,
-    /// Offsets that were believed before a step, each with the uptime of that step. Oldest first.
-    former: VecDeque<(u64, Offset)>,
+    /// Offsets by which messages may have been stamped, each with the uptime at which that ended. Oldest first.
+    former: VecDeque<(i64, Offset)>,
 }
 
 impl Judge {
@@ -65,6 +65,20 @@ impl Judge {
 
     pub(super) fn is_skewed(&self) -> bool {
         self.is_skewed
+    }
+
+    /// Returns a later time that may be the right one. Messages are stamped by it: a time that is too late keeps them
+    /// for longer, but one that is too early would hide them from searches.
+    pub(super) fn later(&self, uptime_ms: u64) -> Option<Offset> {
+        let jumped = self.jump.map(|(_, to)| to);
+        let later = jumped.max(self.unconfirmed_start(uptime_ms));
+        later.filter(|later| *later > self.offset && !agree(*later, self.offset))
+    }
+
+    /// Returns the time of the newest message, for as long as only the log can speak against the clock of the start.
+    fn unconfirmed_start(&self, uptime_ms: u64) -> Option<Offset> {
+        self.before_start
+            .filter(|_| !self.is_agreed && uptime_ms < JUMP_HELD_MS)
     }
 
     /// Takes over the offset of the machine's clock, unless that is in doubt or has jumped.
@@ -99,15 +113,37 @@ impl Judge {
         };
         let believed = if agree(own, believed) { own } else { believed };
         if !agree(believed, self.offset) {
-            self.remember(uptime_ms);
+            self.remember(uptime_ms.cast_signed(), self.offset);
         }
         self.offset = believed;
-        self.is_skewed = believed != own || !(self.is_agreed || others.is_empty());
+        // The times by which other members stamp, as far as nobody can tell whether they or this one are right.
+        let rivals = others.iter().filter(|_| majority.is_none());
+        let rivals =
+            rivals.filter_map(|other| other.agreed.or((!self.is_agreed).then_some(other.wall)));
+        let rival = rivals.filter(|rival| !agree(*rival, believed)).min();
+        if let Some(rival) = rival {
+            self.remember(uptime_ms.cast_signed(), rival);
+        }
+        self.is_skewed = believed != own || rival.is_some() || self.later(uptime_ms).is_some();
         majority
     }
 
     /// The time goes on as before, unless a jump has lasted and nobody shows the old time.
     fn without_majority(&mut self, uptime_ms: u64, own: Offset, others: &[Witness]) -> Offset {
+        // Machines often set their clocks only after their services have started. Of the clocks that fit the log, the
+        // earliest delivers nothing too soon.
+        if let Some(newest) = self.unconfirmed_start(uptime_ms) {
+            let clocks = others.iter().map(|other| other.wall).chain([own]);
+            let earliest = clocks
+                .filter(|clock| *clock >= newest || agree(*clock, newest))
+                .min();
+            let is_better =
+                |clock: &Offset| *clock < self.offset || (*clock != own && self.offset < newest);
+            if let Some(earliest) = earliest.filter(is_better) {
+                self.jump = None;
+                return earliest;
+            }
+        }
         let confirms = |clock: Offset| agree(clock, self.offset);
         if confirms(own) || others.iter().any(|other| confirms(other.wall)) {
             self.jump = None;
@@ -115,7 +151,7 @@ impl Judge {
         }
         let lasting = self.jump.filter(|(_, to)| agree(*to, own));
         let since_ms = lasting.map_or(uptime_ms, |(since_ms, _)| since_ms);
-        if uptime_ms - since_ms < JUMP_HELD_MS && !self.corrects_start(uptime_ms, own) {
+        if uptime_ms - since_ms < JUMP_HELD_MS {
             self.jump = Some((since_ms, own));
             return self.offset;
         }
@@ -123,24 +159,27 @@ impl Judge {
         own
     }
 
-    /// Whether a jump soon after the start fits the log better than the time before it. Machines often set their clocks
-    /// only after their services have started.
-    fn corrects_start(&self, uptime_ms: u64, own: Offset) -> bool {
-        let fits = |newest: Offset| {
-            own >= newest
-                && (own < self.offset || self.offset < newest - TOLERANCE_MS.cast_signed())
-        };
-        !self.is_agreed && uptime_ms < JUMP_HELD_MS && self.before_start.is_some_and(fits)
-    }
-
-    fn remember(&mut self, uptime_ms: u64) {
-        self.former.push_back((uptime_ms, self.offset));
+    /// Records that messages may have been stamped by an offset until an uptime, which may lie before the start.
+    pub(super) fn remember(&mut self, until_ms: i64, offset: Offset) {
+        let same = self.former.pop_back_if(|(_, last)| agree(*last, offset));
+        self.former
+            .push_back((until_ms, same.map_or(offset, |(_, last)| last.min(offset))));
         if self.former.len() > FORMER_MAX
             && let Some((_, oldest)) = self.former.pop_front()
             && let Some((_, next)) = self.former.front_mut()
         {
             *next = oldest.min(*next);
         }
+    }
+
+    /// Returns the lowest of the offsets that were behind the believed one within the last `span_ms`, and the uptime at
+    /// which the last of them ended.
+    pub(super) fn behind(&self, uptime_ms: u64, span_ms: u64) -> Option<(i64, Offset)> {
+        let since_ms = uptime_ms.cast_signed().saturating_sub_unsigned(span_ms);
+        let former = self.former.iter().copied();
+        let recent =
+            former.filter(|(until_ms, offset)| *until_ms > since_ms && *offset < self.offset);
+        recent.reduce(|one, other| (one.0.max(other.0), one.1.min(other.1)))
     }
 
     /// Whether ages of `span_ms` may be judged yet. The newest message may itself stem from a wrong clock.
@@ -151,17 +190,14 @@ impl Judge {
     /// Returns the lowest offset that was believed in the last `span_ms`; `None` while the clock is in doubt. Nothing
     /// that was stamped in that time looks older than `span_ms` by it, so a step never shortens a life.
     pub(super) fn lowest_offset(&self, uptime_ms: u64, span_ms: u64) -> Option<Offset> {
-        let former = self
-            .former
-            .iter()
-            .filter(|(until_ms, _)| uptime_ms - until_ms < span_ms);
         let doubted_ms = if self.is_agreed {
             span_ms.min(PROBATION_MS)
         } else {
             span_ms
         };
         let before_start = self.before_start.filter(|_| uptime_ms < doubted_ms);
-        let offsets = former.map(|(_, offset)| *offset).chain(before_start);
+        let behind = self.behind(uptime_ms, span_ms).map(|(_, offset)| offset);
+        let offsets = behind.into_iter().chain(before_start);
         (!self.is_skewed).then(|| offsets.fold(self.offset, Offset::min))
     }
 }
@@ -237,14 +273,55 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_clock_that_is_set_right_after_the_start_is_followed_at_once() {
-        let follows = |at_start, jumped| {
+    fn soon_after_the_start_the_earliest_clock_that_fits_the_log_counts() {
+        let believed = |at_start, own, others: &[Offset]| {
             let mut judge = Judge::new(at_start, Some(NOW - 60_000));
-            judge.compare(10_000, jumped, &[]);
-            judge.offset() == jumped
+            judge.compare(10_000, own, &showing(others));
+            judge.offset()
         };
-        assert!(follows(NOW + DAY, NOW) && follows(NOW - DAY, NOW));
-        assert!(!follows(NOW, NOW + DAY) && !follows(NOW, NOW - DAY));
+        assert_eq!(believed(NOW + DAY, NOW, &[]), NOW);
+        for wrong in [NOW + DAY, NOW - DAY] {
+            assert_eq!(believed(NOW, wrong, &[]), NOW);
+            assert_eq!(believed(NOW, NOW, &[wrong]), NOW);
+            assert_eq!(believed(wrong, wrong, &[NOW]), NOW);
+        }
+    }
+
+    #[test]
+    fn in_doubt_messages_get_the_later_time() {
+        let mut judge = Judge::new(NOW - DAY, Some(NOW));
+        judge.compare(0, NOW - DAY, &[]);
+        assert!(judge.is_skewed() && judge.later(0) == Some(NOW));
+        judge.compare(JUMP_HELD_MS, NOW - DAY, &[]);
+        assert!(!judge.is_skewed() && judge.later(JUMP_HELD_MS).is_none());
+        judge.compare(KEPT, NOW + 9, &[]);
+        assert_eq!(
+            (judge.offset(), judge.later(KEPT)),
+            (NOW - DAY, Some(NOW + 9))
+        );
+        judge.compare(KEPT, NOW + 9, &showing(&[NOW - DAY]));
+        assert_eq!(judge.later(KEPT), None, "another clock contradicts it");
+    }
+
+    #[test]
+    fn the_clock_of_a_rival_counts_for_ages_after_its_correction() {
+        let mut slave = Judge::new(NOW, None);
+        for uptime_ms in 0..1_000 {
+            slave.compare(uptime_ms, NOW, &showing(&[NOW - 5 * DAY]));
+        }
+        slave.compare(1_000, NOW, &showing(&[NOW]));
+        assert_eq!(slave.former, [(999, NOW - 5 * DAY)]);
+        assert_eq!(slave.lowest_offset(KEPT, KEPT), Some(NOW - 5 * DAY));
+        let drifted = NOW + 30_000;
+        slave.compare(
+            2_000,
+            NOW,
+            &[Witness {
+                wall: drifted,
+                agreed: Some(drifted),
+            }],
+        );
+        assert!(slave.is_skewed());
     }
 
     #[test]
