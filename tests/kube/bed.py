@@ -27,6 +27,7 @@ CONTROLLERS = ",".join(
         "garbage-collector-controller",
         "disruption-controller",
         "namespace-controller",
+        "resourcequota-controller",
         "serviceaccount-controller",
         "root-ca-certificate-publisher-controller",
         "persistentvolume-binder-controller",
