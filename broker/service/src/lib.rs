@@ -27,6 +27,7 @@ pub mod node;
 pub mod offsets;
 pub mod pop;
 pub mod produce;
+mod proposals;
 pub mod pull;
 pub mod quotas;
 pub mod replication;

@@ -223,7 +223,7 @@ impl State {
                 namespace,
                 key,
                 value,
-            } => self.key_values.put(namespace, key, value),
+            } => self.key_values.put(self.level.0, namespace, key, value),
             Command::SetUser(set) => self.users.set(set),
             Command::DeleteKv { namespace, key } => {
                 self.key_values.delete(&namespace, &key);

@@ -2,9 +2,10 @@
 //! dynamic broker configuration.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use crate::command::Command;
-use crate::limits::KEY_VALUES_MAX;
+use crate::limits::{KEY_VALUES_MAX, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use crate::output::Reject;
 
 /// Namespace of facts about the group itself.
@@ -71,15 +72,26 @@ pub struct KeyValues {
     pub(crate) namespaces: BTreeMap<String, BTreeMap<String, String>>,
     /// The decoded value of its key, because every send reads it.
     pub(crate) drain: Option<Drain>,
+    /// Size of the keys and values in [`Self::SUBSCRIPTIONS`]. Unit: bytes.
+    subscription_bytes: usize,
 }
 
 impl KeyValues {
+    /// Namespace of the filters of consumer groups. Their number grows with the groups.
+    pub const SUBSCRIPTIONS: &str = "subscription";
+    /// Feature level from which that namespace has limits of its own, and does not count for [`KEY_VALUES_MAX`].
+    pub const SUBSCRIPTION_LIMITS_LEVEL: u8 = 7;
+
     /// Creates the table from a checkpoint.
     pub(crate) fn restored(namespaces: BTreeMap<String, BTreeMap<String, String>>) -> Self {
         let mut restored = Self {
             namespaces,
-            drain: None,
+            ..Self::default()
         };
+        let subscriptions = restored.iter(Self::SUBSCRIPTIONS);
+        restored.subscription_bytes = subscriptions
+            .map(|(key, value)| key.len() + value.len())
+            .sum();
         restored.note_drain();
         restored
     }
@@ -98,14 +110,45 @@ impl KeyValues {
         self.namespaces.values().map(BTreeMap::len).sum()
     }
 
+    /// The number of keys in a namespace.
+    pub fn count(&self, namespace: &str) -> usize {
+        self.namespaces.get(namespace).map_or(0, BTreeMap::len)
+    }
+
+    /// Whether a group at this feature level can set the key to the value.
+    pub fn has_room(&self, level: u8, namespace: &str, key: &str, value: &str) -> bool {
+        let known = self.get(namespace, key);
+        let subscriptions = self.count(Self::SUBSCRIPTIONS);
+        if level < Self::SUBSCRIPTION_LIMITS_LEVEL {
+            return known.is_some() || self.len() < KEY_VALUES_MAX;
+        }
+        if namespace != Self::SUBSCRIPTIONS {
+            return known.is_some() || self.len() - subscriptions < KEY_VALUES_MAX;
+        }
+        let added = match known {
+            Some(known) if value.len() <= known.len() => return true,
+            Some(known) => value.len() - known.len(),
+            None if subscriptions >= SUBSCRIPTIONS_MAX => return false,
+            None => key.len() + value.len(),
+        };
+        self.subscription_bytes + added <= SUBSCRIPTION_BYTES_MAX
+    }
+
     pub(crate) fn put(
         &mut self,
+        level: u8,
         namespace: String,
         key: String,
         value: String,
     ) -> Result<(), Reject> {
-        if self.get(&namespace, &key).is_none() && self.len() >= KEY_VALUES_MAX {
+        if !self.has_room(level, &namespace, &key, &value) {
             return Err(Reject::LimitReached);
+        }
+        if namespace == Self::SUBSCRIPTIONS {
+            let replaced = self
+                .get(&namespace, &key)
+                .map_or(0, |old| key.len() + old.len());
+            self.subscription_bytes = self.subscription_bytes - replaced + key.len() + value.len();
         }
         self.namespaces
             .entry(namespace)
@@ -119,7 +162,11 @@ impl KeyValues {
         let Some(keys) = self.namespaces.get_mut(namespace) else {
             return;
         };
-        keys.remove(key);
+        if let Some(value) = keys.remove(key)
+            && namespace == Self::SUBSCRIPTIONS
+        {
+            self.subscription_bytes -= key.len() + value.len();
+        }
         if keys.is_empty() {
             self.namespaces.remove(namespace);
         }
@@ -133,5 +180,77 @@ impl KeyValues {
             .into_iter()
             .flatten()
             .map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+
+    /// The keys of a namespace that begin with `prefix`, sorted.
+    pub fn keys_with_prefix<'a>(
+        &'a self,
+        namespace: &str,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
+        let from = (Bound::Included(prefix), Bound::Unbounded);
+        let keys = self.namespaces.get(namespace).into_iter();
+        keys.flat_map(move |keys| keys.range::<str, _>(from))
+            .map(|(key, _)| key.as_str())
+            .take_while(move |key| key.starts_with(prefix))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEVEL: u8 = KeyValues::SUBSCRIPTION_LIMITS_LEVEL;
+    const SUBSCRIPTIONS: &str = KeyValues::SUBSCRIPTIONS;
+
+    /// Adds keys until the table refuses one, and returns their number in the namespace.
+    fn fill(table: &mut KeyValues, level: u8, namespace: &str, value: &str) -> usize {
+        loop {
+            let count = table.count(namespace);
+            let key = format!("{count:08}");
+            if table
+                .put(level, namespace.to_owned(), key, value.to_owned())
+                .is_err()
+            {
+                return count;
+            }
+        }
+    }
+
+    #[test]
+    fn subscriptions_have_their_own_limit_from_their_level_on() {
+        let mut table = KeyValues::default();
+        assert_eq!(
+            fill(&mut table, LEVEL - 1, SUBSCRIPTIONS, ""),
+            KEY_VALUES_MAX
+        );
+        assert_eq!(fill(&mut table, LEVEL - 1, "other", ""), 0);
+        assert_eq!(
+            fill(&mut table, LEVEL, SUBSCRIPTIONS, ""),
+            SUBSCRIPTIONS_MAX
+        );
+        assert_eq!(fill(&mut table, LEVEL, "other", ""), KEY_VALUES_MAX);
+        assert_eq!(table.keys_with_prefix("other", "0000001").count(), 10);
+    }
+
+    #[test]
+    fn the_size_of_subscriptions_is_limited_and_survives_a_checkpoint() {
+        let (mut table, value) = (KeyValues::default(), "v".repeat(2048 - 8));
+        assert_eq!(
+            fill(&mut table, LEVEL, SUBSCRIPTIONS, &value),
+            SUBSCRIPTION_BYTES_MAX / 2048
+        );
+        let longer = format!("{value}v");
+        assert!(table.has_room(LEVEL, SUBSCRIPTIONS, "00000000", &value));
+        assert!(!table.has_room(LEVEL, SUBSCRIPTIONS, "00000000", &longer));
+        table.delete(SUBSCRIPTIONS, "00000001");
+        let replaced = table.put(
+            LEVEL,
+            SUBSCRIPTIONS.to_owned(),
+            "00000000".to_owned(),
+            longer,
+        );
+        assert_eq!(replaced, Ok(()));
+        assert!(KeyValues::restored(table.namespaces.clone()) == table);
     }
 }

@@ -40,8 +40,15 @@ pub const QUEUE_LOCKS_MAX: usize = 1 << 20;
 /// suffix.
 pub const CLIENT_ID_BYTES_MAX: usize = 1024;
 
-/// Most keys in the replicated key-value table, over all namespaces. Unit: keys.
+/// Most keys in the replicated key-value table, over all namespaces that have no limit of their own. Unit: keys.
 pub const KEY_VALUES_MAX: usize = 1 << 14;
+
+/// Most subscriptions in the key-value table, from feature level 7 on. Unit: (group, topic) pairs. Two for each of the
+/// most groups; about 200 bytes each in memory.
+pub const SUBSCRIPTIONS_MAX: usize = 1 << 18;
+
+/// Largest size of their keys and values together, which each checkpoint contains. Unit: bytes.
+pub const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
 
 /// Most users. Unit: users.
 pub const USERS_MAX: usize = 10_000;

@@ -2,7 +2,7 @@
 
 use std::{iter::once, sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use raftmq_host::budget::{Holder, NoRoom};
 use raftmq_remoting::{
     LanguageCode,
@@ -31,6 +31,8 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same if they replace other filters, which outlasts an election, and the pause between attempts.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(2);
 const REPLACE_PAUSE: Duration = Duration::from_millis(20);
+/// Groups of a heartbeat that are created together, and so share log entries.
+const GROUPS_AT_A_TIME: usize = 256;
 
 /// Registers a client and its groups.
 #[derive(Debug)]
@@ -167,7 +169,7 @@ impl ClientService {
     }
 
     async fn store(&self, changes: Vec<Command>) {
-        let stored = subscriptions::store(&self.node, changes);
+        let stored = self.node.propose_all(changes);
         if let Ok(Err(error)) = timeout(STORE_TIMEOUT, stored).await {
             tracing::debug!(%error, "failed to store a subscription; the next heartbeat tries again");
         }
@@ -212,12 +214,16 @@ impl ClientService {
         if missing.is_empty() {
             return;
         }
-        for consumer in missing {
-            let group = consumer.group_name.as_str();
-            if let Err(error) = catalog::create_group(&self.node, group, consumer.unit_mode).await {
-                tracing::debug!(group, %error, "failed to create the consumer group of a heartbeat");
-            }
+        for some in missing.chunks(GROUPS_AT_A_TIME) {
+            join_all(some.iter().map(|consumer| self.create_group(consumer))).await;
         }
         self.registry.await_routes().await;
+    }
+
+    async fn create_group(&self, consumer: &ConsumerData) {
+        let group = consumer.group_name.as_str();
+        if let Err(error) = catalog::create_group(&self.node, group, consumer.unit_mode).await {
+            tracing::debug!(group, %error, "failed to create the consumer group of a heartbeat");
+        }
     }
 }

@@ -3,15 +3,16 @@
 //!
 //! An outdated filter would skip messages. A Java consumer names its version in each pull, and is refused until that is
 //! known. Others may not, so they join their group only once the log has no other filter for them. A subscription that
-//! is too long to store is removed; its pulls then wait for a heartbeat.
+//! is too long to store, or for which there is no room, is removed; its pulls then wait for a heartbeat.
 
-use futures::future::join_all;
+use std::collections::BTreeSet;
+
 use raftmq_remoting::{
     body::{HeartbeatData, SubscriptionData},
     name,
     tags::{TagExpression, tags_code},
 };
-use raftmq_state::{Command, State, limits::KEY_VALUES_MAX};
+use raftmq_state::{Command, KeyValues, State, limits::KEY_VALUES_MAX};
 
 use super::session::Sessions;
 use crate::{error::Error, node::Node};
@@ -19,9 +20,9 @@ use crate::{error::Error, node::Node};
 /// Feature level from which subscriptions are stored. An older leader would not keep them up to date.
 const LEVEL: u8 = 4;
 /// Namespace in the key-value table. A key is `GROUP@TOPIC`, and a value `VERSION TYPE EXPRESSION`.
-const NAMESPACE: &str = "subscription";
-/// Most stored subscriptions. The table has other users.
-const STORED_MAX: usize = KEY_VALUES_MAX / 4;
+const NAMESPACE: &str = KeyValues::SUBSCRIPTIONS;
+/// Most stored subscriptions at the feature levels at which they take room from the other users of the table.
+const SHARED_MAX: usize = KEY_VALUES_MAX / 4;
 /// Longest value. Unit: bytes.
 const VALUE_BYTES_MAX: usize = 2048;
 /// Most changes for one heartbeat. The next one makes the others.
@@ -61,7 +62,6 @@ pub(super) fn changes(node: &Node, sessions: &Sessions, data: &HeartbeatData) ->
     if node.machine.level() < LEVEL {
         return commands;
     }
-    let mut room = None;
     for consumer in &data.consumer_data_set {
         let group = consumer.group_name.as_str();
         for said in &consumer.subscription_data_set {
@@ -78,17 +78,32 @@ pub(super) fn changes(node: &Node, sessions: &Sessions, data: &HeartbeatData) ->
             }
             let key = format!("{group}@{topic}");
             let known = state.key_values.get(NAMESPACE, &key);
-            if known.is_none() {
-                let count = || state.key_values.iter(NAMESPACE).count();
-                match room.get_or_insert_with(|| STORED_MAX.saturating_sub(count())) {
-                    0 => continue,
-                    room => *room -= 1,
+            let Some(command) = change(key, known, newer.as_ref().unwrap_or(said)) else {
+                continue;
+            };
+            match command {
+                Command::PutKv {
+                    namespace,
+                    key,
+                    value,
+                } if !has_room(&state, &key, &value, commands.len()) => {
+                    node.metrics.limit_reached("subscriptions");
+                    commands.extend(known.map(|_| Command::DeleteKv { namespace, key }));
                 }
+                command => commands.push(command),
             }
-            commands.extend(change(key, known, newer.as_ref().unwrap_or(said)));
         }
     }
     commands
+}
+
+/// Whether a subscription can be stored after `earlier` changes of the same heartbeat.
+fn has_room(state: &State, key: &str, value: &str, earlier: usize) -> bool {
+    let (table, level) = (&state.key_values, state.level());
+    let is_within_share = level >= KeyValues::SUBSCRIPTION_LIMITS_LEVEL
+        || table.count(NAMESPACE) + earlier < SHARED_MAX
+        || table.get(NAMESPACE, key).is_some();
+    is_within_share && table.has_room(level, NAMESPACE, key, value)
 }
 
 /// Whether the log has another filter than one that a heartbeat brings.
@@ -126,34 +141,42 @@ fn change(key: String, known: Option<&str>, wanted: &SubscriptionData) -> Option
     })
 }
 
-/// Proposes commands together, so that they share a log entry.
-pub(super) async fn store(node: &Node, commands: Vec<Command>) -> Result<(), Error> {
-    let results = join_all(commands.into_iter().map(|command| node.propose(command))).await;
-    results.into_iter().try_for_each(|result| result.map(drop))
+/// Removes the subscriptions of a group that was deleted.
+pub(crate) async fn forget_group(node: &Node, group: &str) -> Result<(), Error> {
+    let commands = {
+        let (state, prefix) = (node.machine.state(), format!("{group}@"));
+        let keys = state.key_values.keys_with_prefix(NAMESPACE, &prefix);
+        keys.filter(|_| state.group(group).is_none())
+            .map(delete)
+            .collect()
+    };
+    node.propose_all(commands).await
 }
 
-/// Removes the subscriptions of a group, or to a topic, that had this name and was deleted.
-pub(crate) async fn forget(node: &Node, deleted: &str) -> Result<(), Error> {
+/// Removes the subscriptions to topics that were deleted. Looks at every subscription, once for all these topics.
+pub(crate) async fn forget_topics(node: &Node, topics: &BTreeSet<&str>) -> Result<(), Error> {
     let commands = {
         let state = node.machine.state();
-        let is_gone = |(group, topic): (&str, &str)| {
-            (group == deleted && state.group(group).is_none())
-                || (topic == deleted && state.topic(topic).is_none())
-        };
+        let is_gone =
+            |(_, topic): (&str, &str)| topics.contains(topic) && state.topic(topic).is_none();
         let keys = state.key_values.iter(NAMESPACE).map(|(key, _)| key);
         let gone = keys.filter(|key| key.split_once('@').is_some_and(is_gone));
-        let delete = |key: &str| Command::DeleteKv {
-            namespace: NAMESPACE.to_owned(),
-            key: key.to_owned(),
-        };
         gone.map(delete).collect()
     };
-    store(node, commands).await
+    node.propose_all(commands).await
+}
+
+fn delete(key: &str) -> Command {
+    Command::DeleteKv {
+        namespace: NAMESPACE.to_owned(),
+        key: key.to_owned(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::state_with;
 
     fn after(known: Option<&str>, sub_version: i64, text: &str) -> Option<String> {
         let wanted = SubscriptionData {
@@ -182,5 +205,18 @@ mod tests {
         let long = "A".repeat(VALUE_BYTES_MAX);
         assert_eq!(after(Some("5 TAG B"), 6, &long).unwrap(), "removed");
         assert_eq!(after(None, 6, &long), None);
+    }
+
+    #[test]
+    fn at_older_feature_levels_subscriptions_leave_room_for_other_keys() {
+        let put = |number: usize| Command::PutKv {
+            namespace: NAMESPACE.to_owned(),
+            key: format!("g{number}@T"),
+            value: String::new(),
+        };
+        let state = state_with(&Vec::from_iter((1..SHARED_MAX).map(put)));
+        assert!(has_room(&state, "new@T", "", 0));
+        assert!(!has_room(&state, "new@T", "", 1));
+        assert!(has_room(&state, "g1@T", "", 1));
     }
 }

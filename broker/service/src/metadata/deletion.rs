@@ -14,6 +14,9 @@ use crate::{
     pop::forget_request_modes,
 };
 
+/// Deleted topics whose subscriptions are looked for together.
+const TOPICS_AT_A_TIME: usize = 64;
+
 /// Deletes topics with their messages, consumer offsets and pop retry topics.
 #[derive(Debug)]
 pub struct DeleteTopics {
@@ -60,8 +63,13 @@ impl MetadataService {
         for topic in &request.topics {
             check_topic(&self.node, topic)?;
         }
-        for topic in &request.topics {
-            self.delete_topic(topic).await?;
+        let topics = Vec::from_iter(request.topics.iter().map(String::as_str));
+        for some in topics.chunks(TOPICS_AT_A_TIME) {
+            // One entry for each: applying a deletion visits every group, and Raft waits for a whole entry.
+            for topic in some {
+                self.delete_topic(topic).await?;
+            }
+            subscriptions::forget_topics(&self.node, &some.iter().copied().collect()).await?;
         }
         Ok(())
     }
@@ -94,7 +102,6 @@ impl MetadataService {
         for topic in doomed {
             node.propose(Command::DeleteTopic { topic }).await?;
         }
-        subscriptions::forget(node, topic).await?;
         forget_request_modes(node, topic).await
     }
 
@@ -127,7 +134,7 @@ impl MetadataService {
         if is_own {
             node.propose(Command::DeleteTopic { topic: retry }).await?;
         }
-        subscriptions::forget(node, group).await?;
+        subscriptions::forget_group(node, group).await?;
         forget_request_modes(node, group).await
     }
 }

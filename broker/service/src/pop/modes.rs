@@ -136,11 +136,12 @@ fn key_of(topic: &str, group: &str) -> String {
 /// Deletes the modes of a deleted topic or group, since the key-value table has limited room.
 pub async fn forget_request_modes(node: &Node, name: &str) -> Result<(), Error> {
     let keys = keys_with(&node.machine.state(), name);
-    for key in keys {
-        let namespace = MODES.to_owned();
-        node.propose(Command::DeleteKv { namespace, key }).await?;
-    }
-    Ok(())
+    let delete = |key| Command::DeleteKv {
+        namespace: MODES.to_owned(),
+        key,
+    };
+    node.propose_all(keys.into_iter().map(delete).collect())
+        .await
 }
 
 /// Returns the keys of modes whose topic or group has this name and no longer exists.
