@@ -277,7 +277,6 @@ impl Account {
     pub fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
         self.waiting.tell();
-        self.budget.waiting.tell();
     }
 
     /// Returns whether the account is closed.

@@ -1,27 +1,64 @@
-//! A channel for tests, whose client never answers.
+//! A channel for tests, whose client never answers. It counts what is done with it.
 
-use std::future::{pending, ready};
+use std::{
+    future::{pending, ready},
+    sync::atomic::{AtomicUsize, Ordering},
+};
 
-use prometheus::{IntGauge, IntGaugeVec, opts};
-use raftmq_host::budget::Budget;
+use raftmq_host::budget::{Budget, Holder};
+use tokio::time::Instant;
 
 use super::*;
+use crate::clients::session::Client;
 
 #[derive(Debug)]
-struct Idle {
+pub(crate) struct Idle {
     id: u64,
     account: Arc<Account>,
+    looks: AtomicUsize,
+    notices: AtomicUsize,
+}
+
+impl Idle {
+    pub(crate) fn new(id: u64) -> Arc<Self> {
+        Arc::new(Self {
+            id,
+            account: Budget::unseen(1 << 20).account(),
+            looks: AtomicUsize::new(0),
+            notices: AtomicUsize::new(0),
+        })
+    }
+
+    /// Returns how often its id, account or permissions were asked for since the last call.
+    pub(crate) fn take_looks(&self) -> usize {
+        self.looks.swap(0, Ordering::Relaxed)
+    }
+
+    pub(crate) fn notices(&self) -> usize {
+        self.notices.load(Ordering::Relaxed)
+    }
 }
 
 pub(crate) fn idle_channel(id: u64) -> Arc<dyn ClientChannel> {
-    let gauge = IntGauge::new("g", "h").unwrap();
-    let holders = IntGaugeVec::new(opts!("v", "h"), &["holder"]).unwrap();
-    let account = Budget::new(1 << 20, &gauge, &holders).account();
-    Arc::new(Idle { id, account })
+    Idle::new(id)
+}
+
+/// Returns a client that is named after the id of its channel.
+pub(crate) fn client_on(channel: &Arc<Idle>) -> Client {
+    Client {
+        client_id: format!("c{}", channel.id),
+        connection: Arc::clone(channel) as _,
+        language: 0,
+        version: 0,
+        last_update_ms: 0,
+        seen: Instant::now(),
+        memory: Arc::new(channel.account.take(Holder::Sessions, 0)),
+    }
 }
 
 impl ClientChannel for Idle {
     fn id(&self) -> u64 {
+        self.looks.fetch_add(1, Ordering::Relaxed);
         self.id
     }
 
@@ -30,6 +67,7 @@ impl ClientChannel for Idle {
     }
 
     fn account(&self) -> &Arc<Account> {
+        self.looks.fetch_add(1, Ordering::Relaxed);
         &self.account
     }
 
@@ -38,6 +76,7 @@ impl ClientChannel for Idle {
     }
 
     fn may(&self, _: Permission<'_>) -> bool {
+        self.looks.fetch_add(1, Ordering::Relaxed);
         true
     }
 
@@ -55,7 +94,9 @@ impl ClientChannel for Idle {
         Box::pin(pending())
     }
 
-    fn notify(&self, _: Notification<'_>) {}
+    fn notify(&self, _: Notification<'_>) {
+        self.notices.fetch_add(1, Ordering::Relaxed);
+    }
 
     fn inspect(&self, _: Inspection<'_>, _: Duration) -> BoxFuture<'_, Option<Report>> {
         Box::pin(ready(None))

@@ -4,6 +4,7 @@ mod heartbeat;
 mod inspect;
 mod join;
 mod members;
+mod notices;
 pub mod session;
 pub(crate) mod subscriptions;
 
@@ -11,7 +12,6 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use self::session::{Changed, Sessions};
 pub use self::{
     heartbeat::{CheckSubscription, Heartbeat, UnregisterClient},
     inspect::{
@@ -20,7 +20,11 @@ pub use self::{
     },
     members::{ClientPeers, ListConsumers, ListLocalConsumers},
 };
-use crate::{catalog::Registry, channel::Notification, filter::FilterParser, node::Node};
+use self::{
+    notices::Notices,
+    session::{Changed, Sessions},
+};
+use crate::{catalog::Registry, filter::FilterParser, node::Node};
 
 /// Interval between checks for silent clients.
 const SESSION_SCAN_INTERVAL: Duration = Duration::from_secs(10);
@@ -30,6 +34,7 @@ const SESSION_SCAN_INTERVAL: Duration = Duration::from_secs(10);
 pub struct ClientService {
     node: Arc<Node>,
     sessions: Arc<Sessions>,
+    notices: Notices,
     filters: Arc<FilterParser>,
     registry: Arc<dyn Registry>,
     peers: Arc<dyn ClientPeers>,
@@ -46,18 +51,23 @@ impl ClientService {
         Self {
             node,
             sessions,
+            notices: Notices::default(),
             filters,
             registry,
             peers,
         }
     }
 
-    /// Drops silent clients for as long as the process runs.
+    /// Drops silent clients and sends deferred notices, for as long as the process runs.
     pub(crate) async fn run(self: Arc<Self>) {
-        loop {
-            sleep(SESSION_SCAN_INTERVAL).await;
-            self.notify_changed(self.sessions.expire(Instant::now()));
-        }
+        let expire = async {
+            loop {
+                sleep(SESSION_SCAN_INTERVAL).await;
+                self.notify_changed(self.sessions.expire(Instant::now()));
+                self.notices.expire(Instant::now());
+            }
+        };
+        tokio::join!(biased; expire, self.notices.run(&self.sessions));
     }
 
     /// Drops the clients of the channel with this id.
@@ -73,11 +83,8 @@ impl ClientService {
         for group in &changed.groups {
             let config = self.node.machine.state().group(group).cloned();
             let is_wanted = config.is_none_or(|config| config.notify_consumer_ids_changed_enable);
-            let members = self.sessions.consumer_group(group).filter(|_| is_wanted);
-            for client in members.iter().flat_map(|members| members.clients.values()) {
-                client
-                    .connection
-                    .notify(Notification::MembersChanged { group });
+            if is_wanted {
+                self.notices.tell(&self.sessions, group);
             }
         }
     }

@@ -1,9 +1,12 @@
 //! Connected clients: producers and consumers by group, as reported in their heartbeats. Volatile and never
 //! replicated; every broker knows the clients connected to it.
+//!
+//! What happens to one client costs time for its own groups only, however many other clients there are.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    ops::Bound,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -18,7 +21,7 @@ use crate::channel::ClientChannel;
 /// 30 s.
 pub const CLIENT_EXPIRY: Duration = Duration::from_secs(120);
 /// Memory for one group of a heartbeat, not counting its strings. Unit: bytes.
-const GROUP_BYTES: usize = 1536;
+const GROUP_BYTES: usize = 1792;
 
 /// Refuses names that are too long to be valid. Group names are sent on to the group's members, and the
 /// client id is kept with each of its groups.
@@ -46,8 +49,8 @@ pub fn check_names(data: &HeartbeatData) -> Result<(), String> {
 /// Returns the memory held for a client after a heartbeat with a body of `body_bytes`. Unit: bytes.
 pub fn bytes_of(data: &HeartbeatData, body_bytes: usize) -> usize {
     let groups = data.producer_data_set.len() + data.consumer_data_set.len();
-    // Each group stores the client with its id, and uses the id as the key too.
-    groups * (GROUP_BYTES + 2 * data.client_id.len()) + 2 * body_bytes
+    // Each group stores the client with its id, and the id is also in its key and in two indexes.
+    groups * (GROUP_BYTES + 4 * data.client_id.len()) + 2 * body_bytes
 }
 
 /// One connected client of a group.
@@ -71,7 +74,8 @@ pub struct Client {
 
 /// Clients by id and connection. A client that reconnects may be here twice for a while, and is gone when its
 /// last connection is.
-type Clients = BTreeMap<(String, u64), Client>;
+type Clients = BTreeMap<ClientKey, Client>;
+type ClientKey = (String, u64);
 
 /// A consumer group with its members and their subscriptions.
 #[derive(Clone, Debug, Default)]
@@ -90,12 +94,56 @@ pub struct ConsumerGroup {
     /// Whether the subscriptions are those of gRPC clients. They are only shown: as a filter, one could skip the
     /// messages of a member that pulls.
     is_all_grpc: bool,
+    /// Number of `clients` that use the remoting protocol.
+    remoting_clients: usize,
 }
 
 #[derive(Debug, Default)]
+struct ProducerGroup {
+    clients: Clients,
+    /// The member whose turn it was last.
+    last_turn: Option<ClientKey>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Consumer,
+    Producer,
+}
+
+/// A client in one group. Sorts by connection.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Membership {
+    connection: u64,
+    role: Role,
+    group: String,
+    client_id: String,
+}
+
+impl Membership {
+    fn new(role: Role, group: &str, client_id: &str, connection: u64) -> Self {
+        Self {
+            connection,
+            role,
+            group: group.to_owned(),
+            client_id: client_id.to_owned(),
+        }
+    }
+
+    fn of(role: Role, group: &str, client: &Client) -> Self {
+        Self::new(role, group, &client.client_id, client.connection.id())
+    }
+}
+
+/// No group is empty.
+#[derive(Debug, Default)]
 struct Inner {
     consumers: BTreeMap<String, ConsumerGroup>,
-    producers: BTreeMap<String, Clients>,
+    producers: BTreeMap<String, ProducerGroup>,
+    /// Every client of every group.
+    memberships: BTreeSet<Membership>,
+    /// Every client of every producer group, with the name of that group.
+    producers_by_id: BTreeSet<(ClientKey, String)>,
 }
 
 /// All sessions of this broker. Owns its lock, which is held for map operations only.
@@ -116,22 +164,23 @@ impl Client {
         self.connection.grpc_version().is_some()
     }
 
-    fn key(&self) -> (String, u64) {
+    fn is_alive(&self, now: Instant) -> bool {
+        // The task of a connection may have been cancelled with its port, before it could remove its clients. A
+        // client that was sent to another broker still counts until that broker has heard of it
+        // (`server/farewell.rs`).
+        let is_gone = self.connection.is_closed() && !self.connection.is_leaving();
+        !is_gone && (self.is_grpc() || self.seen + CLIENT_EXPIRY > now)
+    }
+
+    fn key(&self) -> ClientKey {
         (self.client_id.clone(), self.connection.id())
     }
 }
 
 /// Returns the client with its newest connection.
 fn of_id<'a>(clients: &'a Clients, client_id: &str) -> Option<&'a Client> {
-    all_of_id(clients, client_id).last()
-}
-
-fn all_of_id<'a>(
-    clients: &'a Clients,
-    client_id: &str,
-) -> impl Iterator<Item = &'a Client> + use<'a> {
-    let all = clients.range((client_id.to_owned(), 0)..=(client_id.to_owned(), u64::MAX));
-    all.map(|(_, client)| client)
+    let mut all = clients.range((client_id.to_owned(), 0)..=(client_id.to_owned(), u64::MAX));
+    all.next_back().map(|(_, client)| client)
 }
 
 impl ConsumerGroup {
@@ -148,12 +197,24 @@ impl ConsumerGroup {
         self.message_model == "CLUSTERING" && self.consume_type == "CONSUME_PASSIVELY"
     }
 
+    fn is_broadcasting(&self) -> bool {
+        self.message_model == "BROADCASTING"
+    }
+
+    /// Returns whether the client is new.
+    fn insert(&mut self, client: Client) -> bool {
+        let is_remoting = !client.is_grpc();
+        let is_new = self.clients.insert(client.key(), client).is_none();
+        self.remoting_clients += usize::from(is_new && is_remoting);
+        is_new
+    }
+
     /// Applies `data`, and returns whether members or subscriptions changed. `with_topics`: the heartbeat
     /// carries the subscriptions.
     fn update(&mut self, data: &ConsumerData, client: Client, with_topics: bool) -> bool {
         // Members that pull depend on what the group says here.
-        if client.is_grpc() && !self.is_all_grpc && !self.clients.values().all(Client::is_grpc) {
-            self.clients.insert(client.key(), client);
+        if client.is_grpc() && !self.is_all_grpc && self.remoting_clients > 0 {
+            self.insert(client);
             return false;
         }
         if self.is_all_grpc && !client.is_grpc() {
@@ -165,8 +226,7 @@ impl ConsumerGroup {
         self.message_model.clone_from(&data.message_model);
         self.consume_from_where.clone_from(&data.consume_from_where);
         let memory = Arc::clone(&client.memory);
-        let known = self.clients.insert(client.key(), client);
-        let mut changed = known.is_none();
+        let mut changed = self.insert(client);
         if !with_topics {
             return changed;
         }
@@ -201,22 +261,29 @@ impl ConsumerGroup {
 impl Sessions {
     /// Applies a heartbeat of `client`.
     pub fn heartbeat(&self, data: &HeartbeatData, client: &Client) -> Changed {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.lock();
         let mut changed = Changed::default();
         for producer in &data.producer_data_set {
-            inner
-                .producers
-                .entry(producer.group_name.clone())
-                .or_default()
-                .insert(client.key(), client.clone());
+            let name = &producer.group_name;
+            let group = inner.producers.entry(name.clone()).or_default();
+            if group.clients.insert(client.key(), client.clone()).is_none() {
+                inner
+                    .memberships
+                    .insert(Membership::of(Role::Producer, name, client));
+                inner.producers_by_id.insert((client.key(), name.clone()));
+            }
         }
         for consumer in &data.consumer_data_set {
-            let group = inner
-                .consumers
-                .entry(consumer.group_name.clone())
-                .or_default();
+            let name = &consumer.group_name;
+            let group = inner.consumers.entry(name.clone()).or_default();
+            let before = group.clients.len();
             if group.update(consumer, client.clone(), !data.is_without_sub()) {
-                changed.groups.insert(consumer.group_name.clone());
+                changed.groups.insert(name.clone());
+            }
+            if group.clients.len() > before {
+                inner
+                    .memberships
+                    .insert(Membership::of(Role::Consumer, name, client));
             }
         }
         changed
@@ -230,66 +297,40 @@ impl Sessions {
         producer_group: Option<&str>,
         consumer_group: Option<&str>,
     ) -> Changed {
-        let key = (client_id.to_owned(), connection);
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(clients) = producer_group.and_then(|group| inner.producers.get_mut(group)) {
-            clients.remove(&key);
-        }
-        let mut changed = Changed::default();
-        if let Some(name) = consumer_group
-            && let Some(group) = inner.consumers.get_mut(name)
-            && group.clients.remove(&key).is_some()
-        {
-            changed.groups.insert(name.to_owned());
-        }
-        inner.drop_empty();
-        changed
+        let groups = [
+            (Role::Producer, producer_group),
+            (Role::Consumer, consumer_group),
+        ];
+        let left = groups
+            .into_iter()
+            .filter_map(|(role, group)| Some(Membership::new(role, group?, client_id, connection)));
+        self.lock().remove(left)
     }
 
     /// Removes all clients of a closed connection.
     pub fn connection_closed(&self, connection: u64) -> Changed {
-        self.retain(|client| client.connection.id() != connection)
+        let mut inner = self.lock();
+        let left: Vec<Membership> = inner.of_connection(connection).cloned().collect();
+        inner.remove(left)
     }
 
     /// Removes clients from groups for which they have been silent for [`CLIENT_EXPIRY`]: some clients leave
     /// a group without unregistering. Closes connections without any live client.
     pub fn expire(&self, now: Instant) -> Changed {
-        let (mut heard, mut silent) = (BTreeSet::new(), BTreeMap::new());
-        let changed = self.retain(|client| {
-            // The task of a connection may have been cancelled with its port, before it could remove its clients. A
-            // client that was sent to another broker still counts until that broker has heard of it
-            // (`server/farewell.rs`).
-            let connection = &client.connection;
-            let is_gone = connection.is_closed() && !connection.is_leaving();
-            let is_alive = !is_gone && (client.is_grpc() || client.seen + CLIENT_EXPIRY > now);
-            if is_alive {
-                heard.insert(client.connection.id());
-            } else {
+        let mut inner = self.lock();
+        let (mut left, mut silent) = (Vec::new(), BTreeMap::new());
+        for (role, group, clients) in inner.groups() {
+            for client in clients.values().filter(|client| !client.is_alive(now)) {
+                left.push(Membership::of(role, group, client));
                 silent.insert(client.connection.id(), Arc::clone(&client.connection));
             }
-            is_alive
-        });
-        silent.retain(|id, _| !heard.contains(id));
+        }
+        let changed = inner.remove(left);
+        silent.retain(|id, _| inner.of_connection(*id).next().is_none());
+        drop(inner);
         for connection in silent.into_values() {
             connection.close();
         }
-        changed
-    }
-
-    fn retain(&self, mut keep: impl FnMut(&Client) -> bool) -> Changed {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut changed = Changed::default();
-        for clients in inner.producers.values_mut() {
-            clients.retain(|_, client| keep(client));
-        }
-        for (name, group) in &mut inner.consumers {
-            let before = group.clients.len();
-            group.clients.retain(|_, client| keep(client));
-            if group.clients.len() != before {
-                changed.groups.insert(name.clone());
-            }
-        }
-        inner.drop_empty();
         changed
     }
 
@@ -327,7 +368,7 @@ impl Sessions {
 
     /// Returns the number of members of every consumer group that has any.
     pub fn member_counts(&self) -> BTreeMap<String, usize> {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.lock();
         let groups = inner.consumers.iter();
         groups
             .map(|(name, group)| (name.clone(), group.member_count()))
@@ -343,8 +384,34 @@ impl Sessions {
     /// Whether every member of a consumer group receives every message.
     #[must_use]
     pub fn is_broadcasting(&self, group: &str) -> bool {
-        self.with_group(group, |group| group.message_model == "BROADCASTING")
+        self.with_group(group, ConsumerGroup::is_broadcasting)
             .unwrap_or(false)
+    }
+
+    /// Whether the members of a consumer group commit their offsets to the broker.
+    pub(crate) fn commits_offsets(&self, group: &str) -> bool {
+        self.with_group(group, ConsumerGroup::commits_offsets)
+            .unwrap_or(false)
+    }
+
+    /// Returns the connections of the members that divide the queues of a group among themselves, if there are any and
+    /// `is_wanted` accepts their number. Those that broadcast or use gRPC have nothing to divide.
+    pub(super) fn rebalancing(
+        &self,
+        group: &str,
+        is_wanted: impl FnOnce(usize) -> bool,
+    ) -> Vec<Arc<dyn ClientChannel>> {
+        let connections = |group: &ConsumerGroup| {
+            let count = group.remoting_clients;
+            if group.is_broadcasting() || count == 0 || !is_wanted(count) {
+                return Vec::new();
+            }
+            let sharing = group.clients.values().filter(|client| !client.is_grpc());
+            sharing
+                .map(|client| Arc::clone(&client.connection))
+                .collect()
+        };
+        self.with_group(group, connections).unwrap_or_default()
     }
 
     /// Returns a copy of a consumer group.
@@ -363,7 +430,7 @@ impl Sessions {
     /// Returns the names of the groups that subscribe to `topic`.
     #[must_use]
     pub fn groups_of_topic(&self, topic: &str) -> Vec<String> {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.lock();
         inner
             .consumers
             .iter()
@@ -375,12 +442,12 @@ impl Sessions {
     /// Returns a producer of any group. Any client can claim an id, so it belongs to the user of its oldest connection.
     #[must_use]
     pub fn producer(&self, client_id: &str) -> Option<Client> {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.lock();
+        let first = ((client_id.to_owned(), 0), String::new());
         let claims = || {
-            inner
-                .producers
-                .values()
-                .flat_map(|clients| all_of_id(clients, client_id))
+            let all = inner.producers_by_id.range(&first..);
+            all.take_while(|((id, _), _)| id == client_id)
+                .filter_map(|(key, group)| inner.producers.get(group)?.clients.get(key))
         };
         let owner = claims()
             .min_by_key(|client| client.connection.id())?
@@ -395,35 +462,110 @@ impl Sessions {
     /// Returns the members of a producer group.
     #[must_use]
     pub fn producers(&self, group: &str) -> Vec<Client> {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.lock();
         inner
             .producers
             .get(group)
-            .map(|clients| clients.values().cloned().collect())
+            .map(|group| group.clients.values().cloned().collect())
             .unwrap_or_default()
+    }
+
+    /// Returns the connections of a producer group one by one, each at most once. The next call goes on after the last
+    /// one that was taken.
+    pub(crate) fn producers_in_turn<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> impl Iterator<Item = Arc<dyn ClientChannel>> + 'a {
+        let (count, mut last) = match self.lock().producers.get(group) {
+            Some(group) => (group.clients.len(), group.last_turn.clone()),
+            None => (0, None),
+        };
+        (0..count).map_while(move |_| {
+            let mut inner = self.lock();
+            let group = inner.producers.get_mut(group)?;
+            let after = last.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+            let next = group.clients.range((after, Bound::Unbounded)).next();
+            let (key, client) = next.or_else(|| group.clients.first_key_value())?;
+            last = Some(key.clone());
+            group.last_turn.clone_from(&last);
+            Some(Arc::clone(&client.connection))
+        })
     }
 
     /// Returns all producer groups with their members.
     #[must_use]
     pub fn all_producers(&self) -> BTreeMap<String, Vec<Client>> {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.lock();
         inner
             .producers
             .iter()
-            .map(|(group, clients)| (group.clone(), clients.values().cloned().collect()))
+            .map(|(name, group)| (name.clone(), group.clients.values().cloned().collect()))
             .collect()
     }
 
     fn with_group<T>(&self, group: &str, read: impl FnOnce(&ConsumerGroup) -> T) -> Option<T> {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.lock();
         inner.consumers.get(group).map(read)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Inner {
-    fn drop_empty(&mut self) {
-        self.producers.retain(|_, clients| !clients.is_empty());
-        self.consumers.retain(|_, group| !group.clients.is_empty());
+    fn groups(&self) -> impl Iterator<Item = (Role, &String, &Clients)> {
+        let (consumers, producers) = (self.consumers.iter(), self.producers.iter());
+        let consumers = consumers.map(|(name, group)| (Role::Consumer, name, &group.clients));
+        consumers.chain(producers.map(|(name, group)| (Role::Producer, name, &group.clients)))
+    }
+
+    fn of_connection(&self, connection: u64) -> impl Iterator<Item = &Membership> {
+        let first = Membership::new(Role::Consumer, "", "", connection);
+        let all = self.memberships.range(first..);
+        all.take_while(move |membership| membership.connection == connection)
+    }
+
+    fn remove(&mut self, left: impl IntoIterator<Item = Membership>) -> Changed {
+        let mut changed = Changed::default();
+        for membership in left {
+            if !self.memberships.remove(&membership) {
+                continue;
+            }
+            let (key, name) = (
+                (membership.client_id, membership.connection),
+                membership.group,
+            );
+            match membership.role {
+                Role::Producer => self.remove_producer(key, name),
+                Role::Consumer => {
+                    self.remove_consumer(&key, &name);
+                    changed.groups.insert(name);
+                }
+            }
+        }
+        changed
+    }
+
+    fn remove_producer(&mut self, key: ClientKey, name: String) {
+        if let Some(group) = self.producers.get_mut(&name) {
+            group.clients.remove(&key);
+            if group.clients.is_empty() {
+                self.producers.remove(&name);
+            }
+        }
+        self.producers_by_id.remove(&(key, name));
+    }
+
+    fn remove_consumer(&mut self, key: &ClientKey, name: &str) {
+        if let Some(group) = self.consumers.get_mut(name)
+            && let Some(client) = group.clients.remove(key)
+        {
+            group.remoting_clients -= usize::from(!client.is_grpc());
+            if group.clients.is_empty() {
+                self.consumers.remove(name);
+            }
+        }
     }
 }
 

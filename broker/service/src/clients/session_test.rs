@@ -1,9 +1,10 @@
 //! Tests of the sessions.
 
+use allocation_counter::measure;
 use raftmq_host::budget::Holder;
 
 use super::*;
-use crate::channel::testing::idle_channel;
+use crate::channel::testing::{Idle, client_on, idle_channel};
 
 fn client(client_id: &str, connection: u64) -> Client {
     said(client_id, &idle_channel(connection), 0)
@@ -192,4 +193,58 @@ fn the_id_of_a_client_counts_for_each_of_its_groups() {
     let without = bytes_of(&data, 100);
     data.consumer_data_set = vec![ConsumerData::default(); 500];
     assert!(bytes_of(&data, 100) >= without + 500 * 2000);
+}
+
+/// Returns sessions with this many clients, which are all in the groups `g` and `p`.
+fn crowd(count: u64) -> (Sessions, Vec<Arc<Idle>>) {
+    let sessions = Sessions::default();
+    let channels: Vec<_> = (0..count).map(Idle::new).collect();
+    for channel in &channels {
+        beat(&sessions, &client_on(channel));
+        channel.take_looks();
+    }
+    (sessions, channels)
+}
+
+#[tokio::test]
+async fn what_one_client_does_neither_visits_nor_copies_the_others() {
+    let (sessions, others) = crowd(1_000);
+    let one = client("one", 5_000);
+    let allocated = measure(|| {
+        beat(&sessions, &one);
+        beat(&sessions, &one);
+        assert!(sessions.producer("one").is_some() && !sessions.commits_offsets("g"));
+        assert_eq!(sessions.producers_in_turn("p").take(1).count(), 1);
+        sessions.unregister("one", 5_000, Some("p"), None);
+        sessions.connection_closed(5_000);
+    });
+    assert!(allocated.count_total < 200, "{allocated:?}");
+    assert!(others.iter().all(|other| other.take_looks() == 0));
+}
+
+#[tokio::test]
+async fn nothing_is_left_of_clients_however_they_leave() {
+    let (sessions, channels) = crowd(3);
+    sessions.connection_closed(0);
+    sessions.unregister("c1", 1, Some("p"), Some("g"));
+    assert_eq!(sessions.rebalancing("g", |count| count == 1).len(), 1);
+    channels[2].close();
+    sessions.expire(Instant::now());
+    let inner = sessions.lock();
+    assert!(inner.groups().next().is_none());
+    assert!(inner.memberships.is_empty() && inner.producers_by_id.is_empty());
+}
+
+#[tokio::test]
+async fn producers_take_turns() {
+    let (sessions, _) = crowd(3);
+    let next = |most| {
+        let taken = sessions.producers_in_turn("p").take(most);
+        Vec::from_iter(taken.map(|producer| producer.id()))
+    };
+    assert_eq!([next(1), next(1)], [[0], [1]]);
+    assert_eq!(next(9), [2, 0, 1]);
+    sessions.connection_closed(1);
+    assert_eq!(next(9), [2, 0]);
+    assert_eq!(sessions.producers_in_turn("other").count(), 0);
 }

@@ -46,10 +46,17 @@ impl PopService {
         let mode = mode_of(&parts.node, request.topic, request.group);
         // While no name server responds, the consumer keeps its queues, as in RocketMQ.
         let queues = queues_of(parts, request.topic).await.unwrap_or_default();
-        let members = parts.clients.consumers_of(request.group).await;
+        let gets_all = request.is_broadcast || !parts.node.config().server_load_balancer;
+        let pops_all = matches!(mode, RequestMode::Pop { others } if others <= 0);
+        // Every member asks every 20 s, so the others are listed only if they matter.
+        let members = if gets_all || pops_all && parts.clients.has_consumer(request.group, client) {
+            vec![client.to_owned()]
+        } else {
+            parts.clients.consumers_of(request.group).await
+        };
         let own = if queues.is_empty() {
             None
-        } else if request.is_broadcast || !parts.node.config().server_load_balancer {
+        } else if gets_all {
             Some(queues)
         } else if !members.iter().any(|member| member == client) {
             // Its heartbeat has not arrived yet, for example after a failover.

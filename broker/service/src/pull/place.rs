@@ -34,8 +34,7 @@ impl<F: PullForwarder> Call<'_, F> {
 
     /// Whether the group commits its offsets to this broker.
     pub(super) fn commits_offsets(&self) -> bool {
-        let members = || self.parts.sessions.consumer_group(self.pull.group);
-        self.pull.commits_offsets || members().is_some_and(|members| members.commits_offsets())
+        self.pull.commits_offsets || self.parts.sessions.commits_offsets(self.pull.group)
     }
 
     /// Keeps a consumer at its offset while another voter may have the messages that were purged here.

@@ -8,14 +8,17 @@
 //! member asks those connected to it. After `transactionCheckMax` checks without an answer, the half message
 //! moves to `TRANS_CHECK_MAX_TIME_TOPIC`; its producer can still end the transaction.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
+use futures::future::join_all;
 use raftmq_host::budget::UNSENT_BYTES_MAX;
 use raftmq_remoting::{
     message::MessageRecord,
     name::{TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC},
-    properties::{PROPERTY_PRODUCER_GROUP, PROPERTY_REAL_TOPIC, PROPERTY_TAGS, PROPERTY_UNIQ_KEY},
+    properties::{
+        PROPERTY_PRODUCER_GROUP, PROPERTY_REAL_TOPIC, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, Properties,
+    },
     tags::tags_code,
 };
 use raftmq_state::{Command, HalfMessage, Reply, Waiting};
@@ -27,12 +30,12 @@ use tokio::{
 
 use super::{
     TransactionService,
-    records::{end_command, read_half, real},
+    records::{end_command, read_half, real, real_topic},
 };
 use crate::{
     access::{Action, Permission},
-    channel::{Notification, TransactionCheck},
-    clients::session::{Client, Sessions},
+    channel::{ClientChannel, Notification, TransactionCheck},
+    clients::session::Sessions,
     node::{Node, purged},
 };
 
@@ -52,16 +55,32 @@ const AHEAD_MAX_MS: u64 = 60_000;
 /// A pending half message and its offset in the half queue.
 type Pending = (u64, HalfMessage);
 
+/// Whom to ask about a half message.
+#[derive(Debug)]
+enum Addressee {
+    Producer(Arc<dyn ClientChannel>),
+    /// All producers still have earlier checks to read. The next round asks them.
+    Busy,
+    /// No producer of its group that may see it is connected here.
+    Absent,
+}
+
+#[derive(Debug)]
+struct Check {
+    pending: Pending,
+    record: MessageRecord,
+    producer: Arc<dyn ClientChannel>,
+}
+
 impl TransactionService {
     /// Checks half messages for as long as the process runs. Idle while this node does not lead.
     pub async fn run(self: Arc<Self>) {
         let Self { node, sessions, .. } = &*self;
-        let mut turn = 0;
         loop {
             node.until_serving().await;
             let interval = node.config().transactions.check_interval_ms;
             sleep(Duration::from_millis(interval)).await;
-            round(node, sessions, &mut turn).await;
+            round(node, sessions).await;
         }
     }
 
@@ -69,7 +88,6 @@ impl TransactionService {
     pub async fn run_for_leader(self: Arc<Self>) {
         let Self { node, sessions, .. } = &*self;
         let mut asked = node.machine.subscribe_checks();
-        let mut turn = 0;
         loop {
             match asked.recv().await {
                 Ok(half_offsets) => {
@@ -81,12 +99,17 @@ impl TransactionService {
                     let mut known = Vec::new();
                     for (pending, found) in read(node, pending).await {
                         if let Ok(Some(record)) = found
-                            && producers(sessions, &record).iter().any(reads)
+                            && let Addressee::Producer(producer) =
+                                addressee(sessions, &record.properties)
                         {
-                            known.push((pending, record));
+                            known.push(Check {
+                                pending,
+                                record,
+                                producer,
+                            });
                         }
                     }
-                    ask_all(node, sessions, known, &mut turn).await;
+                    ask_all(node, known).await;
                 }
                 // The next round repeats the missed checks.
                 Err(RecvError::Lagged(_)) => {}
@@ -97,7 +120,7 @@ impl TransactionService {
 }
 
 /// Scans all pending half messages once.
-async fn round(node: &Arc<Node>, sessions: &Sessions, turn: &mut usize) {
+async fn round(node: &Arc<Node>, sessions: &Sessions) {
     let began_ms = node.clock.now_ms();
     let mut from = Some(0);
     while let Some(at) = from {
@@ -106,25 +129,25 @@ async fn round(node: &Arc<Node>, sessions: &Sessions, turn: &mut usize) {
         }
         let due;
         (due, from) = due_from(node, at, began_ms);
-        let mut known = Vec::new();
-        let mut unknown = Vec::new();
+        let (mut known, mut unknown, mut over) = (Vec::new(), Vec::new(), Vec::new());
         for (pending, found) in read(node, due).await {
             match found {
                 Ok(Some(record)) if is_over(node, &pending.1, began_ms) => {
-                    give_up(node, &pending, Some(record)).await;
+                    over.push((pending, Some(record)));
                 }
-                Ok(Some(record)) if producers(sessions, &record).is_empty() => {
-                    unknown.push((pending, record));
-                }
-                Ok(Some(record)) if producers(sessions, &record).iter().any(reads) => {
-                    known.push((pending, record));
-                }
-                // All producers still have earlier checks to read. The next round asks them.
-                Ok(Some(_)) => {}
+                Ok(Some(record)) => match addressee(sessions, &record.properties) {
+                    Addressee::Producer(producer) => known.push(Check {
+                        pending,
+                        record,
+                        producer,
+                    }),
+                    Addressee::Busy => {}
+                    Addressee::Absent => unknown.push(pending),
+                },
                 Ok(None) => {
                     if purged::may_skip(node, TRANSACTION_HALF_TOPIC, 0, pending.0 + 1).await {
                         node.metrics.log.messages_skipped_total.inc();
-                        give_up(node, &pending, None).await;
+                        over.push((pending, None));
                     }
                 }
                 Err(error) => {
@@ -132,13 +155,18 @@ async fn round(node: &Arc<Node>, sessions: &Sessions, turn: &mut usize) {
                 }
             }
         }
-        if count(node, &known, false).await {
-            for ((_, half), _) in &mut known {
+        let asked: Vec<Pending> = known.iter().map(|check| check.pending).collect();
+        if count(node, &asked, false).await {
+            for Check {
+                pending: (_, half), ..
+            } in &mut known
+            {
                 half.checks = half.checks.saturating_add(1);
             }
-            ask_all(node, sessions, known, turn).await;
+            ask_all(node, known).await;
         }
         count(node, &unknown, true).await;
+        give_up_all(node, over).await;
     }
 }
 
@@ -205,11 +233,11 @@ async fn read(
 }
 
 /// Counts one more check of each half message. Returns whether that is committed.
-async fn count(node: &Node, halves: &[(Pending, MessageRecord)], by_anyone: bool) -> bool {
+async fn count(node: &Node, halves: &[Pending], by_anyone: bool) -> bool {
     if halves.is_empty() {
         return false;
     }
-    let checks = halves.iter().map(|((at, half), _)| (*at, half.checks));
+    let checks = halves.iter().map(|(at, half)| (*at, half.checks));
     let checks = Command::Waiting(Waiting::CheckTransactions {
         by_anyone,
         checks: checks.collect(),
@@ -224,22 +252,45 @@ async fn count(node: &Node, halves: &[(Pending, MessageRecord)], by_anyone: bool
     counted.is_ok()
 }
 
-/// Stops checking a half message, and moves it to a topic where administrators find it.
-async fn give_up(node: &Node, (half_offset, half): &Pending, record: Option<MessageRecord>) {
+/// Gives up half messages together, so that they share log entries and one line of log output.
+async fn give_up_all(node: &Node, over: Vec<(Pending, Option<MessageRecord>)>) {
+    let one = |(pending, record): (Pending, Option<MessageRecord>)| async move {
+        let topic = record.as_ref().map(|record| real_topic(record).to_owned());
+        give_up(node, &pending, record)
+            .await
+            .then_some((pending, topic))
+    };
+    let given_up = Vec::from_iter(
+        join_all(over.into_iter().map(one))
+            .await
+            .into_iter()
+            .flatten(),
+    );
+    if let Some(((first_half_offset, first), _)) = given_up.first() {
+        let topics = given_up.iter().filter_map(|(_, topic)| topic.as_deref());
+        tracing::warn!(
+            count = given_up.len(),
+            not_in_log = given_up.len() - topics.clone().count(),
+            first_half_offset,
+            checks = first.checks,
+            topics = ?BTreeSet::from_iter(topics),
+            "gave up on half messages: their transactions were never ended"
+        );
+    }
+}
+
+/// Stops checking a half message, and moves it to a topic where administrators find it. Returns whether that is done;
+/// otherwise the next round finds it again.
+async fn give_up(
+    node: &Node,
+    (half_offset, half): &Pending,
+    record: Option<MessageRecord>,
+) -> bool {
     let bytes = record.as_ref().map_or(0, |record| record.body.len());
     if record.is_some() && !node.accepts_message(bytes) {
         // A full disk accepts no messages, so the half message stays.
-        return;
+        return false;
     }
-    tracing::warn!(
-        half_offset,
-        checks = half.checks,
-        topic = record
-            .as_ref()
-            .and_then(|record| record.properties.get("REAL_TOPIC")),
-        in_log = record.is_some(),
-        "gave up on a half message: its transaction was never ended"
-    );
     // Identifies the half message if an administrator has it checked again.
     let address = match node.machine.level() >= GIVEN_UP_LEVEL {
         true => i64::try_from(half.physical_offset).unwrap_or(0),
@@ -258,74 +309,60 @@ async fn give_up(node: &Node, (half_offset, half): &Pending, record: Option<Mess
         (tags_code, record)
     });
     let Ok(command) = end_command(*half_offset, half.physical_offset, becomes) else {
-        return;
+        return false;
     };
-    // On failure the next round finds it again.
-    if let Ok(Reply::Appended { .. } | Reply::Done) = node.proposer.propose(command).await {
+    let outcome = node.proposer.propose(command).await;
+    let is_done = matches!(outcome, Ok(Reply::Appended { .. } | Reply::Done));
+    if is_done {
         let ended = &node.metrics.transactions.ended_total;
         ended.with_label_values(&["given_up"]).inc();
     }
+    is_done
 }
 
-/// Returns the connected producers of the group that sent the half message.
-fn producers(sessions: &Sessions, record: &MessageRecord) -> Vec<Client> {
-    let group = record.properties.get(PROPERTY_PRODUCER_GROUP);
-    let mut producers = sessions.producers(group.unwrap_or_default());
+/// Chooses among the connected producers of the group that sent the half message, in turn.
+fn addressee(sessions: &Sessions, half: &Properties) -> Addressee {
+    let property = |name| half.get(name).unwrap_or_default();
     // Any client can join a producer group, and a check contains the message.
-    let to_publish = Permission::topic(
-        Action::Publish,
-        record
-            .properties
-            .get(PROPERTY_REAL_TOPIC)
-            .unwrap_or_default(),
-    );
-    producers.retain(|client| !client.connection.is_closed() && client.connection.may(to_publish));
-    producers
+    let to_publish = Permission::topic(Action::Publish, property(PROPERTY_REAL_TOPIC));
+    let mut found = Addressee::Absent;
+    for producer in sessions.producers_in_turn(property(PROPERTY_PRODUCER_GROUP)) {
+        if producer.is_closed() || !producer.may(to_publish) {
+            continue;
+        }
+        if reads(&*producer) {
+            return Addressee::Producer(producer);
+        }
+        found = Addressee::Busy;
+    }
+    found
 }
 
 /// Whether a producer has read most of what it was sent. One that falls too far behind is disconnected.
-fn reads(producer: &Client) -> bool {
-    producer.connection.account().unsent_bytes() <= UNSENT_BYTES_MAX
+fn reads(producer: &dyn ClientChannel) -> bool {
+    producer.account().unsent_bytes() <= UNSENT_BYTES_MAX
 }
 
-/// Asks the producers of these half messages, and gives them time to read the checks.
-async fn ask_all(
-    node: &Node,
-    sessions: &Sessions,
-    halves: Vec<(Pending, MessageRecord)>,
-    turn: &mut usize,
-) {
-    let halves = halves.into_iter();
-    let asked = halves.filter_map(|(pending, record)| ask(node, sessions, &pending, record, turn));
-    let asked: Vec<Client> = asked.collect();
+/// Sends the checks, and gives their producers time to read them.
+async fn ask_all(node: &Node, checks: Vec<Check>) {
+    let asked = Vec::from_iter(checks.into_iter().filter_map(|check| ask(node, check)));
     let read = async {
         for producer in &asked {
             // A producer whose connection ends reads nothing more.
-            let _ = producer
-                .connection
-                .account()
-                .until(|| reads(producer))
-                .await;
+            let _ = producer.account().until(|| reads(&**producer)).await;
         }
     };
     // A producer that takes longer gets no more checks until it has caught up.
     let _ = timeout(READ_TIMEOUT, read).await;
 }
 
-/// Sends a check to one of the producers, in turn, and returns that producer.
-fn ask(
-    node: &Node,
-    sessions: &Sessions,
-    (half_offset, half): &Pending,
-    record: MessageRecord,
-    turn: &mut usize,
-) -> Option<Client> {
-    let mut producers = producers(sessions, &record);
-    if producers.iter().any(reads) {
-        producers.retain(reads);
-    }
-    let producer = producers.get(*turn % producers.len().max(1))?;
-    *turn = turn.wrapping_add(1);
+/// Sends a check, and returns its producer.
+fn ask(node: &Node, check: Check) -> Option<Arc<dyn ClientChannel>> {
+    let Check {
+        pending: (half_offset, half),
+        record,
+        producer,
+    } = check;
     let unique_key = record.properties.get(PROPERTY_UNIQ_KEY).unwrap_or_default();
     let unique_key = unique_key.to_owned();
     let record = real(record, half.checks)?;
@@ -334,25 +371,23 @@ fn ask(
     let check = TransactionCheck {
         broker_name: &node.config().broker_name,
         store_host: node.store_host,
-        half_offset: *half_offset,
+        half_offset,
         physical_offset: half.physical_offset,
         unique_key: &unique_key,
         message: body.freeze(),
     };
-    producer
-        .connection
-        .notify(Notification::CheckTransaction(check));
+    producer.notify(Notification::CheckTransaction(check));
     node.metrics.transactions.checks_total.inc();
-    Some(producer.clone())
+    Some(producer)
 }
 
 #[cfg(test)]
 mod tests {
     use raftmq_host::budget::Holder;
-    use tokio::time::Instant;
+    use raftmq_remoting::body::{HeartbeatData, ProducerData};
 
     use super::*;
-    use crate::channel::testing::idle_channel;
+    use crate::channel::testing::{Idle, client_on};
 
     fn half(immunity_ms: u64) -> HalfMessage {
         HalfMessage {
@@ -390,22 +425,51 @@ mod tests {
         assert_eq!(first_due(from(0), 6_000, 1_000), (vec![], None));
     }
 
+    /// Returns sessions with this many producers, and the properties of a half message of their group.
+    fn producers(count: u64) -> (Sessions, Vec<Arc<Idle>>, Properties) {
+        let (sessions, group_name) = (Sessions::default(), "p".to_owned());
+        let mut half = Properties::new();
+        half.set(PROPERTY_PRODUCER_GROUP, &group_name);
+        let data = HeartbeatData {
+            producer_data_set: vec![ProducerData { group_name }],
+            ..HeartbeatData::default()
+        };
+        let channels: Vec<_> = (0..count).map(Idle::new).collect();
+        for channel in &channels {
+            sessions.heartbeat(&data, &client_on(channel));
+            channel.take_looks();
+        }
+        (sessions, channels, half)
+    }
+
     #[test]
     fn a_producer_that_does_not_read_is_asked_no_more() {
-        let connection = idle_channel(1);
-        let producer = Client {
-            client_id: "p".to_owned(),
-            connection: Arc::clone(&connection),
-            language: 0,
-            version: 0,
-            last_update_ms: 0,
-            seen: Instant::now(),
-            memory: Arc::new(connection.account().take(Holder::Sessions, 0)),
+        let (sessions, channels, half) = producers(2);
+        let stall = |at: usize| {
+            channels[at]
+                .account()
+                .take(Holder::Answers, UNSENT_BYTES_MAX + 1)
         };
-        assert!(reads(&producer));
-        let _unread = connection
-            .account()
-            .take(Holder::Answers, UNSENT_BYTES_MAX + 1);
-        assert!(!reads(&producer));
+        let _unread = stall(0);
+        for _ in 0..2 {
+            let chosen = addressee(&sessions, &half);
+            assert!(matches!(chosen, Addressee::Producer(producer) if producer.id() == 1));
+        }
+        let _unread = stall(1);
+        assert!(matches!(addressee(&sessions, &half), Addressee::Busy));
+        for channel in &channels {
+            channel.close();
+        }
+        assert!(matches!(addressee(&sessions, &half), Addressee::Absent));
+    }
+
+    #[test]
+    fn each_check_visits_one_more_producer_of_a_large_group() {
+        let (sessions, channels, half) = producers(1_000);
+        for _ in 0..10 {
+            addressee(&sessions, &half);
+        }
+        let visited = channels.iter().filter(|channel| channel.take_looks() > 0);
+        assert_eq!(visited.count(), 10);
     }
 }
