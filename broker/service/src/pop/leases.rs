@@ -7,8 +7,8 @@
 //! A renewal keeps the pop time, and with it the receipt that the consumer has.
 
 use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -134,15 +134,53 @@ pub(super) struct Leases {
 struct Table {
     /// The term in which this node has loaded them. Empty unless it serves.
     term: Option<u64>,
-    leases: BTreeMap<String, Lease>,
+    leases: BTreeMap<Arc<str>, Lease>,
+    /// The key of each lease with its client, and with each pop time of its messages.
+    by_client: BTreeSet<(String, Arc<str>)>,
+    by_pop_time: BTreeSet<(u64, Arc<str>)>,
 }
 
 impl Table {
-    fn of_group(&mut self, group: &str) -> impl Iterator<Item = &mut Lease> {
-        self.leases
-            .range_mut(format!("{group} ")..format!("{group}!"))
-            .map(|(_, lease)| lease)
+    fn insert(&mut self, key: Arc<str>, lease: Lease) {
+        self.remove(&key);
+        self.by_client
+            .insert((lease.client.clone(), Arc::clone(&key)));
+        for (_, _, popped_ms) in &lease.messages {
+            self.by_pop_time.insert((*popped_ms, Arc::clone(&key)));
+        }
+        self.leases.insert(key, lease);
     }
+
+    fn remove(&mut self, key: &str) -> Option<Lease> {
+        let (key, lease) = self.leases.remove_entry(key)?;
+        for (_, _, popped_ms) in &lease.messages {
+            self.by_pop_time.remove(&(*popped_ms, Arc::clone(&key)));
+        }
+        self.by_client.remove(&(lease.client.clone(), key));
+        Some(lease)
+    }
+
+    /// Changes those of these leases that belong to the group.
+    fn change(&mut self, group: &str, keys: Vec<Arc<str>>, mut change: impl FnMut(&mut Lease)) {
+        for key in keys {
+            if self
+                .leases
+                .get(&key)
+                .is_some_and(|lease| lease.group == group)
+                && let Some(mut lease) = self.remove(&key)
+            {
+                change(&mut lease);
+                self.insert(key, lease);
+            }
+        }
+    }
+}
+
+/// Returns the keys that an index of the [`Table`] has for a value.
+fn keys_of<T: Ord + Clone>(index: &BTreeSet<(T, Arc<str>)>, value: &T) -> Vec<Arc<str>> {
+    let from = index.range((value.clone(), Arc::default())..);
+    let found = from.take_while(|(other, _)| other == value);
+    found.map(|(_, key)| Arc::clone(key)).collect()
 }
 
 impl PopService {
@@ -152,7 +190,7 @@ impl PopService {
         if leases.is_empty() {
             return Ok(());
         }
-        let stored = node.machine.state().key_values.iter(NAMESPACE).count();
+        let stored = node.machine.state().key_values.count(NAMESPACE);
         for (key, lease) in leases {
             let mut table = self.table();
             if table.term.is_none() {
@@ -173,11 +211,10 @@ impl PopService {
                     value,
                 });
             }
-            table.leases.insert(key, lease);
+            table.insert(key.into(), lease);
         }
         self.leases.added.notify_one();
-        let results = join_all(commands.into_iter().map(|command| node.propose(command))).await;
-        results.into_iter().try_for_each(|result| result.map(drop))
+        node.propose_all(commands).await
     }
 
     /// Returns leases with their keys, which are the same if the request is repeated.
@@ -232,27 +269,27 @@ impl PopService {
     pub async fn return_messages(&self, request: Authorized<'_, ReturnMessages<'_>>) {
         let (node, mut commands) = (&self.parts.node, Vec::new());
         let due_ms = node.clock.now_ms() + RETURN_MS;
-        for lease in self
-            .table()
-            .of_group(request.group)
-            .filter(|lease| lease.client == request.client_id)
         {
-            let open = lease.open(&node.machine.state());
-            commands.extend(open.into_iter().map(|(held, _)| lease.change(held, due_ms)));
-            lease.messages.clear();
+            let mut table = self.table();
+            let keys = keys_of(&table.by_client, &request.client_id.to_owned());
+            table.change(request.group, keys, |lease| {
+                let open = lease.open(&node.machine.state());
+                commands.extend(open.into_iter().map(|(held, _)| lease.change(held, due_ms)));
+                lease.messages.clear();
+            });
         }
         self.try_propose(commands).await;
     }
 
     /// Stops renewing a message, before its consumer sets a deadline that a renewal must not replace.
     pub(super) fn end_lease(&self, group: &str, topic: &str, held: Held) {
-        for lease in self
-            .table()
-            .of_group(group)
-            .filter(|lease| lease.topic == topic)
-        {
-            lease.messages.retain(|other| *other != held);
-        }
+        let mut table = self.table();
+        let keys = keys_of(&table.by_pop_time, &held.2);
+        table.change(group, keys, |lease| {
+            if lease.topic == topic {
+                lease.messages.retain(|other| *other != held);
+            }
+        });
     }
 
     /// Renews for as long as the process runs. Idle while there are no leases.
@@ -305,7 +342,7 @@ impl PopService {
                     key: key.to_owned(),
                 }];
             }
-            table.leases.remove(key);
+            table.remove(key);
             return Vec::new();
         }
         if !self.parts.clients.has_consumer(&lease.group, &lease.client) {
@@ -346,14 +383,47 @@ impl PopService {
                 all.map(|(key, value)| (key.to_owned(), value.to_owned()))
                     .collect()
             };
-            let leases = stored
-                .into_iter()
-                .filter_map(|(key, value)| Some((key, serde_json::from_str(&value).ok()?)));
             *table = Table {
                 term,
-                leases: leases.collect(),
+                ..Table::default()
             };
+            for (key, value) in stored {
+                if let Ok(lease) = serde_json::from_str(&value) {
+                    table.insert(key.into(), lease);
+                }
+            }
         }
         table
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_leases_of_a_client_or_a_pop_are_found_without_the_others() {
+        let mut table = Table::default();
+        for number in 0..100 {
+            let lease = Lease {
+                client: format!("c{number}"),
+                group: "g".to_owned(),
+                topic: "T".to_owned(),
+                period_ms: 1,
+                messages: vec![(0, number, number), (1, number, 500)],
+            };
+            table.insert(format!("g {number}").into(), lease);
+        }
+        let own = keys_of(&table.by_client, &"c7".to_owned());
+        assert_eq!(own, [Arc::from("g 7")]);
+        assert_eq!(keys_of(&table.by_pop_time, &7), own);
+        table.change("other", own.clone(), |lease| lease.messages.clear());
+        table.change("g", own, |lease| lease.messages.truncate(1));
+        assert_eq!(keys_of(&table.by_pop_time, &7).len(), 1);
+        assert_eq!(keys_of(&table.by_pop_time, &500).len(), 99);
+        for number in 0..100 {
+            table.remove(&format!("g {number}"));
+        }
+        assert!(table.by_client.is_empty() && table.by_pop_time.is_empty());
     }
 }
