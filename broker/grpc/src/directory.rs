@@ -5,6 +5,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::Bound,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -19,7 +20,7 @@ use raftmq_remoting::{
 };
 use tokio::{
     sync::{Mutex as AsyncMutex, Semaphore},
-    time::{Instant, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 
 /// Age up to which an answer is as good as a new one.
@@ -30,11 +31,13 @@ const STALE: Duration = Duration::from_secs(5);
 const EXPIRED: Duration = Duration::from_secs(30);
 /// How long a vanished broker name is kept. Brokers register every 30 s.
 const MISSED_MAX: Duration = Duration::from_secs(60);
+/// How long a lookup waits for its turn, and then for its answers.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the other name servers may take after the first has answered.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(200);
-/// Each lookup has a connection to every name server.
+/// Each lookup occupies a connection to every name server.
 const LOOKUPS_MAX: usize = 32;
+/// Most routes in the cache. Beyond this, each new one replaces one other.
 const TOPICS_MAX: usize = 16_384;
 /// Most queues of a topic on one broker name. Whoever registers a broker can claim billions.
 const QUEUES_MAX: u32 = 1 << 14;
@@ -224,7 +227,7 @@ impl Directory {
             return Arc::clone(cache);
         }
         if topics.len() >= TOPICS_MAX {
-            topics.clear();
+            evict_neighbour(&mut topics, topic);
         }
         Arc::clone(topics.entry(topic.to_owned()).or_default())
     }
@@ -271,8 +274,9 @@ impl Directory {
     /// Returns the bodies of the name servers' successful answers, or `None` if all are silent.
     async fn ask(&self, request: RemotingCommand) -> Option<Vec<Bytes>> {
         let request = request.with_ext("acceptStandardJsonOnly", "true");
+        let _turn = timeout(LOOKUP_TIMEOUT, self.lookups.acquire()).await.ok()?;
+        // Counted from here, because a lookup that is given up costs its connections.
         let (mut bodies, mut deadline) = (Vec::new(), Instant::now() + LOOKUP_TIMEOUT);
-        let _turn = timeout_at(deadline, self.lookups.acquire()).await.ok()?;
         let servers = name_servers(&self.broker.config());
         let mut answers = FuturesUnordered::new();
         for address in &servers {
@@ -287,5 +291,40 @@ impl Directory {
             }
         }
         is_answered.then_some(bodies)
+    }
+}
+
+/// Removes the entry before `topic`, or else the last one. The oldest would be the next that is needed, if a client
+/// goes through more topics than the cache holds.
+fn evict_neighbour<T>(topics: &mut BTreeMap<String, T>, topic: &str) {
+    let mut before = topics.range::<str, _>((Bound::Unbounded, Bound::Excluded(topic)));
+    let evicted = before.next_back().or_else(|| topics.last_key_value());
+    if let Some(name) = evicted.map(|(name, _)| name.clone()) {
+        topics.remove(&name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_topics_too_many_cost_a_few_lookups() {
+        let (mut cache, mut lookups) = (BTreeMap::new(), 0);
+        for topic in (0..110)
+            .cycle()
+            .take(10 * 110)
+            .map(|number| format!("T{number:03}"))
+        {
+            if !cache.contains_key(&topic) {
+                if cache.len() >= 100 {
+                    evict_neighbour(&mut cache, &topic);
+                }
+                cache.insert(topic, ());
+                lookups += 1;
+            }
+        }
+        assert_eq!(cache.len(), 100);
+        assert!(lookups <= 110 + 9 * 2 * 10, "{lookups}");
     }
 }

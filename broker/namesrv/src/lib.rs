@@ -4,7 +4,8 @@
 //! answers it from them; `server` owns the listener and the state. `registrar` keeps a broker
 //! registered with name servers, those of this project or RocketMQ's: `announcement` has the
 //! content, `contact` and `link` the connection, `told` what was confirmed. `routes` asks name
-//! servers for the queues of topics. `access` decides who may ask a name server for what.
+//! servers for the queues of topics, over the connections of `pool`.
+//! `access` decides who may ask a name server for what.
 
 mod access;
 mod announcement;
@@ -13,6 +14,7 @@ mod contact;
 pub mod fuzzing;
 mod kv_config;
 mod link;
+mod pool;
 mod reconnect;
 mod register_body;
 mod registrar;

@@ -188,6 +188,22 @@ impl<Q> Link<Q> {
     }
 }
 
+impl Link<()> {
+    /// Sends a request and waits for its response. If this fails or is dropped, the connection must not be used again.
+    pub(super) async fn call(
+        &mut self,
+        request: RemotingCommand,
+        timeout: Duration,
+    ) -> Result<RemotingCommand, LinkError> {
+        self.ask(request, (), timeout);
+        loop {
+            if let LinkEvent::Answered((), answer) = self.event().await? {
+                return Ok(answer);
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;

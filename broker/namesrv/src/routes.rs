@@ -22,7 +22,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::link::{Link, LinkError, LinkEvent};
+use crate::{
+    link::{Link, LinkError},
+    pool::Pool,
+};
 
 /// How long a route is cached. Source: RocketMQ's brokers ask every 30 s; a new broker is found sooner here.
 const KEPT_FOR: Duration = Duration::from_secs(10);
@@ -30,7 +33,7 @@ const KEPT_FOR: Duration = Duration::from_secs(10);
 const KEPT_MAX: usize = 1_000;
 /// Timeout of one name server. A client waits 3 s for its own response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Lookups of queues at a time. Each has a connection of its own, and clients cause them by asking for unknown topics.
+/// Lookups of queues at a time. Each occupies a connection, and clients cause them by asking for unknown topics.
 const LOOKUPS_MAX: usize = 64;
 
 /// Most read queues of a topic on all brokers together: a thousand on each of hundreds. Any client can register a
@@ -49,6 +52,7 @@ pub struct Routes {
     answering: AtomicUsize,
     kept: Mutex<HashMap<String, (Instant, Queues)>>,
     lookups: Semaphore,
+    pool: Pool,
     /// Has the credentials that requests are signed with.
     auth: AuthConfig,
     /// The extra name servers, and the name of the cluster there.
@@ -65,6 +69,7 @@ impl Routes {
             answering: AtomicUsize::default(),
             kept: Mutex::default(),
             lookups: Semaphore::new(LOOKUPS_MAX),
+            pool: Pool::default(),
             auth: AuthConfig::default(),
             extra: None,
         }
@@ -268,13 +273,14 @@ impl Routes {
         {
             credentials.sign(&mut request);
         }
-        let mut link = Link::new(self.net.connect(address).await?);
-        link.ask(request, (), ANSWER_TIMEOUT);
-        loop {
-            if let LinkEvent::Answered((), answer) = link.event().await? {
-                return Ok(answer);
-            }
+        if RequestCode(request.code) == RequestCode::GET_ROUTEINFO_BY_TOPIC {
+            return self
+                .pool
+                .ask(&*self.net, address, request, ANSWER_TIMEOUT)
+                .await;
         }
+        let mut link = Link::new(self.net.connect(address).await?);
+        link.call(request, ANSWER_TIMEOUT).await
     }
 }
 
@@ -341,7 +347,7 @@ fn is_gone(answers: &[Option<RemotingCommand>]) -> Option<bool> {
 mod tests {
     use std::slice::from_ref;
 
-    use raftmq_host::net::memory::MemoryNet;
+    use raftmq_host::{framing::frame_io, net::memory::MemoryNet};
     use raftmq_remoting::body::BrokerData;
 
     use super::*;
@@ -379,6 +385,65 @@ mod tests {
         let (answers, _) = tokio::join!(flood, accept);
         assert_eq!(open.len(), LOOKUPS_MAX);
         assert!(answers.iter().all(Option::is_none));
+    }
+
+    const ADDRESS: &str = "127.0.0.1:9876";
+
+    /// Returns the routes of a name server that answers `answers` requests on each connection, and then closes it or
+    /// stays silent. Also returns the number of its connections.
+    async fn served(answers: usize, closes: bool) -> (Routes, Arc<AtomicUsize>) {
+        let (net, opened) = (MemoryNet::default(), Arc::<AtomicUsize>::default());
+        let mut listener = net.bind(ADDRESS.parse().unwrap()).await.unwrap();
+        let counted = Arc::clone(&opened);
+        tokio::spawn(async move {
+            while let Ok(accepted) = listener.accept().await {
+                counted.fetch_add(1, Ordering::Relaxed);
+                let (mut reader, mut writer) = frame_io::open(accepted.stream, 60 * ANSWER_TIMEOUT);
+                tokio::spawn(async move {
+                    for _ in 0..answers {
+                        let Ok(Some(request)) = reader.next().await else {
+                            return;
+                        };
+                        let answer =
+                            RemotingCommand::response_to(&request, ResponseCode::TOPIC_NOT_EXIST);
+                        writer.send(&answer).await.unwrap();
+                    }
+                    if !closes {
+                        std::future::pending::<()>().await;
+                    }
+                });
+            }
+        });
+        (Routes::new(Arc::new(net), vec![ADDRESS.to_owned()]), opened)
+    }
+
+    /// Looks up this many routes at once, and returns the number of responses.
+    async fn answered(routes: &Routes, count: usize) -> usize {
+        let request = RemotingCommand::request(RequestCode::GET_ROUTEINFO_BY_TOPIC);
+        let asked = (0..count).map(|_| routes.ask_at(ADDRESS, request.clone()));
+        join_all(asked).await.into_iter().flatten().count()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lookups_share_their_connections() {
+        let (routes, opened) = served(usize::MAX, true).await;
+        for _ in 0..100 {
+            assert_eq!(answered(&routes, 4).await, 4);
+            tokio::time::advance(5 * ANSWER_TIMEOUT).await;
+        }
+        assert_eq!(opened.load(Ordering::Relaxed), 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_closed_connection_costs_no_lookup_and_silent_ones_cost_one() {
+        let (routes, _) = served(1, true).await;
+        for count in [4, 1, 1] {
+            assert_eq!(answered(&routes, count).await, count);
+        }
+        let (routes, _) = served(1, false).await;
+        for (count, expected) in [(4, 4), (1, 0), (1, 1)] {
+            assert_eq!(answered(&routes, count).await, expected);
+        }
     }
 
     #[test]
