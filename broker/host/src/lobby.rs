@@ -108,6 +108,11 @@ impl Lobby {
         }
     }
 
+    fn is_full_of_users(&self) -> bool {
+        self.capacity
+            .is_some_and(|capacity| self.guests().signed_in + GUESTS_MIN >= capacity)
+    }
+
     fn guests(&self) -> MutexGuard<'_, Guests> {
         self.guests.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -182,9 +187,11 @@ pub struct Pass {
 }
 
 impl Pass {
-    /// Notes that the client has proved who it is. The connection is not evicted from now on.
+    /// Notes that the client has proved who it is. The connection is not evicted from now on, unless users have
+    /// filled the fixed capacity of their lobby.
     pub fn sign_in(&self) {
         if self.is_signed_in.load(Ordering::Relaxed)
+            || self.lobby.is_full_of_users()
             || self.is_signed_in.swap(true, Ordering::Relaxed)
         {
             return;

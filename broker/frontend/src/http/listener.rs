@@ -23,10 +23,11 @@ use tokio::{
 };
 
 /// Maximum number of connections: some scrapers and probes, the operator's replicas and a few browsers, with
-/// room to spare. Further connections are closed and counted.
+/// room to spare.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Above this many connections, those without a user are evicted. The rest is room for those that are closing.
+/// Above this many connections, some are evicted, so that a probe always gets in: first those without a user, which
+/// without authentication are all. The rest is room for those that are closing.
 const LOBBY_CAPACITY: usize = CONNECTIONS_MAX / 8 * 7;
 
 /// How long a full port waits for evicted connections to close.
@@ -44,27 +45,23 @@ pub(super) struct HttpListener {
     listener: Box<dyn Listener>,
     permits: Arc<Semaphore>,
     lobby: Arc<Lobby>,
-    evicts: Arc<dyn Fn() -> bool + Send + Sync>,
     metrics: Arc<Metrics>,
     /// Receives the error that ends the listener, because axum has no place for it.
     broken: Option<oneshot::Sender<io::Error>>,
 }
 
 impl HttpListener {
-    /// Accepts from `listener`. The receiver gets the error that ends it, if any. While it `evicts`, connections
-    /// without a user make room for new ones.
+    /// Accepts from `listener`. The receiver gets the error that ends it, if any.
     pub(super) fn new(
         listener: Box<dyn Listener>,
         metrics: Arc<Metrics>,
-        evicts: impl Fn() -> bool + Clone + Send + Sync + 'static,
     ) -> (Self, oneshot::Receiver<io::Error>) {
         let (broken, receiver) = oneshot::channel();
         let this = Self {
             listener,
             permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             metrics,
-            lobby: Lobby::with_capacity(LOBBY_CAPACITY, evicts.clone()),
-            evicts: Arc::new(evicts),
+            lobby: Lobby::with_capacity(LOBBY_CAPACITY, || true),
             broken: Some(broken),
         };
         (this, receiver)
@@ -79,7 +76,7 @@ impl axum::serve::Listener for HttpListener {
         let connections = &self.metrics.connections;
         loop {
             // Before accepting, so that dropping this call loses no connection.
-            if self.permits.available_permits() == 0 && (self.evicts)() {
+            if self.permits.available_permits() == 0 {
                 self.lobby.make_room();
                 drop(timeout(EVICTION_TIMEOUT, self.permits.acquire()).await);
             }

@@ -106,12 +106,7 @@ pub async fn serve_with_tls(
     metrics: Arc<Metrics>,
     shutdown: watch::Receiver<bool>,
 ) -> io::Result<()> {
-    let ops = admin.clone();
-    let evicts = move || {
-        ops.as_ref()
-            .is_some_and(|ops| ops.enforces_authentication())
-    };
-    let (listener, broken) = HttpListener::new(listener, Arc::clone(&metrics), evicts);
+    let (listener, broken) = HttpListener::new(listener, Arc::clone(&metrics));
     let router = router(admin, metrics, &shutdown).merge(pages);
     let mut stopping = shutdown.clone();
     let stop = async move { stopped(&mut stopping).await };

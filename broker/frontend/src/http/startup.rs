@@ -62,7 +62,7 @@ impl StartupServer {
     ) -> Self {
         let listener = SharedListener(Arc::new(Mutex::new(listener)), address);
         let (step, steps) = watch::channel(Step::from(Self::FIRST_STEP));
-        let (http, _) = HttpListener::new(Box::new(listener.clone()), Arc::clone(metrics), || true);
+        let (http, _) = HttpListener::new(Box::new(listener.clone()), Arc::clone(metrics));
         let router = router(steps.clone()).merge(routes);
         tokio::spawn(async move {
             if timeout(QUIET, ended(steps.clone())).await.is_err() {

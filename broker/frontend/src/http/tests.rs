@@ -118,6 +118,26 @@ async fn probes_follow_the_raft_side_and_say_why() {
 }
 
 #[tokio::test]
+async fn unfinished_requests_and_idle_connections_keep_no_probe_out() {
+    let requests: [&[u8]; 2] = [
+        b"GET /metrics HTTP/1.1\r\nX: ",
+        b"GET /livez HTTP/1.1\r\nHost: raftmq\r\n\r\n",
+    ];
+    for request in requests {
+        let served = Served::start().await;
+        let mut crowd = Vec::new();
+        for _ in 0..300 {
+            let mut stream = TcpNet.connect(&served.address.to_string()).await.unwrap();
+            stream.write_all(request).await.unwrap();
+            crowd.push(stream);
+        }
+        assert_eq!(served.get("/livez").await.1, "ok\n");
+        drop(crowd);
+        served.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn metrics_and_status_show_the_newest_status() {
     let served = Served::start().await;
     served.raft.change(|status| status.term = 8);

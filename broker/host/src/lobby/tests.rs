@@ -31,6 +31,14 @@ fn a_crowd_evicts_only_its_own_oldest_guests() {
     assert!(guests.ranking.is_empty() && guests.by_source.is_empty());
 }
 
+#[test]
+fn users_cannot_fill_a_fixed_capacity() {
+    let lobby = Lobby::with_capacity(200, || true);
+    let users = (0..500).map(|_| enter(&lobby, 2));
+    let users: Vec<_> = users.inspect(|user| user.sign_in()).collect();
+    assert_eq!(users.iter().filter(|user| !is_evicted(user)).count(), 200);
+}
+
 #[tokio::test]
 async fn nobody_is_limited_unless_authentication_is_enforced() {
     let lobby = Lobby::new(64 << 20, || false);
