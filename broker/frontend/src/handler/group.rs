@@ -3,13 +3,18 @@
 use std::collections::BTreeSet;
 
 use raftmq_remoting::{
-    ResponseCode,
-    body::{self, SubscriptionGroupConfig, SubscriptionGroupWrapper},
+    RequestCode, ResponseCode,
+    body::{self, SubscriptionGroupConfig},
 };
 use raftmq_service::metadata::{DeleteGroups, GetGroup, ListGroups, PutGroups};
 use serde::Deserialize;
 
-use super::{Handled, Refusal, Request, success, topic::page};
+use super::{
+    Handled, Refusal, Request,
+    answer::{Answer, written},
+    success,
+    topic::page,
+};
 use crate::broker::Broker;
 
 /// 200: creates a group or changes its configuration.
@@ -74,18 +79,24 @@ pub(super) async fn delete_list(broker: &Broker, request: &Request) -> Handled {
 }
 
 /// 201: the configuration of all groups, or of one page.
-pub(super) fn all(broker: &Broker, request: &Request) -> Handled {
+pub(super) async fn all(broker: &Broker, request: &Request) -> Handled {
     let page = page(&request.command.ext_fields, "groupSeq", "maxGroupNum")?;
     let list = request.authorize(ListGroups { page })?;
-    let table = broker.services.metadata.list_groups(list);
-    let wrapper = SubscriptionGroupWrapper {
-        data_version: table.version,
-        subscription_group_table: table.rows,
-        ..SubscriptionGroupWrapper::default()
+    let table = broker.services.metadata.group_rows(list);
+    let total = table.total;
+    let write = move || {
+        let mut answer = Answer::to(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG);
+        answer.raw(r#"{"dataVersion":"#)?;
+        answer.value(&table.version)?;
+        answer.raw(r#","forbiddenTable":{},"subscriptionGroupTable":"#)?;
+        answer.map(table.rows)?;
+        answer.raw("}")?;
+        Ok(answer.finish())
     };
+    let body = written(total, write).await?;
     Ok(success(request)
-        .with_ext("totalGroupNum", table.total)
-        .with_body(body::encode(&wrapper)))
+        .with_ext("totalGroupNum", total)
+        .with_body(body))
 }
 
 /// 352: the configuration of one group.

@@ -1,6 +1,7 @@
 //! Handles requests of clients and admin tools, one file per family. A handler decodes its request, has it
 //! authorized, calls a service, and encodes the result.
 
+mod answer;
 mod client;
 mod group;
 mod ha;
@@ -32,18 +33,17 @@ pub(crate) use transaction::prepare_end;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body, frame::FRAME_BYTES_MAX};
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
 use raftmq_service::{
     access::{Authorized, Caller, Operation},
     context::Context,
 };
 use serde::de::DeserializeOwned;
 
+use self::answer::ANSWER_BYTES_MAX;
 use crate::broker::Broker;
 pub(crate) use crate::refusal::Refusal;
 
-/// Longest body of a response: the largest frame minus room for its header. Every message fits.
-const ANSWER_BYTES_MAX: usize = FRAME_BYTES_MAX - (64 << 10);
 /// Longest body of a response that is sent whatever the memory budget says. Unit: bytes.
 const ANSWER_BYTES_FEW: usize = 32 << 10;
 /// Longest JSON body of a request, enough for about ten thousand topics. Decoded, it takes several
@@ -129,22 +129,12 @@ fn check_budget(broker: &Broker, request: &Request, response: RemotingCommand) -
     Ok(response)
 }
 
-/// Refuses a response too long for clients: one that receives it closes the connection, and with it
-/// every other request in flight there.
+/// Refuses a response too long for clients.
 fn check_frame_size(request: &Request, response: RemotingCommand) -> Handled {
-    let bytes = response.body.len();
-    if bytes <= ANSWER_BYTES_MAX {
-        return Ok(response);
+    match response.body.len() <= ANSWER_BYTES_MAX {
+        true => Ok(response),
+        false => Err(answer::too_long(RequestCode(request.command.code))),
     }
-    let way_out = match RequestCode(request.command.code) {
-        RequestCode::GET_ALL_TOPIC_CONFIG => "; request it in pages, with topicSeq",
-        RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => "; request it in pages, with groupSeq",
-        _ => "",
-    };
-    let remark = format!(
-        "the response has {bytes} bytes, but clients accept at most {ANSWER_BYTES_MAX}{way_out}"
-    );
-    Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark))
 }
 
 /// Boxes the future of one handler. Otherwise the compiler merges all of them into one state machine, which takes
@@ -219,7 +209,7 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
         RequestCode::UPDATE_AND_CREATE_TOPIC_LIST => topic::update_list(broker, request).await,
         RequestCode::DELETE_TOPIC_IN_BROKER => topic::delete(broker, request).await,
         RequestCode::DELETE_TOPIC_IN_BROKER_LIST => topic::delete_list(broker, request).await,
-        RequestCode::GET_ALL_TOPIC_CONFIG => topic::all(broker, request),
+        RequestCode::GET_ALL_TOPIC_CONFIG => topic::all(broker, request).await,
         RequestCode::GET_TOPIC_CONFIG => topic::get(broker, request),
         RequestCode::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topic::system_topics(broker, request),
         RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => group::update(broker, request).await,
@@ -228,7 +218,7 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
         }
         RequestCode::DELETE_SUBSCRIPTIONGROUP => group::delete(broker, request).await,
         RequestCode::DELETE_SUBSCRIPTION_GROUP_LIST => group::delete_list(broker, request).await,
-        RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => group::all(broker, request),
+        RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => group::all(broker, request).await,
         RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG => group::get(broker, request),
         RequestCode::GET_TOPIC_STATS_INFO => apart(stats::topic_stats(broker, request)).await,
         RequestCode::GET_CONSUME_STATS => apart(stats::consume_stats(broker, request)).await,
@@ -276,7 +266,10 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
 
 #[cfg(test)]
 mod tests {
-    use raftmq_remoting::body::{BatchAckRequest, LockBatchRequest};
+    use raftmq_remoting::{
+        body::{BatchAckRequest, LockBatchRequest},
+        frame::FRAME_BYTES_MAX,
+    };
 
     use super::*;
 

@@ -3,20 +3,18 @@
 //! 314 CLONE_GROUP_OFFSET.
 
 use bytes::Bytes;
-use raftmq_host::process::blocking;
 use raftmq_remoting::{
-    ExtFields, HeaderError, RemotingCommand, ResponseCode,
-    body::{self, ConsumerOffsetSerializeWrapper, DataVersion},
+    ExtFields, HeaderError, RemotingCommand, RequestCode, ResponseCode, body::DataVersion,
 };
 use raftmq_service::{
     access::Caller,
     offsets::{
         Boundary, CloneOffsets, CommitOffset, Committed, GetEarliestTime, GetMaxOffset,
-        GetMinOffset, ListOffsets, OffsetTable, QueryOffset, SearchOffset,
+        GetMinOffset, ListOffsets, OffsetRow, QueryOffset, SearchOffset,
     },
 };
 
-use super::{Handled, Refusal, Request, success};
+use super::{Handled, Refusal, Request, answer::Answer, success};
 use crate::broker::Broker;
 
 /// Returns the topic and the queue id that a request names.
@@ -137,28 +135,52 @@ pub(super) async fn earliest(broker: &Broker, request: &Request) -> Handled {
 }
 
 pub(super) async fn all(broker: &Broker, request: &Request) -> Handled {
-    let table = broker
+    let asked = request.authorize(ListOffsets)?;
+    let body = broker
         .services
         .offsets
-        .list(request.authorize(ListOffsets)?)
-        .await?;
-    // A million offsets take too long for a worker thread.
-    let body = blocking(move || encode_table(table)).await;
-    let body = body.map_err(|error| Refusal::new(ResponseCode::SYSTEM_ERROR, error.to_string()))?;
+        .read_rows(asked, encode_table)
+        .await??;
     Ok(success(request).with_body(body))
 }
 
-fn encode_table(table: OffsetTable) -> Bytes {
-    let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let rows = table.offsets.into_iter().map(|((topic, group), queues)| {
-        let offsets = queues.into_iter().map(|(id, offset)| (id, signed(offset)));
-        (format!("{topic}@{group}"), offsets.collect())
-    });
-    body::encode(&ConsumerOffsetSerializeWrapper {
-        data_version: DataVersion {
-            counter: signed(table.applied_index),
-            ..DataVersion::default()
-        },
-        offset_table: rows.collect(),
-    })
+fn encode_table(
+    applied_index: u64,
+    rows: &mut dyn Iterator<Item = OffsetRow>,
+) -> Result<Bytes, Refusal> {
+    let version = DataVersion {
+        counter: i64::try_from(applied_index).unwrap_or(i64::MAX),
+        ..DataVersion::default()
+    };
+    let mut answer = Answer::to(RequestCode::GET_ALL_CONSUMER_OFFSET);
+    answer.raw(r#"{"dataVersion":"#)?;
+    answer.value(&version)?;
+    answer.raw(r#","offsetTable":"#)?;
+    answer.map(rows.map(|((topic, group), offsets)| (format!("{topic}@{group}"), offsets)))?;
+    answer.raw("}")?;
+    Ok(answer.finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use raftmq_remoting::body::{self, ConsumerOffsetSerializeWrapper};
+
+    use super::*;
+
+    #[test]
+    fn all_offsets_are_written_as_tools_read_them() {
+        let row = (
+            ("T".to_owned(), "g".to_owned()),
+            BTreeMap::from([(0, 5), (1, 6)]),
+        );
+        let mut expected = ConsumerOffsetSerializeWrapper::default();
+        expected.data_version.counter = 7;
+        expected
+            .offset_table
+            .insert("T@g".to_owned(), [(0, 5), (1, 6)].into());
+        let written = encode_table(7, &mut [row].into_iter());
+        assert_eq!(written, Ok(body::encode(&expected)));
+    }
 }

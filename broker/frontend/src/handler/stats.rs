@@ -4,10 +4,10 @@
 pub(super) mod lists;
 
 use raftmq_remoting::{
-    ResponseCode,
+    RequestCode, ResponseCode,
     body::{
-        self, ConsumeStats, GroupList, MessageQueue, OffsetWrapper, SubscriptionData, TopicList,
-        TopicOffset, TopicStatsTable,
+        self, GroupList, MessageQueue, OffsetWrapper, SubscriptionData, TopicList, TopicOffset,
+        TopicStatsTable,
     },
 };
 use raftmq_service::monitoring::{
@@ -16,8 +16,15 @@ use raftmq_service::monitoring::{
 };
 use serde::Serialize;
 
-use super::{Handled, Refusal, Request, success};
+use super::{
+    ANSWER_BYTES_FEW, ANSWER_BYTES_MAX, Handled, Refusal, Request,
+    answer::{Answer, written},
+    success,
+};
 use crate::broker::Broker;
+
+/// Size of a group's progress in one queue, not counting the names. Unit: bytes.
+const PROGRESS_BYTES: usize = 160;
 
 /// 202: offsets and last store time of each queue of a topic.
 pub(super) async fn topic_stats(broker: &Broker, request: &Request) -> Handled {
@@ -56,13 +63,26 @@ pub(super) async fn consume_stats(broker: &Broker, request: &Request) -> Handled
         }),
     };
     let asked = request.authorize(GetProgress { group, topics })?;
-    let mut stats = ConsumeStats::default();
-    for progress in broker.services.monitoring.progress(asked).await? {
-        let of_topic = stats_of(broker, &progress);
-        stats.offset_table.extend(of_topic.offset_table);
-        stats.consume_tps += of_topic.consume_tps;
+    let topics = broker.services.monitoring.progress(asked).await?;
+    let broker_name = broker.config().broker_name.clone();
+    let (mut rows, mut bytes) = (0, 0);
+    for TopicProgress { topic, queues, .. } in &topics {
+        rows += queues.len();
+        bytes += queues.len() * (PROGRESS_BYTES + broker_name.len() + topic.len());
     }
-    Ok(success(request).with_body(stats.encode()))
+    if bytes > ANSWER_BYTES_FEW {
+        request
+            .context
+            .reserve(&broker.metrics, bytes.min(ANSWER_BYTES_MAX))
+            .await?;
+    }
+    let write = move || {
+        let mut answer = Answer::to(RequestCode::GET_CONSUME_STATS);
+        write_progress(&mut answer, &broker_name, &topics)?;
+        Ok(answer.finish())
+    };
+    let body = written(rows, write).await?;
+    Ok(success(request).with_body(body))
 }
 
 /// 300: groups that consume a topic, online or not.
@@ -129,20 +149,39 @@ pub(super) fn view(broker: &Broker, request: &Request) -> Handled {
     Ok(success(request).with_body(body::encode(&data)))
 }
 
-fn stats_of(broker: &Broker, progress: &TopicProgress) -> ConsumeStats {
-    let rows = progress.queues.iter().enumerate().map(|(queue_id, queue)| {
-        let offsets = OffsetWrapper {
-            broker_offset: signed(queue.max_offset),
-            consumer_offset: signed(queue.committed),
-            last_timestamp: queue.consumed_ms.map_or(0, signed),
-            pull_offset: signed(queue.committed),
+/// Writes a [`body::ConsumeStats`]. Its map is keyed by objects, which serde_json cannot write.
+fn write_progress(
+    answer: &mut Answer,
+    broker_name: &str,
+    topics: &[TopicProgress],
+) -> Result<(), Refusal> {
+    answer.raw(r#"{"consumeTps":"#)?;
+    answer.value(
+        &topics
+            .iter()
+            .fold(0.0, |sum, topic| sum + topic.consume_rate),
+    )?;
+    answer.raw(r#","offsetTable":{"#)?;
+    for progress in topics {
+        let mut key = MessageQueue {
+            broker_name: broker_name.to_owned(),
+            queue_id: 0,
+            topic: progress.topic.clone(),
         };
-        (queue_of(broker, &progress.topic, queue_id), offsets)
-    });
-    ConsumeStats {
-        offset_table: rows.collect(),
-        consume_tps: progress.consume_rate,
+        for queue in &progress.queues {
+            answer.separate()?;
+            answer.value(&key)?;
+            answer.raw(":")?;
+            answer.value(&OffsetWrapper {
+                broker_offset: signed(queue.max_offset),
+                consumer_offset: signed(queue.committed),
+                last_timestamp: queue.consumed_ms.map_or(0, signed),
+                pull_offset: signed(queue.committed),
+            })?;
+            key.queue_id += 1;
+        }
     }
+    answer.raw("}}")
 }
 
 fn queue_of(broker: &Broker, topic: &str, queue_id: usize) -> MessageQueue {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use raftmq_remoting::{
-    ExtFields, ResponseCode,
-    body::{self, TopicConfig, TopicConfigSerializeWrapper, TopicList},
+    ExtFields, RequestCode, ResponseCode,
+    body::{self, TopicConfig, TopicList},
 };
 use raftmq_service::metadata::{
     AttributeChange, DeleteTopics, GetTopic, ListSystemTopics, ListTopics, Page, PutTopics,
@@ -12,7 +12,11 @@ use raftmq_service::metadata::{
 };
 use serde::Deserialize;
 
-use super::{Handled, Refusal, Request, success};
+use super::{
+    Handled, Refusal, Request,
+    answer::{Answer, written},
+    success,
+};
 use crate::broker::Broker;
 
 /// 17: creates a topic or changes its configuration.
@@ -100,17 +104,24 @@ async fn remove(broker: &Broker, request: &Request, topics: BTreeSet<String>) ->
 }
 
 /// 21: the configuration of all topics, or of one page.
-pub(super) fn all(broker: &Broker, request: &Request) -> Handled {
+pub(super) async fn all(broker: &Broker, request: &Request) -> Handled {
     let page = page(&request.command.ext_fields, "topicSeq", "maxTopicNum")?;
     let list = request.authorize(ListTopics { page })?;
-    let table = broker.services.metadata.list_topics(list);
-    let wrapper = TopicConfigSerializeWrapper {
-        data_version: table.version,
-        topic_config_table: table.rows,
+    let table = broker.services.metadata.topic_rows(list);
+    let total = table.total;
+    let write = move || {
+        let mut answer = Answer::to(RequestCode::GET_ALL_TOPIC_CONFIG);
+        answer.raw(r#"{"dataVersion":"#)?;
+        answer.value(&table.version)?;
+        answer.raw(r#","topicConfigTable":"#)?;
+        answer.map(table.rows)?;
+        answer.raw("}")?;
+        Ok(answer.finish())
     };
+    let body = written(total, write).await?;
     Ok(success(request)
-        .with_ext("totalTopicNum", table.total)
-        .with_body(body::encode(&wrapper)))
+        .with_ext("totalTopicNum", total)
+        .with_body(body))
 }
 
 /// 351: the configuration of one topic.

@@ -11,7 +11,7 @@ use raftmq_service::{
 };
 use serde::Serialize;
 
-use super::{Handled, Refusal, Request, success};
+use super::{Handled, Refusal, Request, answer::Answer, success};
 use crate::broker::Broker;
 
 pub(super) async fn handle(broker: &Broker, request: &Request) -> Handled {
@@ -82,7 +82,7 @@ fn read(broker: &Broker, request: &Request) -> Handled {
         RequestCode::AUTH_LIST_USER => listed(
             request,
             list(fields.text("filter"))?.iter().map(UserInfo::of),
-        ),
+        )?,
         RequestCode::AUTH_GET_ACL => {
             let missing = || Refusal::new(ResponseCode::NO_PERMISSION, "The user is not exist");
             found(
@@ -100,7 +100,7 @@ fn read(broker: &Broker, request: &Request) -> Handled {
             listed(
                 request,
                 users.filter_map(|user| acl_of(user, fields.text("resourceFilter"))),
-            )
+            )?
         }
     })
 }
@@ -116,11 +116,13 @@ fn found(request: &Request, value: Option<impl Serialize>) -> RemotingCommand {
     success(request).with_body(value.as_ref().map(body::encode).unwrap_or_default())
 }
 
-fn listed(request: &Request, values: impl Iterator<Item = impl Serialize>) -> RemotingCommand {
-    found(
-        request,
-        Some(values.collect::<Vec<_>>()).filter(|values| !values.is_empty()),
-    )
+fn listed(request: &Request, values: impl Iterator<Item = impl Serialize>) -> Handled {
+    let mut answer = Answer::to(RequestCode(request.command.code));
+    let mut values = values.peekable();
+    if values.peek().is_some() {
+        answer.list(values)?;
+    }
+    Ok(success(request).with_body(answer.finish()))
 }
 
 fn username(request: &Request) -> Result<&str, Refusal> {

@@ -9,7 +9,7 @@ use raftmq_state::{Command, lite::GroupSettings};
 use super::{
     MetadataService,
     attributes::{marked, marked_change},
-    table::{Page, ROWS_AT_A_TIME, Table, data_version, read_all},
+    table::{Listing, Page, ROWS_AT_A_TIME, Table, data_version, read_all},
 };
 use crate::{
     access::{Action, Authorized, Operation, Permission},
@@ -84,26 +84,33 @@ impl MetadataService {
         &self,
         request: Authorized<'_, ListGroups>,
     ) -> Table<SubscriptionGroupConfig> {
+        self.group_rows(request).into()
+    }
+
+    pub fn group_rows(
+        &self,
+        request: Authorized<'_, ListGroups>,
+    ) -> Listing<SubscriptionGroupConfig> {
         let state = self.node.machine.state();
         let version = data_version(state.groups.version());
         let row = |group: &SubscriptionGroupConfig| (group.group_name.clone(), group.clone());
         let rows = request.into_inner().page.map(|page| {
             let page = page.range(&version);
             let groups = state.groups.iter().skip(page.start).take(page.len());
-            groups.map(row).collect()
+            Vec::from_iter(groups.map(row))
         });
         let total = state.groups.iter().count();
         drop(state);
-        let rows = rows.unwrap_or_else(|| {
-            read_all(&self.node, |state, last| {
-                let groups = state.groups.after(last).take(ROWS_AT_A_TIME);
-                groups.map(row).collect()
-            })
-        });
-        Table {
+        Listing {
             version,
             total,
-            rows,
+            rows: match rows {
+                Some(rows) => Box::new(rows.into_iter()),
+                None => Box::new(read_all(&self.node, move |state, last| {
+                    let groups = state.groups.after(last).take(ROWS_AT_A_TIME);
+                    groups.map(row).collect()
+                })),
+            },
         }
     }
 }

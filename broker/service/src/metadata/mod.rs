@@ -17,7 +17,7 @@ pub use self::{
     deletion::{DeleteGroups, DeleteTopics, ForgetRoute},
     groups::{GetGroup, ListGroups, PutGroups},
     system::ListSystemTopics,
-    table::{Page, Table},
+    table::{Listing, Page, Table},
     topics::{GetTopic, ListTopics, PutTopics, TopicChange},
 };
 use crate::{catalog::Registry, node::Node, offsets::commits::OffsetCommits};

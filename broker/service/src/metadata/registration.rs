@@ -1,6 +1,6 @@
 //! The topics as this broker registers them with the name servers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_remoting::body::{PERM_WRITE, TopicConfig};
 use raftmq_state::State;
@@ -25,6 +25,7 @@ impl MetadataService {
         // Name servers accept the topics only if the version has changed.
         version.timestamp += i64::from(PERM_READ_WRITE - allowed);
         let rows = all_topics(node, |state, config| registered_config(node, state, config));
+        let rows = BTreeMap::from_iter(rows);
         Table {
             version,
             total: rows.len(),

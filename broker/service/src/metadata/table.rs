@@ -1,6 +1,6 @@
 //! Reads the tables of topics and groups, whole or in pages.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, fmt, iter::from_fn, ops::Range, sync::Arc};
 
 use raftmq_remoting::body::DataVersion;
 use raftmq_state::State;
@@ -42,22 +42,44 @@ pub struct Table<T> {
     pub rows: BTreeMap<String, T>,
 }
 
-/// Returns all rows of a table. `batch_after` returns those that follow a name. Locks the state for a batch at a time,
-/// so that applying log entries is not held up.
-pub(super) fn read_all<T>(
-    node: &Node,
-    batch_after: impl Fn(&State, &str) -> Vec<(String, T)>,
-) -> BTreeMap<String, T> {
-    let mut table = BTreeMap::<String, T>::new();
-    loop {
-        let last = table.last_key_value().map_or("", |(name, _)| name);
-        let batch = batch_after(&node.machine.state(), last);
-        let before = table.len();
-        table.extend(batch);
-        if table.len() == before {
-            return table;
+/// The rows of a table with their names, read as they are needed. Changes made meanwhile may or may not be included.
+#[non_exhaustive]
+pub struct Listing<T> {
+    pub version: DataVersion,
+    /// Number of rows on all pages.
+    pub total: usize,
+    pub rows: Box<dyn Iterator<Item = (String, T)> + Send>,
+}
+
+impl<T> fmt::Debug for Listing<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Listing").finish_non_exhaustive()
+    }
+}
+
+impl<T> From<Listing<T>> for Table<T> {
+    fn from(listing: Listing<T>) -> Self {
+        Self {
+            version: listing.version,
+            total: listing.total,
+            rows: listing.rows.collect(),
         }
     }
+}
+
+/// Returns all rows of a table. `batch_after` returns those that follow a name. Locks the state for a batch at a time,
+/// so that applying log entries is not held up.
+pub(super) fn read_all<T, F: Fn(&State, &str) -> Vec<(String, T)>>(
+    node: &Arc<Node>,
+    batch_after: F,
+) -> impl Iterator<Item = (String, T)> + use<T, F> {
+    let (node, mut last) = (Arc::clone(node), String::new());
+    let batches = from_fn(move || {
+        let batch = batch_after(&node.machine.state(), &last);
+        last.clone_from(&batch.last()?.0);
+        Some(batch)
+    });
+    batches.flatten()
 }
 
 /// Converts a version of the state to the form that clients know.

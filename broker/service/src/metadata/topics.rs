@@ -1,6 +1,6 @@
 //! Creates, changes and reads topics.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures::future::try_join_all;
 use raftmq_remoting::{body::TopicConfig, name};
@@ -10,7 +10,7 @@ use super::{
     MetadataService,
     attributes::{AttributeChange, checked_changes, marked_change},
     system::{PERM_ALL, refuse_system_topic},
-    table::{Page, ROWS_AT_A_TIME, Table, data_version, read_all},
+    table::{Listing, Page, ROWS_AT_A_TIME, Table, data_version, read_all},
 };
 use crate::{
     access::{Action, Authorized, Operation, Permission},
@@ -104,31 +104,37 @@ impl MetadataService {
     }
 
     pub fn list_topics(&self, request: Authorized<'_, ListTopics>) -> Table<TopicConfig> {
+        self.topic_rows(request).into()
+    }
+
+    pub fn topic_rows(&self, request: Authorized<'_, ListTopics>) -> Listing<TopicConfig> {
         let state = self.node.machine.state();
         let version = data_version(state.topics.version());
         let rows = request.into_inner().page.map(|page| {
             let page = page.range(&version);
             let topics = state.topics.iter().skip(page.start).take(page.len());
             let rows = topics.map(|topic| (topic.config.topic_name.clone(), topic.config.clone()));
-            rows.collect()
+            Vec::from_iter(rows)
         });
         let total = state.topics.iter().count();
         drop(state);
-        let rows = rows.unwrap_or_else(|| all_topics(&self.node, |_, config| config.clone()));
-        Table {
+        Listing {
             version,
             total,
-            rows,
+            rows: match rows {
+                Some(rows) => Box::new(rows.into_iter()),
+                None => Box::new(all_topics(&self.node, |_, config| config.clone())),
+            },
         }
     }
 }
 
 /// Returns all topics, converted by `row`.
-pub(super) fn all_topics(
-    node: &Node,
-    row: impl Fn(&State, &TopicConfig) -> TopicConfig,
-) -> BTreeMap<String, TopicConfig> {
-    read_all(node, |state, last| {
+pub(super) fn all_topics<F: Fn(&State, &TopicConfig) -> TopicConfig>(
+    node: &Arc<Node>,
+    row: F,
+) -> impl Iterator<Item = (String, TopicConfig)> + use<F> {
+    read_all(node, move |state, last| {
         let topics = state.topics.after(last).take(ROWS_AT_A_TIME);
         let rows = topics.map(|topic| (topic.config.topic_name.clone(), row(state, &topic.config)));
         rows.collect()

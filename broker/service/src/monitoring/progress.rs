@@ -3,7 +3,7 @@
 //! Lists of queues are in the order of their ids, from 0. Store times are in ms since 1970, and `None` if the message
 //! is purged or missing.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, iter::successors, sync::Arc};
 
 use raftmq_remoting::name;
 use raftmq_replica::lag;
@@ -115,6 +115,38 @@ pub struct TimeSpan {
     pub delay_ms: u64,
 }
 
+/// The progress of all groups, read as it is needed. May wait for the disk.
+#[derive(Debug)]
+pub struct AllProgress<'a> {
+    service: &'a MonitoringService,
+    ordered: bool,
+}
+
+impl AllProgress<'_> {
+    /// Returns the names of the groups, sorted.
+    pub fn groups(&self) -> impl Iterator<Item = String> {
+        let after = move |name: &str| {
+            let state = self.service.node.machine.state();
+            let next = state.groups.after(name).next();
+            next.map(|group| group.group_name.clone())
+        };
+        successors(after(""), move |name| after(name))
+    }
+
+    /// Returns the progress of a group in the topics where it has offsets.
+    pub fn of_group(&self, group: &str) -> impl Iterator<Item = Result<TopicProgress, Error>> {
+        let is_wanted = move |topic: &String| {
+            let state = self.service.node.machine.state();
+            let found = state.topic(topic);
+            found.is_some_and(|topic| topic.config.order || !self.ordered)
+        };
+        let topics = self.service.committed_topics(group).into_iter();
+        topics
+            .filter(is_wanted)
+            .map(move |topic| self.service.read_progress(group, topic))
+    }
+}
+
 impl MonitoringService {
     pub async fn topic_stats(
         self: &Arc<Self>,
@@ -141,7 +173,8 @@ impl MonitoringService {
                     subscribes(topic) || name::popped_topic(topic, &group).is_some_and(subscribes)
                 });
             }
-            this.read_progress(&group, topics)
+            let of_topic = |topic| this.read_progress(&group, topic);
+            topics.into_iter().map(of_topic).collect()
         });
         read.await
     }
@@ -151,27 +184,25 @@ impl MonitoringService {
         self: &Arc<Self>,
         request: Authorized<'_, GetAllProgress>,
     ) -> Result<Vec<(String, Vec<TopicProgress>)>, Error> {
-        let ordered = request.ordered;
-        let read = self.read(move |this| {
-            let machine = &this.node.machine;
-            let groups: Vec<String> = {
-                let state = machine.state();
-                let groups = state.groups.iter();
-                groups.map(|group| group.group_name.clone()).collect()
-            };
-            let rows = groups.into_iter().map(|group| {
-                let mut topics = this.committed_topics(&group);
-                topics.retain(|topic| {
-                    let state = machine.state();
-                    let found = state.topic(topic);
-                    found.is_some_and(|topic| topic.config.order || !ordered)
-                });
-                let progress = this.read_progress(&group, topics)?;
+        let read = self.read_all_progress(request, |all| {
+            let rows = all.groups().map(|group| {
+                let progress = all.of_group(&group).collect::<Result<_, _>>()?;
                 Ok((group, progress))
             });
             rows.collect()
         });
-        read.await
+        read.await?
+    }
+
+    /// Calls `consume` on a thread that may block.
+    pub async fn read_all_progress<T: Send + 'static>(
+        self: &Arc<Self>,
+        request: Authorized<'_, GetAllProgress>,
+        consume: impl FnOnce(&AllProgress<'_>) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let ordered = request.ordered;
+        self.read(move |service| Ok(consume(&AllProgress { service, ordered })))
+            .await
     }
 
     pub async fn time_spans(
@@ -205,28 +236,21 @@ impl MonitoringService {
         Ok(TopicStats { queues, store_rate })
     }
 
-    fn read_progress(
-        &self,
-        group: &str,
-        topics: BTreeSet<String>,
-    ) -> Result<Vec<TopicProgress>, Error> {
-        let of_topic = |topic: String| {
-            let mut queues = Vec::from_iter(self.lite_progress(group, &topic));
-            for (number, committed) in self.committed(group, &topic) {
-                queues.push(QueueProgress {
-                    max_offset: self.node.machine.index().bounds(number).1,
-                    committed,
-                    consumed_ms: self.store_time(number, committed.checked_sub(1))?,
-                });
-            }
-            let now_ms = self.node.uptime_ms();
-            Ok(TopicProgress {
-                consume_rate: self.stats.group_get_tps(group, &topic, now_ms),
-                topic,
-                queues,
-            })
-        };
-        topics.into_iter().map(of_topic).collect()
+    fn read_progress(&self, group: &str, topic: String) -> Result<TopicProgress, Error> {
+        let mut queues = Vec::from_iter(self.lite_progress(group, &topic));
+        for (number, committed) in self.committed(group, &topic) {
+            queues.push(QueueProgress {
+                max_offset: self.node.machine.index().bounds(number).1,
+                committed,
+                consumed_ms: self.store_time(number, committed.checked_sub(1))?,
+            });
+        }
+        let now_ms = self.node.uptime_ms();
+        Ok(TopicProgress {
+            consume_rate: self.stats.group_get_tps(group, &topic, now_ms),
+            topic,
+            queues,
+        })
     }
 
     /// Shows all lite topics of a group as one queue, which is as long as those of their parent together.

@@ -24,7 +24,7 @@ pub use self::{
     held::HeldOffset,
     queues::{Boundary, GetEarliestTime, GetMaxOffset, GetMinOffset, SearchOffset},
     reset::{AnnounceReset, ResetOffsets},
-    table::{ListOffsets, OffsetTable},
+    table::{ListOffsets, OffsetRow, OffsetTable},
 };
 use crate::{
     clients::{ClientService, session::Sessions},

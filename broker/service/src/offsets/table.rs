@@ -1,6 +1,6 @@
 //! The offsets of all groups at once.
 
-use std::{collections::BTreeMap, ops::Deref, sync::Arc};
+use std::{collections::BTreeMap, iter::from_fn, ops::Deref, sync::Arc};
 
 use raftmq_state::State;
 
@@ -32,39 +32,50 @@ pub struct OffsetTable {
     pub offsets: BTreeMap<(String, String), BTreeMap<u32, u64>>,
 }
 
+/// A topic and a group, with the offsets by queue id.
+pub type OffsetRow = ((String, String), BTreeMap<u32, u64>);
+
 impl OffsetService {
-    pub async fn list(&self, _: Authorized<'_, ListOffsets>) -> Result<OffsetTable, Error> {
+    pub async fn list(&self, request: Authorized<'_, ListOffsets>) -> Result<OffsetTable, Error> {
+        let table = self.read_rows(request, |applied_index, rows| OffsetTable {
+            applied_index,
+            offsets: rows.collect(),
+        });
+        table.await
+    }
+
+    /// Calls `consume` on a thread that may block, with [`OffsetTable::applied_index`] and the rows. They are sorted
+    /// by group, and read as they are needed.
+    pub async fn read_rows<T: Send + 'static>(
+        &self,
+        _: Authorized<'_, ListOffsets>,
+        consume: impl FnOnce(u64, &mut dyn Iterator<Item = OffsetRow>) -> T + Send + 'static,
+    ) -> Result<T, Error> {
         let machine = Arc::clone(&self.node.machine);
         let applied_index = machine.state().applied_index();
-        let read = move || table_of(|| machine.state());
-        let offsets = self.node.cold_reads.run(read).await?;
-        Ok(OffsetTable {
-            applied_index,
-            offsets,
-        })
+        let read = move || consume(applied_index, &mut rows_of(|| machine.state()));
+        Ok(self.node.cold_reads.run(read).await?)
     }
 }
 
-/// Builds the table of all offsets. Calls `look` to lock the state for a batch at a time, so that
+/// Returns all offsets. Calls `look` to lock the state for a batch at a time, so that
 /// applying log entries is not held up. Concurrent commits may or may not be included.
-fn table_of<S: Deref<Target = State>>(
-    look: impl Fn() -> S,
-) -> BTreeMap<(String, String), BTreeMap<u32, u64>> {
-    let mut table = BTreeMap::new();
+fn rows_of<S: Deref<Target = State>>(look: impl Fn() -> S) -> impl Iterator<Item = OffsetRow> {
     let mut last = Some((String::new(), String::new()));
-    while let Some((group, topic)) = last.take() {
-        let state = look();
-        let mut read = 0;
+    let batches = from_fn(move || {
+        let (group, topic) = last.take()?;
+        let (state, mut batch, mut read) = (look(), Vec::new(), 0);
         for (group, topic, queues) in state.offsets.after(&group, &topic) {
-            table.insert((topic.to_owned(), group.to_owned()), queues.clone());
+            batch.push(((topic.to_owned(), group.to_owned()), queues.clone()));
             read += queues.len();
             if read >= OFFSETS_AT_A_TIME {
                 last = Some((group.to_owned(), topic.to_owned()));
                 break;
             }
         }
-    }
-    table
+        Some(batch)
+    });
+    batches.flatten()
 }
 
 #[cfg(test)]
@@ -99,10 +110,13 @@ mod tests {
         }
         let state = state_with(&commands);
         let looks = Cell::new(0);
-        let table = table_of(|| {
+        let look = || {
             looks.set(looks.get() + 1);
             &state
-        });
+        };
+        assert!(rows_of(look).next().is_some());
+        assert_eq!(looks.take(), 1, "the rest is not read");
+        let table = BTreeMap::from_iter(rows_of(look));
         assert!(looks.get() >= topics.len());
         let names: Vec<String> = table
             .keys()

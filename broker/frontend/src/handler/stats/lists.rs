@@ -1,19 +1,22 @@
 //! Statistics over many queues: 303 the time span a group has consumed, 317 the progress of all groups.
 
-use std::sync::Arc;
+use std::slice::from_ref;
 
-use raftmq_host::process::blocking;
+use bytes::Bytes;
 use raftmq_remoting::{
-    ResponseCode,
+    RequestCode,
     body::{self, MessageQueue},
 };
-use raftmq_service::monitoring::{GetAllProgress, GetTimeSpans, TopicProgress};
+use raftmq_service::{
+    error::Error,
+    monitoring::{GetAllProgress, GetTimeSpans, TopicProgress},
+};
 use serde::Serialize;
 
-use super::{queue_of, signed, stats_of};
+use super::{queue_of, signed, write_progress};
 use crate::{
     broker::Broker,
-    handler::{Handled, Refusal, Request, success},
+    handler::{Handled, Refusal, Request, answer::Answer, success},
 };
 
 /// Times of one queue. Unit: ms since 1970.
@@ -57,39 +60,147 @@ pub(in crate::handler) async fn time_span(broker: &Broker, request: &Request) ->
 }
 
 /// 317: the progress of every group in the topics where it has offsets; `isOrder` selects orderly groups.
-pub(in crate::handler) async fn of_all_groups(broker: &Arc<Broker>, request: &Request) -> Handled {
+pub(in crate::handler) async fn of_all_groups(broker: &Broker, request: &Request) -> Handled {
     let ordered = request.command.ext_fields.optional_bool("isOrder")? == Some(true);
     let asked = request.authorize(GetAllProgress { ordered })?;
-    let groups = broker.services.monitoring.all_progress(asked).await?;
-    // Writing megabytes would delay the clients on this thread.
-    let broker = Arc::clone(broker);
-    let text = blocking(move || encode_groups(&broker, groups)).await;
-    let text = text.map_err(|error| Refusal::new(ResponseCode::SYSTEM_ERROR, error.to_string()))?;
-    Ok(success(request).with_body(text))
+    let (name, address) = (
+        broker.config().broker_name.clone(),
+        broker.config().addresses.broker(),
+    );
+    let body = broker
+        .services
+        .monitoring
+        .read_all_progress(asked, move |all| {
+            let mut writer = GroupsWriter::new(&name, &address)?;
+            for group in all.groups() {
+                writer.add(&group, all.of_group(&group))?;
+            }
+            writer.finish()
+        });
+    let body = body.await??;
+    Ok(success(request).with_body(body))
 }
 
-fn encode_groups(broker: &Broker, groups: Vec<(String, Vec<TopicProgress>)>) -> String {
-    let mut total_diff = 0;
-    let mut rows = Vec::with_capacity(groups.len());
-    for (group, topics) in groups {
-        let mut stats_of_group = Vec::new();
-        for progress in topics {
-            let stats = stats_of(broker, &progress);
-            total_diff += stats.offset_table.iter().fold(0, |sum: i64, (_, queue)| {
-                sum.saturating_add(queue.broker_offset - queue.consumer_offset)
-            });
-            let text = stats.encode();
-            stats_of_group.push(String::from_utf8_lossy(&text).into_owned());
-        }
-        let name = String::from_utf8_lossy(&body::encode(&group)).into_owned();
-        rows.push(format!("{{{name}:[{}]}}", stats_of_group.join(",")));
+/// Writes the body of the response to 317.
+struct GroupsWriter<'a> {
+    answer: Answer,
+    broker_name: &'a str,
+    total_diff: i64,
+}
+
+impl<'a> GroupsWriter<'a> {
+    fn new(broker_name: &'a str, address: &str) -> Result<Self, Refusal> {
+        let mut answer = Answer::to(RequestCode::GET_BROKER_CONSUME_STATS);
+        answer.raw(r#"{"brokerAddr":"#)?;
+        answer.value(&address)?;
+        answer.raw(r#","consumeStatsList":["#)?;
+        Ok(Self {
+            answer,
+            broker_name,
+            total_diff: 0,
+        })
     }
-    let address = broker.config().addresses.broker();
-    let address = String::from_utf8_lossy(&body::encode(&address)).into_owned();
-    // A map keyed by objects, which serde_json cannot write.
-    format!(
-        "{{\"brokerAddr\":{address},\"consumeStatsList\":[{}],\"totalDiff\":{total_diff},\
-         \"totalInflightDiff\":0}}",
-        rows.join(",")
-    )
+
+    fn add(
+        &mut self,
+        group: &str,
+        topics: impl Iterator<Item = Result<TopicProgress, Error>>,
+    ) -> Result<(), Refusal> {
+        let answer = &mut self.answer;
+        answer.separate()?;
+        answer.raw("{")?;
+        answer.value(&group)?;
+        answer.raw(":[")?;
+        for progress in topics {
+            let progress = progress?;
+            for queue in &progress.queues {
+                let diff = signed(queue.max_offset) - signed(queue.committed);
+                self.total_diff = self.total_diff.saturating_add(diff);
+            }
+            answer.separate()?;
+            write_progress(answer, self.broker_name, from_ref(&progress))?;
+        }
+        answer.raw("]}")
+    }
+
+    fn finish(mut self) -> Result<Bytes, Refusal> {
+        self.answer.raw(r#"],"totalDiff":"#)?;
+        self.answer.value(&self.total_diff)?;
+        self.answer.raw(r#","totalInflightDiff":0}"#)?;
+        Ok(self.answer.finish())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter::{empty, repeat_with};
+
+    use raftmq_remoting::body::{ConsumeStats, OffsetWrapper};
+    use raftmq_service::monitoring::QueueProgress;
+
+    use super::*;
+
+    fn progress(topic: &str) -> Result<TopicProgress, Error> {
+        let queue = || QueueProgress {
+            max_offset: 10,
+            committed: 4,
+            consumed_ms: Some(123),
+        };
+        Ok(TopicProgress {
+            topic: topic.to_owned(),
+            queues: vec![queue(), queue()],
+            consume_rate: 0.5,
+        })
+    }
+
+    #[test]
+    fn the_progress_of_all_groups_is_written_as_tools_read_it() {
+        let mut writer = GroupsWriter::new("b", "host:1").unwrap();
+        writer
+            .add("g", [progress("T"), progress("T")].into_iter())
+            .unwrap();
+        writer.add("h", empty()).unwrap();
+        let row = |queue_id| {
+            let (broker_name, topic) = ("b".to_owned(), "T".to_owned());
+            let offsets = OffsetWrapper {
+                broker_offset: 10,
+                consumer_offset: 4,
+                last_timestamp: 123,
+                pull_offset: 4,
+            };
+            (
+                MessageQueue {
+                    broker_name,
+                    queue_id,
+                    topic,
+                },
+                offsets,
+            )
+        };
+        let stats = ConsumeStats {
+            consume_tps: 0.5,
+            offset_table: vec![row(0), row(1)],
+        };
+        let stats = String::from_utf8(stats.encode().into()).unwrap();
+        let list = format!(r#"[{{"g":[{stats},{stats}]}},{{"h":[]}}]"#);
+        let expected = format!(
+            r#"{{"brokerAddr":"host:1","consumeStatsList":{list},"totalDiff":24,"totalInflightDiff":0}}"#
+        );
+        assert_eq!(writer.finish().unwrap(), expected);
+    }
+
+    #[test]
+    fn progress_that_no_client_could_read_is_not_gathered() {
+        let (mut writer, topic) = (
+            GroupsWriter::new("b", "host:1").unwrap(),
+            "T".repeat(1 << 20),
+        );
+        let mut topics = repeat_with(|| progress(&topic)).take(100);
+        let refusal = writer.add("g", topics.by_ref()).unwrap_err();
+        assert!(
+            refusal.remark.ends_with("one group at a time"),
+            "{refusal:?}"
+        );
+        assert_eq!(topics.count(), 100 - 8);
+    }
 }
