@@ -1,6 +1,6 @@
 //! `raftmq produce`: sends messages given on the command line or read from standard input.
 
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Read as _};
 use std::time::Duration;
 
 use clap::Args;
@@ -20,8 +20,8 @@ use crate::error::CliError;
 use crate::moment::{self, MOMENT, Moment};
 use crate::output::{Report, Table, note};
 
-/// Lines read ahead of sending.
-const LINES_MAX: usize = 64;
+/// Longest line: the highest `maxMessageSize` that a broker can have. Unit: bytes.
+const LINE_BYTES_MAX: usize = 15 << 20;
 
 /// `raftmq produce`.
 #[derive(Debug, Args)]
@@ -227,16 +227,11 @@ async fn send_all(
 /// Reads standard input on its own thread, where blocking does no harm. Bytes that are not UTF-8 are passed on
 /// unchanged.
 fn read_lines() -> mpsc::Receiver<io::Result<Vec<u8>>> {
-    let (sender, lines) = mpsc::channel(LINES_MAX);
+    // Messages are sent one at a time, so reading further ahead would only take memory.
+    let (sender, lines) = mpsc::channel(1);
     tokio::task::spawn_blocking(move || {
-        let input = io::stdin().lock();
-        for line in input.split(b'\n') {
-            let line = line.map(|mut line| {
-                if line.last() == Some(&b'\r') {
-                    line.pop();
-                }
-                line
-            });
+        let mut input = io::stdin().lock();
+        for line in (1..=u64::MAX).map_while(|number| read_line(&mut input, number).transpose()) {
             let is_last = line.is_err();
             // The receiver is gone.
             if sender.blocking_send(line).is_err() || is_last {
@@ -245,6 +240,24 @@ fn read_lines() -> mpsc::Receiver<io::Result<Vec<u8>>> {
         }
     });
     lines
+}
+
+/// Returns the next line without its line break, or `None` at the end. Stops reading a line that is too long.
+fn read_line(input: &mut impl BufRead, number: u64) -> io::Result<Option<Vec<u8>>> {
+    let (mut line, most) = (Vec::new(), LINE_BYTES_MAX + "\r\n".len());
+    if input.take(most as u64).read_until(b'\n', &mut line)? == 0 {
+        return Ok(None);
+    }
+    line.pop_if(|last| *last == b'\n');
+    line.pop_if(|last| *last == b'\r');
+    if line.len() > LINE_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "line {number} is longer than {} MiB, the most that a broker can accept; each line is one message, \
+             and the default limit is 4 MiB (maxMessageSize)",
+            LINE_BYTES_MAX >> 20
+        )));
+    }
+    Ok(Some(line))
 }
 
 #[cfg(test)]
@@ -284,6 +297,28 @@ mod tests {
         ];
         assert_eq!(pairs, expected);
         assert!(parse("x T --body b").unwrap().properties().is_empty());
+    }
+
+    #[test]
+    fn lines_end_with_either_line_break_or_the_input() {
+        let mut input = &b"a\r\n\n\xff\nc"[..];
+        let lines = (1..9).map_while(|number| read_line(&mut input, number).unwrap());
+        assert_eq!(Vec::from_iter(lines), [&b"a"[..], b"", b"\xff", b"c"]);
+    }
+
+    #[test]
+    fn a_line_that_is_too_long_is_not_read_to_its_end() {
+        let mut text = vec![b'x'; LINE_BYTES_MAX];
+        text.extend(b"\r\n");
+        text.extend(vec![b'x'; LINE_BYTES_MAX + 100]);
+        let mut input = &text[..];
+        assert_eq!(
+            read_line(&mut input, 1).unwrap().unwrap().len(),
+            LINE_BYTES_MAX
+        );
+        let error = read_line(&mut input, 2).unwrap_err().to_string();
+        assert!(error.starts_with("line 2 is longer than 15 MiB"), "{error}");
+        assert_eq!(input.len(), 98);
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! configuration file or an environment variable that stands for a key.
 
 use std::fmt::{self, Display};
+use std::io::Read as _;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
@@ -271,12 +272,22 @@ fn apply<C>(config: &mut C, table: &keys::Table<C>, report: &mut Report<'_>) {
     }
 }
 
+/// Largest configuration file. All keys with their comments take less than 100 KiB. Unit: bytes.
+const FILE_BYTES_MAX: usize = 4 << 20;
+
 /// Reads a configuration file as text. One that is not UTF-8 is read as Latin-1, as Java reads all
 /// of them: text beyond ASCII is in comments, in any encoding.
 fn read(path: &Path) -> Result<String, ConfigError> {
-    let bytes = std::fs::read(path).map_err(|error| ConfigError {
-        problems: vec![format!("{}: read configuration: {error}", path.display())],
-    })?;
+    let problem = |cause: &dyn Display| ConfigError {
+        problems: vec![format!("{}: read configuration: {cause}", path.display())],
+    };
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|error| problem(&error))?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(problem(&"the file is larger than 4 MiB"));
+    }
     Ok(String::from_utf8(bytes).unwrap_or_else(|error| {
         let bytes = error.into_bytes();
         bytes.into_iter().map(char::from).collect()
@@ -316,5 +327,13 @@ mod tests {
         ];
         assert_eq!(networks(&text.concat()), expected);
         assert!(networks("").is_empty());
+    }
+
+    #[test]
+    fn a_huge_file_is_refused_by_its_size() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(1 << 30).unwrap();
+        let problems = read(file.path()).unwrap_err().problems;
+        assert!(problems[0].ends_with("larger than 4 MiB"), "{problems:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! The options with which `mqbroker` also starts RocketMQ's proxy. Every broker serves gRPC, so little is left to do.
 
-use std::{ffi::OsString, fs, path::PathBuf};
+use std::{ffi::OsString, fs, io::BufReader, path::PathBuf};
 
 use clap::Args;
 use serde_json::{Map, Value};
@@ -35,9 +35,9 @@ impl ProxyArgs {
         let problem = |text: String| ConfigError {
             problems: vec![format!("{}: {text}", path.display())],
         };
-        let text = fs::read(path).map_err(|error| problem(error.to_string()))?;
-        let keys: Map<String, Value> =
-            serde_json::from_slice(&text).map_err(|error| problem(error.to_string()))?;
+        let file = fs::File::open(path).map_err(|error| problem(error.to_string()))?;
+        let keys: Map<String, Value> = serde_json::from_reader(BufReader::new(file))
+            .map_err(|error| problem(error.to_string()))?;
         let mut settings = Vec::new();
         for (key, value) in keys {
             let value = value

@@ -1,7 +1,7 @@
 //! The processes of a local cluster: starts and stops them, and detects their end.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -18,6 +18,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Log lines shown when a process ends during startup.
 const LOG_LINES: usize = 12;
+/// End of the log in which they are looked for. Unit: bytes.
+const LOG_TAIL_BYTES: u64 = 64 << 10;
 
 /// A process of the cluster, running or ended.
 #[derive(Debug)]
@@ -107,7 +109,7 @@ impl Server {
 
     /// Returns the end of the log, for the error about a failed start.
     pub(super) fn log_tail(&self) -> String {
-        let text = fs::read(&self.log).unwrap_or_default();
+        let text = read_tail(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let lines: Vec<&str> = text.lines().collect();
         let tail = &lines[lines.len().saturating_sub(LOG_LINES)..];
@@ -172,9 +174,26 @@ pub(super) fn lock(data_dir: &Path) -> io::Result<File> {
     Ok(file)
 }
 
+fn read_tail(path: &Path) -> io::Result<Vec<u8>> {
+    let (mut file, mut tail) = (File::open(path)?, Vec::new());
+    let begin = file.metadata()?.len().saturating_sub(LOG_TAIL_BYTES);
+    file.seek(SeekFrom::Start(begin))?;
+    file.take(LOG_TAIL_BYTES).read_to_end(&mut tail)?;
+    Ok(tail)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_end_of_a_long_log_is_read() {
+        let mut log = tempfile::NamedTempFile::new().unwrap();
+        log.seek(SeekFrom::Start(1 << 30)).unwrap();
+        log.write_all(b"last").unwrap();
+        let tail = read_tail(log.path()).unwrap();
+        assert!(tail.len() as u64 == LOG_TAIL_BYTES && tail.ends_with(b"last"));
+    }
 
     #[test]
     fn a_data_folder_is_locked_once() {
