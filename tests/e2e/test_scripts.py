@@ -108,6 +108,7 @@ BENCH = [
     "java_import_live.py",
     "java_import_live.py --elsewhere",
     "compare_grpc.py",
+    "crowd.py",
     "greedy.py",
     "stalls.py",
     "topics.py",

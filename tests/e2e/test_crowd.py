@@ -1,0 +1,59 @@
+"""What many groups and transactions cost a broker, counted in log entries and refusals."""
+
+import time
+
+import pytest
+
+import cluster as e2e
+import crowd
+import remoting
+
+pytestmark = pytest.mark.e2e
+
+PULL_NOT_FOUND = 19
+
+
+def entries(brokers):
+    """Returns the index of the last applied entry, once the broker's status has caught up with it."""
+    time.sleep(e2e.STATUS_AGE_MAX)
+    return brokers.status("n1")["appliedIndex"]
+
+
+def test_abandoned_transactions_are_given_up_together():
+    count = 1000
+    settings = {**crowd.SETTINGS, "transactionCheckMax": 1}
+    with crowd.single_broker(settings) as brokers, remoting.Connection(brokers.addresses()[0], 30) as connection:
+        crowd.store_halves(connection, ["gone"] * count)
+        before = entries(brokers)
+        crowd.set_transaction_timeout(connection, 1)
+        ended = "raftmq_transactions_ended_total"
+        e2e.await_that("all to be given up", 60, lambda: brokers.metric("n1", ended) == count)
+        assert entries(brokers) - before <= count // 10
+        assert 0 < brokers.log_of("n1").read_text().count("gave up on half messages") <= count // 100
+
+
+def test_the_groups_of_a_heartbeat_are_created_together():
+    groups = [f"g{number}" for number in range(200)]
+    with crowd.single_broker({}) as brokers, remoting.Connection(brokers.addresses()[0], 30) as connection:
+        before = entries(brokers)
+        crowd.succeed(connection, remoting.HEART_BEAT, {}, crowd.heartbeat("c", groups, [crowd.TOPIC]))
+        assert entries(brokers) - before <= len(groups) // 2
+
+
+def test_thousands_of_subscriptions_outlast_a_restart():
+    groups, topics = [f"g{number}" for number in range(100)], [f"T{number}" for number in range(50)]
+    with crowd.single_broker({}) as brokers:
+        address = brokers.addresses()[0]
+        for topic in topics:
+            remoting.create_topic(address, topic, 1)
+        with remoting.Connection(address, 30) as connection:
+            for group in groups:
+                crowd.succeed(connection, remoting.HEART_BEAT, {}, crowd.heartbeat("c", [group], topics))
+        brokers.kill("n1")
+        brokers.start()
+        pull = {"queueId": 0, "queueOffset": 0, "maxMsgNums": 1, "sysFlag": 0, "commitOffset": 0, "subVersion": 1}
+        pull |= {"suspendTimeoutMillis": 0, "expressionType": "TAG"}
+        with remoting.Connection(address, 30) as connection:
+            asked = ({**pull, "consumerGroup": group, "topic": topic} for group in groups for topic in topics)
+            codes = {connection.call(remoting.PULL_MESSAGE, fields)[0]["code"] for fields in asked}
+        assert codes == {PULL_NOT_FOUND}
