@@ -36,7 +36,7 @@ pub const LEVEL_MAX: u8 = 7;
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub const LEVEL_GRPC: u8 = 6;
 
-/// Level from which members compare their clocks.
+/// Level from which members compare their clocks, and subscriptions have limits of their own.
 pub const LEVEL_CLOCKS: u8 = 7;
 
 impl Tag {
