@@ -148,6 +148,22 @@ impl Bed {
         })
     }
 
+    /// Asks every node, which spares the hour for which a broker without witnesses waits.
+    fn delete_expired(&mut self) {
+        let brokers: Vec<String> = self
+            .cluster
+            .nodes
+            .iter()
+            .map(Node::client_address)
+            .collect();
+        self.at_leader(|mut client, _| async move {
+            for broker in brokers {
+                client.delete_expired(&broker).await;
+            }
+        });
+        self.wait(CLEANED_MS);
+    }
+
     fn has_purged(&self) -> bool {
         let purged = |node: &Node| node.status().unwrap().purged_index.is_some();
         self.cluster.nodes.iter().any(purged)
@@ -216,13 +232,7 @@ fn times_that_go_back_in_the_log_delete_no_earlier_message() {
     bed.send(10);
     // Only the consume queue on the disk now tells of the first ten.
     bed.restart(0..3, 0);
-    let brokers: Vec<String> = bed.cluster.nodes.iter().map(Node::client_address).collect();
-    bed.at_leader(|mut client, _| async move {
-        for broker in brokers {
-            client.delete_expired(&broker).await;
-        }
-    });
-    bed.wait(CLEANED_MS);
+    bed.delete_expired();
     assert!(!bed.has_purged());
 }
 
@@ -260,4 +270,21 @@ fn a_single_broker_does_not_believe_a_jump_at_once() {
         bed.wait(CLEANED_MS);
         assert!(!bed.has_purged());
     }
+    bed.delete_expired();
+    assert!(!bed.has_purged());
+}
+
+#[test]
+fn a_single_broker_remembers_that_its_downtime_may_have_been_a_step() {
+    let mut bed = Bed::new(1, 6, -5 * DAY_MS, "");
+    bed.send(2 * SEGMENT);
+    for days in [0, 0, 2] {
+        bed.restart([0], days * DAY_MS);
+        bed.send(1);
+        bed.delete_expired();
+        assert!(!bed.has_purged());
+    }
+    bed.restart([0], 4 * DAY_MS);
+    bed.delete_expired();
+    assert!(bed.has_purged(), "three days have passed since");
 }

@@ -64,9 +64,9 @@ def doctor_problems(group, name):
 
 
 def await_end(group, name):
-    """Returns the last line of the log of a broker that ends by itself."""
+    """Returns the reason that a broker gives for ending by itself."""
     assert group.processes.pop(name).wait(TIMEOUT) != 0
-    return group.log_of(name).read_text().splitlines()[-1]
+    return [line for line in group.log_of(name).read_text().splitlines() if line.startswith("raftmq: ")][-1]
 
 
 def replace(folder):

@@ -9,7 +9,7 @@
 //! | 4 | key-values `subscription` and `offset-epochs`; between members, callers and offsets that a slave has held |
 //! | 5 | command 26 (users), checkpoint version 5 |
 //! | 6 | lite topics, with commands 27-28 and checkpoint version 6; what members exchange for gRPC clients |
-//! | 7 | between members, readings of their clocks, and problems in their reports |
+//! | 7 | between members, readings of their clocks, and problems in their reports; limits of their own for subscriptions |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once

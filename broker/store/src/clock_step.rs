@@ -1,4 +1,4 @@
-//! The file `clock-step`: how far the broker's time was set forward lately. After a restart, the store times alone would
+//! The file `clock-steps`: how far the broker's time may have been set forward lately. After a restart, the store times alone would
 //! show that as time that has passed.
 
 use std::path::Path;
@@ -9,7 +9,7 @@ use crate::disk::Disk;
 use crate::error::StoreError;
 use crate::identity::{read_small_file, replace_file};
 
-const NAME: &str = "clock-step";
+const NAME: &str = "clock-steps";
 
 /// Messages that were stored until `until_ms` may have times that are `behind_ms` too early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,17 +29,18 @@ impl ClockStep {
         }
     }
 
-    /// Reads the file of a data folder; `None` if there is none.
-    pub fn read(disk: &dyn Disk, root: &Path) -> Result<Option<Self>, StoreError> {
-        let step = read_small_file(disk, root, NAME)?.map(|bytes| serde_json::from_slice(&bytes));
-        step.transpose()
-            .map_err(|error| StoreError::decode(NAME, error.to_string()))
+    /// Reads the file of a data folder, if there is one.
+    pub fn read_all(disk: &dyn Disk, root: &Path) -> Result<Vec<Self>, StoreError> {
+        let Some(bytes) = read_small_file(disk, root, NAME)? else {
+            return Ok(Vec::new());
+        };
+        serde_json::from_slice(&bytes).map_err(|error| StoreError::decode(NAME, error.to_string()))
     }
 
     /// Writes the file; durable on return.
-    pub fn write(&self, disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
+    pub fn write_all(disk: &dyn Disk, root: &Path, steps: &[Self]) -> Result<(), StoreError> {
         let text =
-            serde_json::to_vec(self).map_err(|error| StoreError::Failed(error.to_string()))?;
+            serde_json::to_vec(steps).map_err(|error| StoreError::Failed(error.to_string()))?;
         replace_file(disk, root, NAME, &text)
     }
 }

@@ -64,7 +64,7 @@ impl MembershipService {
 
 /// Watches the clock for as long as the process runs.
 pub(super) async fn run(node: Arc<Node>, peers: Arc<dyn MemberPeers>, disk: Arc<dyn Disk>) {
-    let mut saved = SavedStep::recall(&node, disk).await;
+    let mut saved = SavedSteps::recall(&node, disk).await;
     let (time, mut role) = (&node.time, node.consensus.role());
     let (mut compare_at, mut leave_at) = (Instant::now(), Instant::now());
     let mut serving_since = None;
@@ -101,45 +101,41 @@ pub(super) async fn run(node: Arc<Node>, peers: Arc<dyn MemberPeers>, disk: Arc<
     }
 }
 
-/// The step forward that the data folder tells of.
-struct SavedStep {
+/// The steps forward that the data folder tells of.
+struct SavedSteps {
     disk: Arc<dyn Disk>,
-    step: Option<ClockStep>,
+    steps: Vec<ClockStep>,
 }
 
-impl SavedStep {
+impl SavedSteps {
     /// Differences that are not worth a write. Unit: ms.
     const SLACK_MS: u64 = 60_000;
 
     async fn recall(node: &Node, disk: Arc<dyn Disk>) -> Self {
         let (reader, root) = (Arc::clone(&disk), node.config().store_root.clone());
-        let read = blocking(move || ClockStep::read(&*reader, &root)).await;
-        let step = read.unwrap_or(Ok(None)).unwrap_or_else(|error| {
+        let read = blocking(move || ClockStep::read_all(&*reader, &root)).await;
+        let steps = read.unwrap_or(Ok(Vec::new())).unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to read how the clock was set");
-            None
+            Vec::new()
         });
-        step.into_iter().for_each(|step| node.time.recall(step));
-        Self { disk, step }
+        steps.iter().for_each(|step| node.time.recall(*step));
+        Self { disk, steps }
     }
 
     async fn update(&mut self, node: &Node) {
-        let is_news = |step: &ClockStep| {
-            let (until_ms, behind_ms) = self
-                .step
-                .map_or((0, 0), |saved| (saved.until_ms, saved.behind_ms));
-            let change_ms = step
-                .until_ms
-                .abs_diff(until_ms)
-                .max(step.behind_ms.abs_diff(behind_ms));
-            step.behind_ms.min(change_ms) > Self::SLACK_MS
+        let mut steps = node.time.steps(node.config().retention.reserved_ms());
+        steps.retain(|step| step.behind_ms > Self::SLACK_MS);
+        let is_saved = |(step, saved): (&ClockStep, &ClockStep)| {
+            let moved_ms = step.until_ms.abs_diff(saved.until_ms);
+            moved_ms.max(step.behind_ms.abs_diff(saved.behind_ms)) <= Self::SLACK_MS
         };
-        let kept_ms = node.config().retention.reserved_ms();
-        let Some(step) = node.time.step(kept_ms).filter(is_news) else {
+        if steps.len() == self.steps.len() && steps.iter().zip(&self.steps).all(is_saved) {
             return;
-        };
-        self.step = Some(step);
+        }
+        self.steps.clone_from(&steps);
         let (disk, root) = (Arc::clone(&self.disk), node.config().store_root.clone());
-        if let Ok(Err(error)) = blocking(move || step.write(&*disk, &root)).await {
+        if let Ok(Err(error)) = blocking(move || ClockStep::write_all(&*disk, &root, &steps)).await
+        {
             tracing::warn!(%error, "failed to save how the clock was set");
         }
     }

@@ -103,12 +103,21 @@ impl GroupTime {
         majority.filter(|majority| *majority != own)
     }
 
-    /// Returns what a restart must know of the steps forward within the last `span_ms`.
-    pub(crate) fn step(&self, span_ms: u64) -> Option<ClockStep> {
-        let judge = self.judge();
-        let (until_ms, behind) = judge.behind(self.uptime_ms(Instant::now()), span_ms)?;
-        let until_ms = u64::try_from(until_ms.saturating_add(judge.offset())).ok()?;
-        Some(ClockStep::new(until_ms, judge.offset().abs_diff(behind)))
+    /// Returns what a restart must know of the steps forward within the last `span_ms`, the oldest first.
+    pub(crate) fn steps(&self, span_ms: u64) -> Vec<ClockStep> {
+        let (judge, uptime_ms) = (self.judge(), self.uptime_ms(Instant::now()));
+        let stamping = judge.stamping(uptime_ms);
+        let step = |(until_ms, offset): (i64, Offset)| {
+            let until_ms = u64::try_from(until_ms.saturating_add(stamping)).ok()?;
+            let behind_ms = u64::try_from(stamping.saturating_sub(offset)).ok()?;
+            Some(ClockStep::new(until_ms, behind_ms))
+        };
+        let mut steps: Vec<_> = judge
+            .possible(uptime_ms, span_ms)
+            .filter_map(step)
+            .collect();
+        steps.sort_by_key(|step| step.until_ms);
+        steps
     }
 
     /// Takes a step from before the start into account.

@@ -133,7 +133,6 @@ async fn round(node: &Arc<Node>, sessions: &Sessions) {
         for (pending, found) in read(node, due).await {
             match found {
                 Ok(Some(record)) if is_over(node, &pending.1) => over.push((pending, Some(record))),
-                }
                 Ok(Some(record)) => match addressee(sessions, &record.properties) {
                     Addressee::Producer(producer) => known.push(Check {
                         pending,

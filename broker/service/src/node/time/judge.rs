@@ -172,14 +172,29 @@ impl Judge {
         }
     }
 
-    /// Returns the lowest of the offsets that were behind the believed one within the last `span_ms`, and the uptime at
-    /// which the last of them ended.
-    pub(super) fn behind(&self, uptime_ms: u64, span_ms: u64) -> Option<(i64, Offset)> {
-        let since_ms = uptime_ms.cast_signed().saturating_sub_unsigned(span_ms);
-        let former = self.former.iter().copied();
-        let recent =
-            former.filter(|(until_ms, offset)| *until_ms > since_ms && *offset < self.offset);
-        recent.reduce(|one, other| (one.0.max(other.0), one.1.min(other.1)))
+    /// Returns the offset by which messages are stamped.
+    pub(super) fn stamping(&self, uptime_ms: u64) -> Offset {
+        self.later(uptime_ms).unwrap_or(self.offset)
+    }
+
+    /// Returns the offsets that may have been right within the last `span_ms`, each with the uptime at which that ended.
+    /// Without a majority, the time since the newest message may be a step of the clock too.
+    pub(super) fn possible(
+        &self,
+        uptime_ms: u64,
+        span_ms: u64,
+    ) -> impl Iterator<Item = (i64, Offset)> {
+        let now_ms = uptime_ms.cast_signed();
+        let since_ms = now_ms.saturating_sub_unsigned(span_ms);
+        let before_start = self.before_start.filter(|_| !self.is_agreed);
+        let earlier = self
+            .former
+            .iter()
+            .copied()
+            .chain(before_start.map(|offset| (0, offset)));
+        earlier
+            .filter(move |(until_ms, _)| *until_ms > since_ms)
+            .chain([(now_ms, self.offset)])
     }
 
     /// Whether ages of `span_ms` may be judged yet. The newest message may itself stem from a wrong clock.
@@ -190,15 +205,14 @@ impl Judge {
     /// Returns the lowest offset that was believed in the last `span_ms`; `None` while the clock is in doubt. Nothing
     /// that was stamped in that time looks older than `span_ms` by it, so a step never shortens a life.
     pub(super) fn lowest_offset(&self, uptime_ms: u64, span_ms: u64) -> Option<Offset> {
-        let doubted_ms = if self.is_agreed {
-            span_ms.min(PROBATION_MS)
-        } else {
-            span_ms
-        };
-        let before_start = self.before_start.filter(|_| uptime_ms < doubted_ms);
-        let behind = self.behind(uptime_ms, span_ms).map(|(_, offset)| offset);
-        let offsets = behind.into_iter().chain(before_start);
-        (!self.is_skewed).then(|| offsets.fold(self.offset, Offset::min))
+        let on_probation = self
+            .before_start
+            .filter(|_| uptime_ms < span_ms.min(PROBATION_MS));
+        let possible = self.possible(uptime_ms, span_ms).map(|(_, offset)| offset);
+        possible
+            .chain(on_probation)
+            .min()
+            .filter(|_| !self.is_skewed)
     }
 }
 
