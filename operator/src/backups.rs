@@ -37,6 +37,10 @@ impl Reconciled for RaftBackup {
         ready.is_some_and(|ready| ready.status == "True")
     }
 
+    fn last_backup(&self) -> Option<Timestamp> {
+        Some(self.status.as_ref()?.backups.first()?.time.0)
+    }
+
     async fn reconcile(&self, shared: &Shared) -> Result<Action, PassError> {
         if self.metadata.deletion_timestamp.is_some() {
             return Ok(Action::await_change());

@@ -1,8 +1,11 @@
 //! All metrics of the operator, served at `/metrics`. The rest of the crate only calls methods. A test compares them
 //! with `broker/docs/metrics.md`.
 
+mod groups;
+mod resources;
+
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -12,8 +15,13 @@ use prometheus::{
     TextEncoder,
 };
 
-use crate::endpoints::{BrokerState, GroupView};
+use crate::endpoints::GroupView;
 use crate::names::GroupId;
+
+pub(crate) use self::resources::{ClusterResource, ResourceSource};
+
+use self::groups::GroupMetrics;
+use self::resources::ResourceMetrics;
 
 /// Prefix of all names.
 const NAMESPACE: &str = "raftmq_operator";
@@ -60,6 +68,8 @@ pub struct Metrics {
     /// sees a consistent state of each cluster.
     shown: Mutex<HashMap<(String, String), Vec<Shown>>>,
     endpoints: EndpointMetrics,
+    groups: GroupMetrics,
+    resources: ResourceMetrics,
     reconcile_seconds: HistogramVec,
     reconcile_failures_total: IntCounterVec,
     writes_total: IntCounterVec,
@@ -91,15 +101,10 @@ fn readiness(conditions: &[Shown]) -> &'static str {
 struct EndpointMetrics {
     switch_seconds: HistogramVec,
     failures_total: IntCounterVec,
-    leader: IntGaugeVec,
-    term: IntGaugeVec,
-    brokers: IntGaugeVec,
 }
 
 impl EndpointMetrics {
     fn register(registry: &Registry) -> Self {
-        let group = &["namespace", "cluster", "group"];
-        let gauges = |name, help| gauges(registry, name, help, group);
         let switch = "Duration of an endpoint switch; phase: write, stand_in, leader, gap.";
         let metrics = Self {
             switch_seconds: seconds(
@@ -114,15 +119,6 @@ impl EndpointMetrics {
                 "endpoint_failures_total",
                 "Slices not written; reason: conflict (another operator was faster), error.",
                 "reason",
-            ),
-            leader: gauges(
-                "group_leader_published",
-                "1 when the published address is the leader's, 0 for a stand-in or nothing.",
-            ),
-            term: gauges("group_term", "Newest Raft term seen in the group."),
-            brokers: gauges(
-                "group_brokers_connected",
-                "Brokers whose status stream is open.",
             ),
         };
         // A phase that has not happened yet must be 0, not absent.
@@ -154,6 +150,8 @@ impl Metrics {
             .set(1);
         Self {
             endpoints: EndpointMetrics::register(&registry),
+            groups: GroupMetrics::register(&registry),
+            resources: ResourceMetrics::register(&registry),
             reconcile_seconds: seconds(
                 &registry,
                 "reconcile_seconds",
@@ -188,7 +186,14 @@ impl Metrics {
                 &registry,
                 "cluster_condition",
                 "Conditions of RaftClusters with status and reason; always 1. Set by the operator that holds the lease.",
-                &["namespace", "cluster", "condition", "status", "reason"],
+                &[
+                    "namespace",
+                    "cluster",
+                    "raftmq_cluster",
+                    "condition",
+                    "status",
+                    "reason",
+                ],
             ),
             declared: gauges(
                 &registry,
@@ -215,6 +220,7 @@ impl Metrics {
     pub fn scrape(&self) -> Result<String, prometheus::Error> {
         let families = {
             let _whole = self.shown();
+            self.resources.refresh();
             self.registry.gather()
         };
         TextEncoder::new().encode_to_string(&families)
@@ -249,43 +255,23 @@ impl Metrics {
 
     /// Updates the gauges of a group.
     pub fn group_shown(&self, group: &GroupId, view: &GroupView) {
-        let labels = [group.namespace.as_str(), &group.cluster, &group.group];
-        let live = view
-            .brokers
-            .values()
-            .filter_map(|broker| match &broker.state {
-                BrokerState::Live(view) => Some(view),
-                _ => None,
-            });
-        let term = live.clone().map(|view| view.term).max().unwrap_or(0);
-        let is_leader = view
-            .published
-            .as_ref()
-            .is_some_and(|published| published.is_leader);
-        self.endpoints
-            .leader
-            .with_label_values(&labels)
-            .set(i64::from(is_leader));
-        self.endpoints
-            .term
-            .with_label_values(&labels)
-            .set(gauge_value(term));
-        self.endpoints
-            .brokers
-            .with_label_values(&labels)
-            .set(gauge_value(live.count() as u64));
+        self.groups.show(group, view);
     }
 
-    /// Removes the gauges of a group that has no pods left. Does nothing if the group was never shown.
+    /// Removes the gauges of a group that has no pods left, or sets them to 0 if its cluster should have it.
     pub fn forget_group(&self, group: &GroupId) {
-        let labels = [group.namespace.as_str(), &group.cluster, &group.group];
-        for gauges in [
-            &self.endpoints.leader,
-            &self.endpoints.term,
-            &self.endpoints.brokers,
-        ] {
-            let _ = gauges.remove_label_values(&labels);
-        }
+        self.groups.lost_pods(group);
+    }
+
+    /// Sets the groups that a cluster should be running. They have gauges even without pods.
+    pub(crate) fn expect_groups(&self, namespace: &str, cluster: &str, groups: &[&str]) {
+        let groups = groups.iter().map(|group| GroupId {
+            namespace: namespace.to_owned(),
+            cluster: cluster.to_owned(),
+            group: (*group).to_owned(),
+        });
+        let is_own = |group: &GroupId| group.namespace == namespace && group.cluster == cluster;
+        self.groups.expect(is_own, &groups.collect::<Vec<_>>());
     }
 
     /// Records a reconcile; `failure` is the reason if it failed.
@@ -323,6 +309,9 @@ impl Metrics {
 
     /// Updates the conditions of a cluster; `None` if it was deleted.
     pub fn cluster(&self, namespace: &str, cluster: &str, conditions: Option<&[Condition]>) {
+        if conditions.is_none() {
+            self.expect_groups(namespace, cluster, &[]);
+        }
         let mut shown = self.shown();
         let key = (namespace.to_owned(), cluster.to_owned());
         let now = conditions.map(|conditions| {
@@ -337,7 +326,7 @@ impl Metrics {
         if let Some(before) = shown.remove(&key) {
             self.clusters.with_label_values(&[readiness(&before)]).dec();
             for [kind, status, reason] in &before {
-                let labels = [namespace, cluster, kind, status, reason];
+                let labels = [namespace, cluster, cluster, kind, status, reason];
                 // An error only means that there is nothing to remove.
                 let _ = self.conditions.remove_label_values(&labels);
             }
@@ -345,7 +334,7 @@ impl Metrics {
         let Some(now) = now else { return };
         self.clusters.with_label_values(&[readiness(&now)]).inc();
         for [kind, status, reason] in &now {
-            let labels = [namespace, cluster, kind, status, reason];
+            let labels = [namespace, cluster, cluster, kind, status, reason];
             self.conditions.with_label_values(&labels).set(1);
         }
         shown.insert(key, now);
@@ -355,6 +344,11 @@ impl Metrics {
     pub fn declared(&self, kind: &str, is_ready: bool, change: i64) {
         let ready = if is_ready { "true" } else { "false" };
         self.declared.with_label_values(&[kind, ready]).add(change);
+    }
+
+    /// Shows the resources of a source for as long as it exists.
+    pub(crate) fn show_resources(&self, source: Weak<impl ResourceSource + 'static>) {
+        self.resources.add(source);
     }
 
     /// Counts a topic or consumer group whose external change was undone.
@@ -371,6 +365,7 @@ impl Metrics {
         shown.clear();
         self.clusters.reset();
         self.conditions.reset();
+        self.groups.expect(|_| true, &[]);
         if held {
             // Both values exist from the start, even without a cluster.
             for ready in ["false", "true"] {

@@ -469,7 +469,7 @@ pub(crate) async fn report(
     Ok(())
 }
 
-/// Updates the metrics with the conditions of a cluster.
+/// Updates the metrics with the conditions and the groups of a cluster.
 fn show(cluster: &Guarded, context: &Context) {
     let (namespace, name) = key(cluster);
     // The status may have been written in the meantime. A deleted cluster is removed from the metrics.
@@ -480,6 +480,12 @@ fn show(cluster: &Guarded, context: &Context) {
         status.map_or(&[][..], |status| &status.conditions)
     });
     context.metrics.cluster(&namespace, &name, conditions);
+    if let Some(Ok(newest)) = newest.as_ref().map(|newest| &newest.0) {
+        let should_run = !newest.spec.hibernate && newest.metadata.deletion_timestamp.is_none();
+        let groups = newest.spec.groups.iter().filter(|_| should_run);
+        let groups: Vec<&str> = groups.map(|group| group.name.as_str()).collect();
+        context.metrics.expect_groups(&namespace, &name, &groups);
+    }
 }
 
 /// Whether an Event should report a failure, given the number of consecutive failures.

@@ -7,6 +7,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use super::kinds::Reconciled;
+use crate::metrics::ClusterResource;
 use crate::plan::declared::Standing;
 
 /// The subject of a declaration: a name in a cluster.
@@ -32,6 +33,7 @@ struct Seen {
     claim: Claim,
     version: Version,
     is_ready: bool,
+    last_backup: Option<Timestamp>,
 }
 
 /// The parts of a resource, besides its name, whose changes need a pass.
@@ -62,6 +64,7 @@ impl Seen {
                 finalizers: resource.finalizers().to_vec(),
             },
             is_ready: resource.is_ready(),
+            last_backup: resource.last_backup(),
         }
     }
 }
@@ -159,6 +162,20 @@ impl Claims {
         let subjects =
             subjects.take_while(|(one, _)| one.namespace == namespace && one.cluster == cluster);
         subjects.flat_map(|(_, claims)| names(claims)).collect()
+    }
+
+    /// Returns all resources, which are of this kind, as the metrics need them.
+    pub(super) fn resources<'a>(
+        &'a self,
+        kind: &'a str,
+    ) -> impl Iterator<Item = ClusterResource<'a>> {
+        self.seen.values().map(move |seen| ClusterResource {
+            kind,
+            namespace: &seen.subject.namespace,
+            cluster: &seen.subject.cluster,
+            is_ready: seen.is_ready,
+            last_backup: seen.last_backup,
+        })
     }
 
     /// Returns how many resources are ready, and how many are not.

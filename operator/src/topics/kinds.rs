@@ -2,6 +2,7 @@
 
 use std::future::Future;
 
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::runtime::controller::Action;
 
@@ -25,6 +26,11 @@ pub(crate) trait Reconciled: Custom + Send + Sync + 'static {
 
     /// Whether its condition Ready is true.
     fn is_ready(&self) -> bool;
+
+    /// Returns when the newest backup that it lists was made.
+    fn last_backup(&self) -> Option<Timestamp> {
+        None
+    }
 
     /// Runs one pass over it.
     fn reconcile(&self, shared: &Shared) -> impl Future<Output = Result<Action, PassError>> + Send;

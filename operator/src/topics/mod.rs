@@ -28,6 +28,7 @@ use crate::apply::{ApplyError, Custom, answered};
 use crate::brokers::BrokerError;
 use crate::brokers::topics::{Leader, Leaders};
 use crate::crd::{RaftGroup, RaftTopic};
+use crate::metrics::{ClusterResource, ResourceSource};
 use crate::names::{self, GroupId};
 use crate::plan::declared::{ClusterFacts, Outcome, Standing};
 use crate::reconcile::{Context, wait_after};
@@ -202,6 +203,12 @@ impl Shared {
     }
 }
 
+impl ResourceSource for Shared {
+    fn resources(&self, visit: &mut dyn FnMut(ClusterResource<'_>)) {
+        self.claims().resources(&self.kind).for_each(visit);
+    }
+}
+
 /// Manages all topics and consumer groups until `stop` turns true, then finishes the passes in progress.
 pub async fn run(context: Arc<Context>, signals: Signals, stop: watch::Receiver<bool>) {
     let leaders = Arc::new(Leaders::new(context.keyring.clone()));
@@ -280,6 +287,7 @@ async fn attend<K: Reconciled>(
             failures: Mutex::default(),
             counted: Mutex::default(),
         });
+        context.metrics.show_resources(Arc::downgrade(&shared));
         let events = follow(api, None, |_| {}, writer, Arc::clone(&context.metrics));
         let queue = Queue {
             shared: Arc::clone(&shared),
