@@ -113,6 +113,8 @@ metrics:
     interval: 30s
     # URL of your copy of broker/docs/monitoring.md; each alert links to its section.
     runbooks: ""
+    # Drops the label `cluster` when scraping, if it names the Kubernetes cluster in your Thanos, Mimir or Alertmanager.
+    dropClusterLabel: false
   # ConfigMaps with dashboards, for the sidecar of the Grafana chart.
   dashboards:
     enabled: false

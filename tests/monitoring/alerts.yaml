@@ -293,12 +293,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: n, raftmq_operator: a}
             exp_annotations:
-              summary: no operator manages the RaftClusters of release a
+              summary: no operator manages the RaftClusters of release n/a
               description: Brokers keep running, but nothing is repaired, scaled or restarted, and clients may not find a new leader.
               runbook: broker/docs/monitoring.md#raftmqoperatoraway
           - exp_labels: {severity: warning, namespace: n, raftmq_operator: b}
             exp_annotations:
-              summary: no operator manages the RaftClusters of release b
+              summary: no operator manages the RaftClusters of release n/b
               description: Brokers keep running, but nothing is repaired, scaled or restarted, and clients may not find a new leader.
               runbook: broker/docs/monitoring.md#raftmqoperatoraway
 
@@ -322,28 +322,28 @@ tests:
   - name: a roll that does not end, whatever it waits for; a paused cluster; one that is not ready; one that hibernates
     interval: 1m
     input_series:
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", condition="ConfigApplied", status="False", reason="Rolling"}', values: '1x20 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", condition="ConfigApplied", status="False", reason="RollStopped"}', values: '_x21 1x40'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="paused", condition="ConfigApplied", status="False", reason="Paused"}', values: '1x60'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", condition="Ready", status="False", reason="RollStopped"}', values: '1x60'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="paused", condition="Ready", status="True", reason="AllMembersReady"}', values: '1x60'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="asleep", condition="Ready", status="False", reason="Hibernated"}', values: '1x60'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="ConfigApplied", status="False", reason="Rolling"}', values: '1x20 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="ConfigApplied", status="False", reason="RollStopped"}', values: '_x21 1x40'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="paused", condition="ConfigApplied", status="False", reason="Paused"}', values: '1x60'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="Ready", status="False", reason="RollStopped"}', values: '1x60'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="paused", condition="Ready", status="True", reason="AllMembersReady"}', values: '1x60'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="asleep", condition="Ready", status="False", reason="Hibernated"}', values: '1x60'}
     alert_rule_test:
       - {eval_time: 29m, alertname: RaftmqRollStuck, exp_alerts: []}
       - eval_time: 35m
         alertname: RaftmqRollStuck
         exp_alerts:
-          - exp_labels: {severity: warning, namespace: n, cluster: c}
+          - exp_labels: {severity: warning, namespace: n, raftmq_cluster: c}
             exp_annotations:
-              summary: the newest specification of RaftCluster c has not reached all of its brokers
+              summary: the newest specification of RaftCluster n/c has not reached all of its brokers
               description: Condition ConfigApplied says why.
               runbook: broker/docs/monitoring.md#raftmqrollstuck
       - eval_time: 20m
         alertname: RaftmqClusterNotReady
         exp_alerts:
-          - exp_labels: {severity: warning, namespace: n, cluster: c}
+          - exp_labels: {severity: warning, namespace: n, raftmq_cluster: c}
             exp_annotations:
-              summary: RaftCluster c is not ready
+              summary: RaftCluster n/c is not ready
               description: Condition Ready says why.
               runbook: broker/docs/monitoring.md#raftmqclusternotready
 
@@ -352,37 +352,37 @@ tests:
     input_series:
       - {series: 'up{namespace="n", raftmq_cluster="c", broker="a", instance="1"}', values: '1x4 stale'}
       - {series: 'raftmq_raft_role{role="LEADER", namespace="n", raftmq_cluster="c", broker="a", instance="1"}', values: '1x4 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", condition="Available", status="True", reason="LeadersPublished"}', values: '1x4 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", condition="Available", status="False", reason="NoLeader"}', values: '_x5 1x15'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="elects", condition="Available", status="False", reason="NoLeader"}', values: '_x5 1x2 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="asleep", condition="Available", status="False", reason="Hibernated"}', values: '1x20'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="Available", status="True", reason="LeadersPublished"}', values: '1x4 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="Available", status="False", reason="NoLeader"}', values: '_x5 1x15'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="elects", condition="Available", status="False", reason="NoLeader"}', values: '_x5 1x2 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="asleep", condition="Available", status="False", reason="Hibernated"}', values: '1x20'}
     alert_rule_test:
       - {eval_time: 15m, alertname: RaftmqNoLeader, exp_alerts: []}
       - {eval_time: 9m, alertname: RaftmqClusterUnavailable, exp_alerts: []}
       - eval_time: 15m
         alertname: RaftmqClusterUnavailable
         exp_alerts:
-          - exp_labels: {severity: critical, namespace: n, cluster: c}
+          - exp_labels: {severity: critical, namespace: n, raftmq_cluster: c}
             exp_annotations:
-              summary: clients of RaftCluster c cannot reach the leader of every group
+              summary: clients of RaftCluster n/c cannot reach the leader of every group
               description: Condition Available says why.
               runbook: broker/docs/monitoring.md#raftmqclusterunavailable
 
   - name: topics that are not as they are specified; some were not for a moment
     interval: 1m
     input_series:
-      - {series: 'raftmq_operator_declared{instance="1", kind="RaftTopic", ready="false"}', values: '2x40'}
-      - {series: 'raftmq_operator_declared{instance="1", kind="RaftTopic", ready="true"}', values: '9x40'}
-      - {series: 'raftmq_operator_declared{instance="1", kind="RaftGroup", ready="false"}', values: '0x10 1x5 0x25'}
-      - {series: 'raftmq_operator_declared{instance="1", kind="RaftBackup", ready="false"}', values: '1x40'}
+      - {series: 'raftmq_operator_cluster_resources{namespace="n", raftmq_cluster="c", instance="1", kind="RaftTopic", ready="false"}', values: '2x40'}
+      - {series: 'raftmq_operator_cluster_resources{namespace="n", raftmq_cluster="c", instance="1", kind="RaftTopic", ready="true"}', values: '9x40'}
+      - {series: 'raftmq_operator_cluster_resources{namespace="n", raftmq_cluster="c", instance="1", kind="RaftGroup", ready="false"}', values: '0x10 1x5 0x25'}
+      - {series: 'raftmq_operator_cluster_resources{namespace="n", raftmq_cluster="c", instance="1", kind="RaftBackup", ready="false"}', values: '1x40'}
     alert_rule_test:
       - {eval_time: 14m, alertname: RaftmqTopicNotReady, exp_alerts: []}
       - eval_time: 30m
         alertname: RaftmqTopicNotReady
         exp_alerts:
-          - exp_labels: {severity: warning, kind: RaftTopic}
+          - exp_labels: {severity: warning, namespace: n, raftmq_cluster: c, kind: RaftTopic}
             exp_annotations:
-              summary: 2 resources of kind RaftTopic are not ready
+              summary: 2 resources of kind RaftTopic for n/c are not ready
               description: Condition Ready of each says why.
               runbook: broker/docs/monitoring.md#raftmqtopicnotready
 
@@ -434,27 +434,154 @@ tests:
   - name: a cluster that never begins to archive, one that does, one that hibernates; an overdue backup
     interval: 1m
     input_series:
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", condition="Archiving", status="False", reason="ArchiveStarting"}', values: '1x9 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", condition="Archiving", status="False", reason="ArchiveFailing"}', values: '_x10 1x30'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="new", condition="Archiving", status="False", reason="ArchiveStarting"}', values: '1x9 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="asleep", condition="Archiving", status="Unknown", reason="NoLeader"}', values: '1x40'}
-      - {series: 'raftmq_operator_declared{instance="1", kind="RaftBackup", ready="false"}', values: '1x5 0x9 2x25'}
-      - {series: 'raftmq_operator_declared{instance="1", kind="RaftTopic", ready="false"}', values: '7x40'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="Archiving", status="False", reason="ArchiveStarting"}', values: '1x9 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="Archiving", status="False", reason="ArchiveFailing"}', values: '_x10 1x30'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="new", condition="Archiving", status="False", reason="ArchiveStarting"}', values: '1x9 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="asleep", condition="Archiving", status="Unknown", reason="NoLeader"}', values: '1x40'}
+      - {series: 'raftmq_operator_cluster_resources{namespace="n", raftmq_cluster="c", instance="1", kind="RaftBackup", ready="false"}', values: '1x5 0x9 2x25'}
+      - {series: 'raftmq_operator_cluster_resources{namespace="n", raftmq_cluster="c", instance="1", kind="RaftTopic", ready="false"}', values: '7x40'}
     alert_rule_test:
       - eval_time: 35m
         alertname: RaftmqClusterNotArchived
         exp_alerts:
-          - exp_labels: {severity: warning, namespace: n, cluster: c}
+          - exp_labels: {severity: warning, namespace: n, raftmq_cluster: c}
             exp_annotations:
-              summary: RaftCluster c has spec.backup, but does not upload its log
+              summary: RaftCluster n/c has spec.backup, but does not upload its log
               description: Condition Archiving says why.
               runbook: broker/docs/monitoring.md#raftmqclusternotarchived
       - {eval_time: 25m, alertname: RaftmqBackupOverdue, exp_alerts: []}
       - eval_time: 35m
         alertname: RaftmqBackupOverdue
         exp_alerts:
-          - exp_labels: {severity: warning}
+          - exp_labels: {severity: warning, namespace: n, raftmq_cluster: c}
             exp_annotations:
-              summary: 2 RaftBackups cannot make a backup that is due
+              summary: 2 RaftBackups of n/c cannot make a backup that is due
               description: Condition Ready of each says why.
               runbook: broker/docs/monitoring.md#raftmqbackupoverdue
+
+  - name: nobody reports the lag for a minute of a failover; staging has the same names and no lag
+    interval: 30s
+    input_series:
+      - {series: 'raftmq_group_lag_seconds{namespace="prod", raftmq_cluster="c", broker="a", instance="1", group="g", topic="t"}', values: '0+30x59 stale'}
+      - {series: 'raftmq_group_lag_seconds{namespace="prod", raftmq_cluster="c", broker="a", instance="2", group="g", topic="t"}', values: '_x62 1860+30x20'}
+      - {series: 'raftmq_group_lag_seconds{namespace="prod", raftmq_cluster="c", broker="b", instance="4", group="g", topic="t"}', values: '0x82'}
+      - {series: 'raftmq_group_lag_seconds{namespace="staging", raftmq_cluster="c", broker="a", instance="1", group="g", topic="t"}', values: '0x82'}
+    alert_rule_test:
+      - eval_time: 32m
+        alertname: RaftmqConsumerLagGrowing
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: prod, raftmq_cluster: c, group: g, topic: t}
+            exp_annotations:
+              summary: group g falls behind in t of prod/c
+              description: The next message to consume is 32m 0s old.
+              runbook: broker/docs/monitoring.md#raftmqconsumerlaggrowing
+
+  - name: the lag of the last leader is kept for five minutes, but not that of a deleted group
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_group_lag_messages{broker="a", instance="1", group="g", topic="t"}', values: '900x1 stale'}
+      - {series: 'raftmq_group_lag_messages{broker="a", instance="2", group="g", topic="t"}', values: '_x2 30x1 stale'}
+      - {series: 'raftmq_group_lag_messages{broker="b", instance="4", group="g", topic="t"}', values: '4x12'}
+      - {series: 'raftmq_group_lag_messages{broker="b", instance="4", group="deleted", topic="t"}', values: '7x3 stale'}
+      - {series: 'raftmq_group_members{broker="a", instance="2", group="g"}', values: '_x2 3x1 stale'}
+    promql_expr_test:
+      - {expr: sum(group_topic:raftmq_group_lag_messages:sum), eval_time: 3m, exp_samples: [{value: 41}]}
+      - {expr: sum(group_topic:raftmq_group_lag_messages:sum), eval_time: 4m, exp_samples: [{value: 34}]}
+      - {expr: sum(group_topic:raftmq_group_lag_messages:sum), eval_time: 10m, exp_samples: [{value: 4}]}
+      - {expr: sum(group:raftmq_group_members:max), eval_time: 4m, exp_samples: [{value: 3}]}
+
+  - name: a failover interrupts no alert about members or the archive, and its time is recorded
+    interval: 30s
+    input_series:
+      - {series: 'raftmq_raft_has_quorum{namespace="prod", raftmq_cluster="c", broker="a", instance="1"}', values: '1x19 stale'}
+      - {series: 'raftmq_raft_term{namespace="prod", raftmq_cluster="c", broker="a", instance="1"}', values: '7x19 stale'}
+      - {series: 'raftmq_raft_peer_answers{namespace="prod", raftmq_cluster="c", broker="a", instance="1", peer="4"}', values: '1x19 stale'}
+      - {series: 'raftmq_raft_peer_lag_entries{namespace="prod", raftmq_cluster="c", broker="a", instance="1", peer="4"}', values: '5000x19 stale'}
+      - {series: 'raftmq_raft_peer_answers{namespace="prod", raftmq_cluster="c", broker="a", instance="1", peer="5"}', values: '0x19 stale'}
+      - {series: 'raftmq_archive_lag_seconds{namespace="prod", raftmq_cluster="c", broker="a", instance="1"}', values: '0+30x19 stale'}
+      - {series: 'raftmq_raft_has_quorum{namespace="prod", raftmq_cluster="c", broker="a", instance="2"}', values: '0x21 1x10'}
+      - {series: 'raftmq_raft_term{namespace="prod", raftmq_cluster="c", broker="a", instance="2"}', values: '7x19 8 9x11'}
+      - {series: 'raftmq_raft_peer_answers{namespace="prod", raftmq_cluster="c", broker="a", instance="2", peer="4"}', values: '_x22 1x10'}
+      - {series: 'raftmq_raft_peer_lag_entries{namespace="prod", raftmq_cluster="c", broker="a", instance="2", peer="4"}', values: '_x22 5000x10'}
+      - {series: 'raftmq_raft_peer_answers{namespace="prod", raftmq_cluster="c", broker="a", instance="2", peer="5"}', values: '_x22 0x10'}
+      - {series: 'raftmq_archive_lag_seconds{namespace="prod", raftmq_cluster="c", broker="a", instance="2"}', values: '0x21 660+30x10'}
+    promql_expr_test:
+      - expr: sum by (alertname) (count_over_time(ALERTS{alertstate="firing", namespace!=""}[2m59s]))
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="RaftmqMemberLost"}', value: 6}
+          - {labels: '{alertname="RaftmqUnderReplicated"}', value: 6}
+          - {labels: '{alertname="RaftmqArchiveLagging"}', value: 6}
+      - {expr: 'sum(sum_over_time(broker:raftmq_raft_new_leader:timestamp[1h]))', eval_time: 15m, exp_samples: [{value: 660}]}
+
+  - name: problems that brokers report; deliberate ones and short ones are no alert
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_problem{namespace="prod", instance="1", reason="ClockSkew"}', values: '1x10'}
+      - {series: 'raftmq_problem{namespace="prod", instance="1", reason="WriteForbidden"}', values: '1x10'}
+      - {series: 'raftmq_problem{namespace="prod", instance="1", reason="ReadForbidden"}', values: '1x10'}
+      - {series: 'raftmq_problem{namespace="prod", instance="1", reason="TemporaryFolder"}', values: '1x10'}
+      - {series: 'raftmq_problem{namespace="prod", instance="2", reason="LogGap"}', values: '1x10'}
+      - {series: 'raftmq_problem{namespace="staging", instance="1", reason="ClockSkew"}', values: '0x6 1x3'}
+      - {series: 'raftmq_problem{namespace="staging", instance="2", reason="LogGap"}', values: '0x6 1x3'}
+      - {series: 'raftmq_problem{namespace="prod", instance="3", reason="DiskFull"}', values: '1x10'}
+      - {series: 'raftmq_disk_full{namespace="prod", instance="3"}', values: '0x6 1x3'}
+      - {series: 'raftmq_log_lines_dropped_total{namespace="prod", instance="1"}', values: '0x4 50x5'}
+      - {series: 'raftmq_log_lines_dropped_total{namespace="staging", instance="1"}', values: '50x10'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing", namespace!=""})', eval_time: 8m, exp_samples: [{value: 4}]}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: RaftmqClockSkew
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: prod, instance: 1, reason: ClockSkew}
+            exp_annotations:
+              summary: the clock of prod/1 disagrees with the others, or has jumped
+              description: The broker deletes nothing by age meanwhile, so its disk fills up.
+              runbook: broker/docs/monitoring.md#raftmqclockskew
+      - eval_time: 8m
+        alertname: RaftmqLogGap
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: prod, instance: 2, reason: LogGap}
+            exp_annotations:
+              summary: a part of the log of prod/2 is missing or damaged
+              description: No other member has supplied it, so consumers cannot get the messages there from this broker.
+              runbook: broker/docs/monitoring.md#raftmqloggap
+      - eval_time: 7m
+        alertname: RaftmqDiskFull
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: prod, instance: 3}
+            exp_annotations:
+              summary: the disk of prod/3 is full
+              description: If this broker leads, new messages are refused.
+              runbook: broker/docs/monitoring.md#raftmqdiskfull
+      - eval_time: 8m
+        alertname: RaftmqLogLinesDropped
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: prod, instance: 1}
+            exp_annotations:
+              summary: prod/1 has dropped lines of its log output
+              description: Nobody reads its standard error, or not fast enough. Messages are not affected.
+              runbook: broker/docs/monitoring.md#raftmqloglinesdropped
+
+  - name: watches that keep failing in one namespace and in all; one that failed while the API server restarted
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_operator_watch_failing{raftmq_operator="a", instance="1", namespace="shop", resource="pods"}', values: '1x10'}
+      - {series: 'raftmq_operator_watch_failing{raftmq_operator="a", instance="2", namespace="shop", resource="pods"}', values: '0x10'}
+      - {series: 'raftmq_operator_watch_failing{raftmq_operator="a", instance="1", namespace="bank", resource="pods"}', values: '0x5 1x2 0'}
+      - {series: 'raftmq_operator_watch_failing{raftmq_operator="b", instance="3", resource="secrets"}', values: '1x10'}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: RaftmqOperatorWatchFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, raftmq_operator: a, namespace: shop, resource: pods}
+            exp_annotations:
+              summary: the operator cannot watch pods in namespace shop
+              description: It does not see changes of them. Its log has the answer of the API server.
+              runbook: broker/docs/monitoring.md#raftmqoperatorwatchfailing
+          - exp_labels: {severity: warning, raftmq_operator: b, resource: secrets}
+            exp_annotations:
+              summary: the operator cannot watch secrets in all namespaces
+              description: It does not see changes of them. Its log has the answer of the API server.
+              runbook: broker/docs/monitoring.md#raftmqoperatorwatchfailing

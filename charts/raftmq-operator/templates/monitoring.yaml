@@ -36,6 +36,14 @@ spec:
           targetLabel: broker
         - sourceLabels: [__meta_kubernetes_pod_name]
           targetLabel: instance
+      {{- if $prometheus.dropClusterLabel }}
+      # The only metric of brokers that has the label. An empty value removes it.
+      metricRelabelings:
+        - sourceLabels: [__name__]
+          regex: raftmq_node_info
+          targetLabel: cluster
+          replacement: ""
+      {{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -59,6 +67,11 @@ spec:
           targetLabel: raftmq_operator
         - sourceLabels: [__meta_kubernetes_pod_name]
           targetLabel: instance
+      {{- if $prometheus.dropClusterLabel }}
+      metricRelabelings:
+        - action: labeldrop
+          regex: cluster
+      {{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

@@ -1,6 +1,10 @@
 # Prometheus rules for brokers. The chart turns them into a PrometheusRule; without Kubernetes, `rule_files` accepts
-# this file as it is. Targets need the labels `raftmq_cluster` and `broker` (the broker name). broker/docs/monitoring.md
-# says what to do about each alert, and tests/monitoring has the tests.
+# this file as it is. Targets need the labels `raftmq_cluster` and `broker` (the broker name), and may have `namespace`.
+# broker/docs/monitoring.md says what to do about each alert, and tests/monitoring has the tests.
+#
+# Some values come only from the leader, so in a failover nobody reports them for a scrape or two. That would end an
+# alert and restart its wait. `X or (last_over_time(X[5m]) unless on (..., broker) X)` keeps the last values of a broker
+# name until its next leader reports any. X is a recorded series, so that the last value is that of the last leader.
 groups:
   - name: raftmq-recorded
     rules:
@@ -21,20 +25,54 @@ groups:
         expr: sum by (namespace, raftmq_cluster, topic) (rate(raftmq_topic_stored_messages_total[5m]))
       - record: group_topic:raftmq_group_pulled_messages:rate5m
         expr: sum by (namespace, raftmq_cluster, group, topic) (rate(raftmq_group_pulled_messages_total[5m]))
-      # Two members may report themselves as leader for a moment, hence the maximum. Each broker name has its own
-      # queues, hence the sum.
+      # Two members may report themselves as leader for a moment, hence the maximum.
+      - record: broker_group_topic:raftmq_group_lag_messages:max
+        expr: max by (namespace, raftmq_cluster, broker, group, topic) (raftmq_group_lag_messages)
+      - record: broker_group_topic:raftmq_group_lag_seconds:max
+        expr: max by (namespace, raftmq_cluster, broker, group, topic) (raftmq_group_lag_seconds)
+      - record: broker_group:raftmq_group_members:max
+        expr: max by (namespace, raftmq_cluster, broker, group) (raftmq_group_members)
+      # Each broker name has its own queues, hence the sum.
       - record: group_topic:raftmq_group_lag_messages:sum
         expr: >-
           sum by (namespace, raftmq_cluster, group, topic) (
-          max by (namespace, raftmq_cluster, broker, group, topic) (raftmq_group_lag_messages))
+          broker_group_topic:raftmq_group_lag_messages:max
+          or (last_over_time(broker_group_topic:raftmq_group_lag_messages:max[5m])
+          unless on (namespace, raftmq_cluster, broker) broker_group_topic:raftmq_group_lag_messages:max))
       - record: group_topic:raftmq_group_lag_seconds:max
-        expr: max by (namespace, raftmq_cluster, group, topic) (raftmq_group_lag_seconds)
+        expr: >-
+          max by (namespace, raftmq_cluster, group, topic) (
+          broker_group_topic:raftmq_group_lag_seconds:max
+          or (last_over_time(broker_group_topic:raftmq_group_lag_seconds:max[5m])
+          unless on (namespace, raftmq_cluster, broker) broker_group_topic:raftmq_group_lag_seconds:max))
+      # A consumer connects to every broker name.
+      - record: group:raftmq_group_members:max
+        expr: >-
+          max by (namespace, raftmq_cluster, group) (
+          broker_group:raftmq_group_members:max
+          or (last_over_time(broker_group:raftmq_group_members:max[5m])
+          unless on (namespace, raftmq_cluster, broker) broker_group:raftmq_group_members:max))
       # The counter is part of the replicated state, so the next leader continues it. Counted per broker, everything
       # before a broker's first scrape would be missing, and everything under another leader would be counted again.
       - record: broker_group:raftmq_group_dead_letters:max
         expr: max by (namespace, raftmq_cluster, broker, group) (raftmq_group_dead_letters_total)
       - record: broker_group:raftmq_group_retries:max
         expr: max by (namespace, raftmq_cluster, broker, group) (raftmq_group_retries_total)
+      # A leader that is cut off from all others cannot tell which one is down.
+      - record: broker_peer:raftmq_raft_peer_answers:min
+        expr: >-
+          min by (namespace, raftmq_cluster, broker, peer) (raftmq_raft_peer_answers and ignoring (peer) raftmq_raft_has_quorum == 1)
+      - record: broker_peer:raftmq_raft_peer_lag_entries:min
+        expr: min by (namespace, raftmq_cluster, broker, peer) (raftmq_raft_peer_lag_entries and raftmq_raft_peer_answers == 1)
+      # Followers report 0.
+      - record: broker:raftmq_archive_lag_seconds:max
+        expr: max by (namespace, raftmq_cluster, broker) (raftmq_archive_lag_seconds unless raftmq_raft_has_quorum == 0)
+      - record: broker:raftmq_raft_leader_term:max
+        expr: max by (namespace, raftmq_cluster, broker) (raftmq_raft_term and raftmq_raft_has_quorum == 1)
+      # One sample for each new leader, with the time at which it was first seen. The offset skips this evaluation.
+      - record: broker:raftmq_raft_new_leader:timestamp
+        expr: >-
+          time() + 0 * (broker:raftmq_raft_leader_term:max > last_over_time(broker:raftmq_raft_leader_term:max[1d] offset 1ms))
 
   - name: raftmq-brokers
     rules:
@@ -45,7 +83,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.broker }} of {{ $labels.raftmq_cluster }} has no leader"
+          summary: "{{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} has no leader"
           description: Nothing is stored, and consumers cannot commit offsets.
           runbook: broker/docs/monitoring.md#raftmqnoleader
       - alert: RaftmqNoQuorum
@@ -55,36 +93,36 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "the leader of {{ $labels.broker }} of {{ $labels.raftmq_cluster }} has no quorum"
+          summary: "the leader of {{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} has no quorum"
           description: Nothing is stored until more of its members answer.
           runbook: broker/docs/monitoring.md#raftmqnoquorum
       - alert: RaftmqMemberLost
-        # A leader that is cut off from all others cannot tell which one is down.
         expr: >-
-          min by (namespace, raftmq_cluster, broker, peer) (
-          raftmq_raft_peer_answers == 0
-          and on (namespace, raftmq_cluster, broker, instance) raftmq_raft_has_quorum == 1)
+          (broker_peer:raftmq_raft_peer_answers:min
+          or (last_over_time(broker_peer:raftmq_raft_peer_answers:min[2m])
+          unless on (namespace, raftmq_cluster, broker) broker_peer:raftmq_raft_peer_answers:min)) == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "node {{ $labels.peer }} of {{ $labels.broker }} of {{ $labels.raftmq_cluster }} does not answer"
+          summary: "node {{ $labels.peer }} of {{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} does not answer"
           description: Messages have one copy fewer, and a group of three cannot lose another member.
           runbook: broker/docs/monitoring.md#raftmqmemberlost
       - alert: RaftmqUnderReplicated
         expr: >-
-          min by (namespace, raftmq_cluster, broker, peer) (raftmq_raft_peer_lag_entries) > 1000
-          and on (namespace, raftmq_cluster, broker, peer) raftmq_raft_peer_answers == 1
+          (broker_peer:raftmq_raft_peer_lag_entries:min
+          or (last_over_time(broker_peer:raftmq_raft_peer_lag_entries:min[2m])
+          unless on (namespace, raftmq_cluster, broker) broker_peer:raftmq_raft_peer_lag_entries:min)) > 1000
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "node {{ $labels.peer }} of {{ $labels.broker }} of {{ $labels.raftmq_cluster }} is not catching up"
+          summary: "node {{ $labels.peer }} of {{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} is not catching up"
           description: It lacks {{ $value }} entries, so messages have one copy fewer.
           runbook: broker/docs/monitoring.md#raftmqunderreplicated
       - alert: RaftmqManyElections
         expr: sum by (namespace, raftmq_cluster, broker) (increase(raftmq_raft_elections_total{reason!="hand_over"}[10m])) > 3
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.broker }} of {{ $labels.raftmq_cluster }} keeps electing new leaders"
+          summary: "{{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} keeps electing new leaders"
           description: Clients wait during each election.
           runbook: broker/docs/monitoring.md#raftmqmanyelections
       - alert: RaftmqVoteWithheld
@@ -92,7 +130,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has lost the end of its log and does not vote"
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} has lost the end of its log and does not vote"
           description: If a second member is in this state, the group may have no leader.
           runbook: broker/docs/monitoring.md#raftmqvotewithheld
       - alert: RaftmqRepairFailed
@@ -100,9 +138,32 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot repair damage in its log"
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} cannot repair damage in its log"
           description: Messages there cannot be read from this broker.
           runbook: broker/docs/monitoring.md#raftmqrepairfailed
+      - alert: RaftmqLogGap
+        expr: raftmq_problem{reason="LogGap"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "a part of the log of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is missing or damaged"
+          description: No other member has supplied it, so consumers cannot get the messages there from this broker.
+          runbook: broker/docs/monitoring.md#raftmqloggap
+      - alert: RaftmqClockSkew
+        expr: raftmq_problem{reason="ClockSkew"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the clock of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} disagrees with the others, or has jumped"
+          description: The broker deletes nothing by age meanwhile, so its disk fills up.
+          runbook: broker/docs/monitoring.md#raftmqclockskew
+      - alert: RaftmqLogLinesDropped
+        expr: increase(raftmq_log_lines_dropped_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} has dropped lines of its log output"
+          description: Nobody reads its standard error, or not fast enough. Messages are not affected.
+          runbook: broker/docs/monitoring.md#raftmqloglinesdropped
       - alert: RaftmqMessagesLost
         expr: >-
           increase(raftmq_messages_skipped_total[1h]) > 0
@@ -110,7 +171,7 @@ groups:
           or increase(raftmq_pops_lost_total[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has skipped messages that it no longer has"
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} has skipped messages that it no longer has"
           description: They were deleted or damaged before they were delivered.
           runbook: broker/docs/monitoring.md#raftmqmessageslost
       # Relative to the lifetime, so that short-lived certificates that are renewed in time are not reported.
@@ -121,7 +182,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "a certificate in {{ $labels.key }} of {{ $labels.instance }} is about to expire, or has expired"
+          summary: "a certificate in {{ $labels.key }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is about to expire, or has expired"
           description: Clients and members that verify it cannot connect after that.
           runbook: broker/docs/monitoring.md#raftmqcertificateexpiring
       - alert: RaftmqCertificateReloadFailing
@@ -129,15 +190,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use the file in {{ $labels.key }}"
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} cannot use the file in {{ $labels.key }}"
           description: The previous files stay in force until the broker stops.
           runbook: broker/docs/monitoring.md#raftmqcertificatereloadfailing
       - alert: RaftmqDiskFull
-        expr: raftmq_disk_full == 1
+        # Brokers of earlier releases have only the second metric.
+        expr: max without (reason) (raftmq_problem{reason="DiskFull"} or raftmq_disk_full) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "the disk of {{ $labels.instance }} is full"
+          summary: "the disk of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is full"
           description: If this broker leads, new messages are refused.
           runbook: broker/docs/monitoring.md#raftmqdiskfull
       # Above 85 %, the oldest messages are deleted before they expire.
@@ -150,7 +212,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "the disk of {{ $labels.instance }} is nearly full, or will be in four hours"
+          summary: "the disk of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is nearly full, or will be in four hours"
           description: The oldest messages are then deleted before they expire.
           runbook: broker/docs/monitoring.md#raftmqdiskfilling
       - alert: RaftmqRequestsRefused
@@ -158,23 +220,22 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.broker }} of {{ $labels.raftmq_cluster }} refuses requests with {{ $labels.result }}"
+          summary: "{{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} refuses requests with {{ $labels.result }}"
           description: '{{ printf "%.1f" $value }} requests a second.'
           runbook: broker/docs/monitoring.md#raftmqrequestsrefused
-      # Only the leader reports the archive, hence the maximum.
       - alert: RaftmqArchiveLagging
-        expr: max by (namespace, raftmq_cluster, broker) (raftmq_archive_lag_seconds) > 60
+        expr: last_over_time(broker:raftmq_archive_lag_seconds:max[2m]) > 60
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the archive of {{ $labels.broker }} of {{ $labels.raftmq_cluster }} is behind"
+          summary: "the archive of {{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} is behind"
           description: A restore would lack the last {{ humanizeDuration $value }}.
           runbook: broker/docs/monitoring.md#raftmqarchivelagging
       - alert: RaftmqArchiveGap
         expr: max by (namespace, raftmq_cluster, broker) (max_over_time(raftmq_archive_gaps[5m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "the archive of {{ $labels.broker }} of {{ $labels.raftmq_cluster }} has a gap"
+          summary: "the archive of {{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} has a gap"
           description: A part of the log was deleted before it was uploaded, and cannot be restored.
           runbook: broker/docs/monitoring.md#raftmqarchivegap
       - alert: RaftmqArchiveDeletionsFailing
@@ -184,7 +245,7 @@ groups:
         for: 2h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.broker }} of {{ $labels.raftmq_cluster }} cannot delete from its archive"
+          summary: "{{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} cannot delete from its archive"
           description: The bucket grows, and keeps messages for longer than it should.
           runbook: broker/docs/monitoring.md#raftmqarchivedeletionsfailing
 
@@ -198,7 +259,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "group {{ $labels.group }} falls behind in {{ $labels.topic }} of {{ $labels.raftmq_cluster }}"
+          summary: "group {{ $labels.group }} falls behind in {{ $labels.topic }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }}"
           description: The next message to consume is {{ humanizeDuration $value }} old.
           runbook: broker/docs/monitoring.md#raftmqconsumerlaggrowing
       - alert: RaftmqDeadLetters
@@ -210,6 +271,6 @@ groups:
           or increase(raftmq_group_dead_letters_total{group="(others)"}[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "group {{ $labels.group }} of {{ $labels.raftmq_cluster }} has new dead letters"
+          summary: "group {{ $labels.group }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} has new dead letters"
           description: They are kept in the topic %DLQ%{{ $labels.group }} until they expire.
           runbook: broker/docs/monitoring.md#raftmqdeadletters
