@@ -29,6 +29,17 @@ EMPTY = {
     "broker_result:raftmq_requests_refused:rate5m": "no request was refused",
     'result=~"SYSTEM_ERROR': "no request was refused",
     LEADERLESS: "every broker name has a leader",
+    "raftmq_problem": "no broker has a problem",
+    "ALERTS": "no alert fires",
+    "broker:raftmq_raft_new_leader:timestamp": "no leader has changed",
+    "restorable_until_timestamp_seconds > 0": "there is no archive",
+    "raftmq_tls_": "there are no certificates",
+    "raftmq_auth_refusals_total": "nobody was refused",
+    "raftmq_grpc_": "no client uses gRPC",
+    "raftmq_log_lines_dropped_total": "brokers of earlier releases lack it",
+    "raftmq_operator_last_backup_timestamp_seconds": "there is no RaftBackup",
+    "raftmq_operator_cluster_resources": "all resources are ready",
+    "raftmq_operator_watch_failing": "nothing failed",
     "raftmq_operator_reconcile_failures_total": "nothing failed",
     "raftmq_operator_watch_failures_total": "nothing failed",
     "raftmq_operator_endpoint_failures_total": "nothing failed",
@@ -58,7 +69,7 @@ def load():
 
 def query_of(target):
     """Returns the query of a target, with variables that match everything."""
-    return re.sub(r"\$\w+", ".*", target["expr"])
+    return re.sub(r"\$[a-z]+", ".*", target["expr"])
 
 
 def queries():
@@ -134,7 +145,8 @@ def draw(panel, prometheus, begin, end):
     kinds = {"stat": stat, "timeseries": timeseries, "state-timeline": state_timeline}
     if panel["type"] not in kinds:
         raise e2e.Broken(f"{panel['title']}: panels of type {panel['type']} are not drawn")
-    inner = kinds[panel["type"]](panel, found, (width, height), (begin, end)) if found else '<p class="none">No data</p>'
+    empty = f'<p class="none">{defaults(panel).get("noValue", "No data")}</p>'
+    inner = kinds[panel["type"]](panel, found, (width, height), (begin, end)) if found else empty
     where = f"left: {GAP + place['x'] * COLUMN}px; top: {place['y'] * ROW}px; width: {width}px; height: {height}px"
     return f'<section style="{where}"><h2>{html.escape(panel["title"])}</h2>{inner}</section>'
 
@@ -151,7 +163,9 @@ def defaults(panel):
 
 
 def color_of(panel, value):
-    """Returns the colour of the highest threshold that a value has reached."""
+    """Returns the colour that a value is mapped to, or that of the highest threshold that it has reached."""
+    for mapping in defaults(panel).get("mappings", []):
+        return NAMED[mapping["options"][f"{value:g}"]["color"]]
     steps = defaults(panel)["thresholds"]["steps"]
     reached = [step for step in steps if step["value"] is None or value >= step["value"]]
     return NAMED[reached[-1]["color"]]
@@ -166,7 +180,7 @@ def stat(panel, found, size, _):
     for name, samples in found:
         value = samples[-1][1]
         lines = [name] if panel["options"].get("textMode") == "name" else [shown(value, defaults(panel).get("unit"))]
-        if len(found) > 1 and lines != [name]:
+        if (len(found) > 1 or panel["options"]["textMode"] == "value_and_name") and lines != [name]:
             lines.append(name)
         spans = []
         for number, line in enumerate(lines):

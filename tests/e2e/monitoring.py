@@ -3,8 +3,8 @@
 
 First each alert must have a test that makes it fire and a section in the documents, and promtool runs these tests. Then
 every query of the dashboards and every recording rule of the chart must have data under light traffic, and the metrics
-of consumer groups must be correct, also after the leader was killed. At the end it prints how many series and points
-each query of a dashboard has returned.
+of consumer groups must be correct, also after the leader was killed. The targets have no namespace, as outside of
+Kubernetes. At the end it prints how many series and points each query of a dashboard has returned.
 
 With --shots, traffic continues for some minutes, through another failover, and a picture of each dashboard is saved.
 With --names it only prints the size of /metrics and the cost of a scrape with that many topics and groups.
