@@ -520,7 +520,7 @@ tests:
       - {series: 'raftmq_problem{namespace="prod", instance="1", reason="ClockSkew"}', values: '1x10'}
       - {series: 'raftmq_problem{namespace="prod", instance="1", reason="WriteForbidden"}', values: '1x10'}
       - {series: 'raftmq_problem{namespace="prod", instance="1", reason="ReadForbidden"}', values: '1x10'}
-      - {series: 'raftmq_problem{namespace="prod", instance="1", reason="TemporaryFolder"}', values: '1x10'}
+      - {series: 'raftmq_problem{namespace="prod", instance="1", reason="FilesRemoved"}', values: '0x7 1x2'}
       - {series: 'raftmq_problem{namespace="prod", instance="2", reason="LogGap"}', values: '1x10'}
       - {series: 'raftmq_problem{namespace="staging", instance="1", reason="ClockSkew"}', values: '0x6 1x3'}
       - {series: 'raftmq_problem{namespace="staging", instance="2", reason="LogGap"}', values: '0x6 1x3'}
@@ -529,7 +529,7 @@ tests:
       - {series: 'raftmq_log_lines_dropped_total{namespace="prod", instance="1"}', values: '0x4 50x5'}
       - {series: 'raftmq_log_lines_dropped_total{namespace="staging", instance="1"}', values: '50x10'}
     promql_expr_test:
-      - {expr: 'count(ALERTS{alertstate="firing", namespace!=""})', eval_time: 8m, exp_samples: [{value: 4}]}
+      - {expr: 'count(ALERTS{alertstate="firing", namespace!=""})', eval_time: 8m, exp_samples: [{value: 5}]}
     alert_rule_test:
       - eval_time: 8m
         alertname: RaftmqClockSkew
@@ -539,6 +539,14 @@ tests:
               summary: the clock of prod/1 disagrees with the others, or has jumped
               description: The broker deletes nothing by age meanwhile, so its disk fills up.
               runbook: broker/docs/monitoring.md#raftmqclockskew
+      - eval_time: 8m
+        alertname: RaftmqFilesRemoved
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: prod, instance: 1, reason: FilesRemoved}
+            exp_annotations:
+              summary: another program has deleted files of prod/1
+              description: Messages are lost if it deletes the same files at all members.
+              runbook: broker/docs/monitoring.md#raftmqfilesremoved
       - eval_time: 8m
         alertname: RaftmqLogGap
         exp_alerts:

@@ -149,6 +149,13 @@ groups:
           summary: "a part of the log of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is missing or damaged"
           description: No other member has supplied it, so consumers cannot get the messages there from this broker.
           runbook: broker/docs/monitoring.md#raftmqloggap
+      - alert: RaftmqFilesRemoved
+        expr: raftmq_problem{reason="FilesRemoved"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "another program has deleted files of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }}"
+          description: Messages are lost if it deletes the same files at all members.
+          runbook: broker/docs/monitoring.md#raftmqfilesremoved
       - alert: RaftmqClockSkew
         expr: raftmq_problem{reason="ClockSkew"} == 1
         for: 5m
