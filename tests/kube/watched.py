@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """watched.py [--faster N] [--shots FOLDER] [--calm SECONDS]: a real Prometheus scrapes operators and brokers.
 
-It finds them through the chart's PodMonitors, and uses the rules of the chart. Under traffic, with a killed leader and
-a roll, every query of every dashboard must return data. Then each alert about the operator must fire for a real cause,
-with the times in its rule divided by N; e2e/alerts.py covers the alerts about brokers. --shots saves pictures of the
-dashboards.
+It finds them through the chart's PodMonitors, and uses the rules of the chart. Two namespaces have a cluster `orders`.
+Under traffic, with a killed leader and a roll, every query of every dashboard must return data, and each panel that
+depends on the operator must show what happened. Then each alert about the operator must fire for a real cause and name
+its cluster, with the times in its rule divided by N; e2e/alerts.py covers the alerts about brokers. --shots saves
+pictures of the dashboards.
 
 With --calm, rules and scrape intervals are those of the chart, with traffic, consumers and an occasional roll for that
 many seconds. No alert may fire.
@@ -12,24 +13,33 @@ many seconds. No alert may fire.
 
 import argparse
 import contextlib
+import datetime
 import json
 import os
 import pathlib
 import re
+import sys
 import threading
 import time
 
+import yaml
+
 import mq
 import operators
+import rights
 import traffic as loads
+from application import Resource
 from mq import e2e
 
 import dashboards  # these two are beside cluster.py of e2e
 import prometheus as monitoring
 
-NAMESPACE = "watched"
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from grafana import reading
+from grafana.reading import Between, Including
+
+NAMESPACE, NEIGHBOUR = "watched", "neighbour"
 TOPIC, GROUP = "orders", "billing"
-MONITORS = e2e.REPOSITORY / "charts/raftmq-operator/templates/monitoring.yaml"
 
 # How much longer than its rule says an alert may take. Unit: seconds.
 PATIENCE = 60
@@ -53,8 +63,13 @@ def run(checks):
                 if given.calm:
                     judge_calm(checks, prometheus, cluster, given.calm)
                 else:
+                    mq.delete_namespace(client, NEIGHBOUR)
+                    neighbour = with_archive(mq.RaftCluster(NEIGHBOUR, "orders"))
                     judge_dashboards(checks, prometheus, cluster, given.shots)
+                    judge_values(checks, prometheus, cluster, neighbour)
                     judge_alerts(checks, prometheus, cluster, given)
+                    judge_missing_pods(checks, prometheus, cluster, neighbour)
+                    mq.delete_namespace(client, NEIGHBOUR)
                 mq.delete_namespace(client, NAMESPACE)
                 begin = time.monotonic()
             if not given.calm:
@@ -71,12 +86,21 @@ def arguments():
 
 
 def monitor(number):
-    """Returns (labels of pods, relabelings) of a PodMonitor in the chart, the latter in Prometheus' own syntax."""
-    text = MONITORS.read_text().split("kind: PodMonitor")[number]
-    selected = re.search(r"matchLabels:\n((?: +[\w./-]+: [\w-]+\n)+)", text)
-    labels = dict(line.split(": ") for line in map(str.strip, selected[1].splitlines())) if selected else {}
-    pairs = re.findall(r"- sourceLabels: \[(\w+)\]\n +targetLabel: (\w+)\n", text)
-    return labels, [{"source_labels": [source], "target_label": target} for source, target in pairs]
+    """Returns (labels of pods, handling of labels) of a PodMonitor in the chart, the latter in Prometheus' own syntax."""
+    values = ["--set=metrics.prometheus.enabled=true", "--set=metrics.prometheus.dropClusterLabel=true"]
+    manifest = mq.helm("template", rights.RELEASE, rights.CHART, "--show-only=templates/monitoring.yaml", *values)
+    spec = [one for one in yaml.safe_load_all(manifest) if one["kind"] == "PodMonitor"][number]["spec"]
+    (endpoint,) = spec["podMetricsEndpoints"]
+
+    def rules(field):
+        renamed = {"sourceLabels": "source_labels", "targetLabel": "target_label"}
+        return [{renamed.get(key, key): value for key, value in rule.items()} for rule in endpoint[field]]
+
+    return spec["selector"]["matchLabels"], {
+        "honor_labels": endpoint.get("honorLabels", False),
+        "relabel_configs": rules("relabelings"),
+        "metric_relabel_configs": rules("metricRelabelings"),
+    }
 
 
 class Targets:
@@ -85,7 +109,7 @@ class Targets:
     def __init__(self, client, path):
         self.client = client
         self.path = path
-        labels, self.relabelings = monitor(1)
+        labels, self.relabelings = monitor(0)
         selector = "%2C".join(f"{name}%3D{value}" for name, value in labels.items())
         self.pods = f"/api/v1/pods?labelSelector={selector}"
         self.stopping = threading.Event()
@@ -103,7 +127,7 @@ class Targets:
     def scrape(self):
         """Returns the scrape configuration of the brokers."""
         found = [{"files": [str(self.path)], "refresh_interval": "1s"}]
-        return {"job_name": "brokers", "file_sd_configs": found, "relabel_configs": self.relabelings}
+        return {"job_name": "brokers", "file_sd_configs": found, **self.relabelings}
 
     def run(self):
         """Updates the targets every second."""
@@ -130,7 +154,7 @@ def target(pod):
 
 def of_operators():
     """Returns the scrape configuration of the operators, which are processes here and not pods."""
-    _, relabelings = monitor(2)
+    _, relabelings = monitor(1)
     targets = []
     for number in range(operators.REPLICAS):
         labels = {
@@ -139,7 +163,7 @@ def of_operators():
             "__meta_kubernetes_pod_label_app_kubernetes_io_instance": "raftmq-operator",
         }
         targets.append({"targets": [f"127.0.0.1:{operators.PORT + number}"], "labels": labels})
-    return {"job_name": "operators", "honor_labels": True, "static_configs": targets, "relabel_configs": relabelings}
+    return {"job_name": "operators", "static_configs": targets, **relabelings}
 
 
 @contextlib.contextmanager
@@ -176,12 +200,87 @@ def judge_dashboards(checks, prometheus, cluster, shots):
         names = list(dashboards.load())
         missing = dashboards.print_counts(prometheus, names, begin, time.time())
         checks.check(not missing, "every query of every dashboard finds something", missing)
-        leaders = prometheus.query('raftmq_raft_role{role="LEADER"} == 1')
+        leaders = prometheus.query(f'raftmq_raft_role{{role="LEADER", namespace="{NAMESPACE}"}} == 1')
         shown = [(labels.get("raftmq_cluster"), labels.get("broker"), labels.get("instance")) for labels, _ in leaders]
         checks.check(shown == [("orders", "broker-a", group.leader())], "the leader has the labels of the chart", shown)
         if shots:
             errors = dashboards.keep_pictures(shots, prometheus, names, begin, time.time())
             checks.check(not errors, "a picture of each dashboard", errors)
+
+
+def with_archive(cluster):
+    """Creates a cluster of two broker names with one broker each, which archive to a volume of their pod."""
+    pod = {
+        "containers": [{"name": "broker", "volumeMounts": [{"name": "bucket", "mountPath": "/bucket"}]}],
+        "volumes": [{"name": "bucket", "emptyDir": {}}],
+    }
+    spec = {"backup": {"url": "file:///bucket"}, "podTemplate": {"spec": pod}}
+    return cluster.make(("broker-a", "broker-b"), 1, spec).await_ready()
+
+
+def shows(checks, prometheus, board, expected, **variables):
+    """Checks the values of panels."""
+    found = reading.differences(prometheus, board, expected.copy, **variables)
+    where = f"{board} in {variables.get('namespace', 'all namespaces')}"
+    checks.check(not found, f"{where} is true: {'; '.join(expected)}", "\n".join(found))
+
+
+def judge_values(checks, prometheus, cluster, neighbour):
+    """Compares the operator's dashboard with two healthy clusters, of which one has just been restarted."""
+    backup = Resource(neighbour, "RaftBackup", "once").await_reason("Completed").status()["backups"][0]
+    age = time.time() - datetime.datetime.fromisoformat(backup["time"]).timestamp()
+    holder = operators.lease_holder(cluster.client, [f"operator-{number}" for number in range(operators.REPLICAS)])
+    version = cluster.group().broker_status(cluster.group().await_leader())["version"]
+    expected = {
+        "Reconciles": {f"{holder} {version}": 1},
+        "Clusters not ready": {"": 0},
+        "Groups whose leader is not published": {"": 0},
+        "Cannot be watched": {"none": 0},
+        "Resources not ready": {"none": 0},
+        # Neither operator measures it if one publishes the stand-in and the other one the leader.
+        "Old leader to new leader, 99 % of an hour": Including({}),
+        "What clusters wait for": {},
+        "Steps in 5 minutes": Including({"evict": reading.about(3)}),
+        "Writes to the API server in 5 minutes": Including({"EndpointSlice": Between(3)}),
+        "Failures in 5 minutes": reading.Without("watch:"),
+        "Brokers connected": connected(broker_b=1),
+        "Time of a reconcile, 99 %": {"": Between(1e-9)},
+    }
+    checks.check(list(expected) == list(reading.panels("operator")), "every panel of the operator has an expectation")
+    shows(checks, prometheus, "operator", expected)
+    since = {f"{NEIGHBOUR} orders RaftBackup": Between(age, age + 2 * reading.TIMEOUT)}
+    since[f"{NEIGHBOUR} orders archive"] = Between(0, 60)
+    shows(checks, prometheus, "cluster", {"Since the last backup": since})
+    shows(checks, prometheus, "cluster", {"Since the last backup": {}}, namespace=NAMESPACE)
+    labelled = prometheus.ask("series", **{"match[]": '{cluster!=""}'})
+    checks.check(labelled == [], "with dropClusterLabel no series has the label cluster", labelled)
+
+
+def connected(broker_b):
+    """Returns the lines of the panel "Brokers connected"."""
+    of_neighbour = {f"{NEIGHBOUR} orders broker-a": 1, f"{NEIGHBOUR} orders broker-b": broker_b}
+    return {f"{NAMESPACE} orders broker-a": 3, **of_neighbour}
+
+
+def judge_missing_pods(checks, prometheus, cluster, neighbour):
+    """A group whose only pod cannot be replaced has no target in Prometheus, and must be shown nevertheless."""
+    mq.kubectl("create", "quota", "full", "--hard=pods=0", f"--namespace={NEIGHBOUR}")
+    quota = f"/api/v1/namespaces/{NEIGHBOUR}/resourcequotas/full"
+    e2e.await_that("the quota to apply", PATIENCE, lambda: neighbour.client.get(quota).get("status", {}).get("used"))
+    mq.kubectl("delete", "pod", "orders-broker-b-0", f"--namespace={NEIGHBOUR}")
+    gone = f'absent(up{{namespace="{NEIGHBOUR}", broker="broker-b"}})'
+    e2e.await_that("the target to be gone", PATIENCE, lambda: prometheus.query(gone))
+    counts = ("Clusters not ready", "Groups whose leader is not published")
+    expected = {**dict.fromkeys(counts, {"": 1}), "Brokers connected": connected(broker_b=0)}
+    expected["What clusters wait for"] = Including({f"{NEIGHBOUR} orders Available: NoLeader": 1})
+    shows(checks, prometheus, "operator", expected)
+    shows(checks, prometheus, "operator", dict.fromkeys(counts, {"": 0}), namespace=NAMESPACE)
+    leaders = {
+        f"{NAMESPACE} orders broker-a: {cluster.group().await_leader()}": 1,
+        f"{NEIGHBOUR} orders broker-a: orders-broker-a-0": 1,
+        f"{NEIGHBOUR} orders broker-b: nobody": 0,
+    }
+    shows(checks, prometheus, "cluster", {"Leaders": leaders})
 
 
 def declare(kind, name, **spec):
@@ -207,9 +306,11 @@ def told(checks, prometheus, alert, cause, begin, faster):
 
 def judge_alerts(checks, prometheus, cluster, given):
     """Tests a configuration that prevents brokers from starting, and a topic that every broker refuses."""
-    begin = time.monotonic()
+    first = begin = time.monotonic()
     refused = declare("topic", "refused", topicName="TBW102", perm=4)
     told(checks, prometheus, "RaftmqTopicNotReady", "brokers refuse a RaftTopic", begin, given.faster)
+    shows(checks, prometheus, "operator", {"Resources not ready": {f"{NAMESPACE} orders RaftTopic": 1}})
+    shows(checks, prometheus, "operator", {"Resources not ready": {"none": 0}}, namespace=NEIGHBOUR)
     cluster.client.call("DELETE", refused)
     begin = time.monotonic()
     cluster.client.patch(cluster.path, {"spec": {"config": {"flushDiskType": "NEVER_FLUSH"}}})
@@ -222,9 +323,13 @@ def judge_alerts(checks, prometheus, cluster, given):
     for number in range(3):
         cluster.client.call("DELETE", f"/api/v1/namespaces/{NAMESPACE}/pods/orders-broker-a-{number}")
     told(checks, prometheus, "RaftmqClusterUnavailable", "all pods are deleted and none starts", begin, given.faster)
+    gone = {"RaftmqTopicNotReady", "RaftmqClusterNotReady", "RaftmqRollStuck", "RaftmqClusterUnavailable"}
+    span = round(time.monotonic() - first)
+    fired = prometheus.query(f'count_over_time(ALERTS{{alertname=~"{"|".join(gone)}", alertstate="firing"}}[{span}s])')
+    named = {(labels["alertname"], labels.get("namespace"), labels.get("raftmq_cluster")) for labels, _ in fired}
+    checks.check(named == {(alert, NAMESPACE, "orders") for alert in gone}, "they name their cluster alone", named)
     cluster.client.patch(cluster.path, {"spec": {"config": {"flushDiskType": None}}})
     cluster.await_ready()
-    gone = {"RaftmqTopicNotReady", "RaftmqClusterNotReady", "RaftmqRollStuck", "RaftmqClusterUnavailable"}
     e2e.await_that("alerts to end with their causes", PATIENCE, lambda: not prometheus.firing() & gone)
     checks.check(True, "they end with their causes")
 
