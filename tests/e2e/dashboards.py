@@ -174,6 +174,8 @@ def stat(panel, found, size, _):
     """Draws a box for each series, with its last value, its name, or both."""
     width, height = size[0] - 8, size[1] - 34
     columns = min(len(found), max(1, round(math.sqrt(len(found) * width / height / 1.5))))
+    if panel["options"]["orientation"] == "horizontal":
+        columns = 1
     rows = math.ceil(len(found) / columns)
     cells = []
     for name, samples in found:

@@ -1,5 +1,6 @@
 """The kinds of panels and variables that the dashboards have, built with Grafana's Foundation SDK."""
 
+import itertools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
@@ -62,8 +63,9 @@ def named_tiles(title: str, *queries: Query, colors: Colors = NEUTRAL) -> stat.P
 
 
 def names(title: str, *queries: Query, colors: Colors = NEUTRAL) -> stat.Panel:
-    """A tile with the legend of each series. Its value only chooses the colour."""
-    return tiles(title, *queries, colors=colors, text=option.BigValueTextMode.NAME)
+    """A list with the legend of each series. Its value only chooses the colour."""
+    panel = tiles(title, *queries, colors=colors, text=option.BigValueTextMode.NAME)
+    return panel.orientation(option.VizOrientation.HORIZONTAL).height(6)
 
 
 def graph(title: str, *queries: Query, unit: str = "short") -> timeseries.Panel:
@@ -111,7 +113,7 @@ def variable(name: str, title: str, series: str, label: str) -> dashboard.QueryV
 def board(
     uid: str, title: str, variables: Sequence[dashboard.QueryVariable], rows: Sequence[Sequence[Panel]]
 ) -> model.Dashboard:
-    """The panels of a row share its width equally."""
+    """The panels of a row share its width equally, and are as high as the highest."""
     others = dashboard.DashboardLink("RaftMQ").type(model.DashboardLinkType.DASHBOARDS).tags(["raftmq"])
     builder = (
         dashboard.Dashboard(title)
@@ -123,11 +125,13 @@ def board(
         .link(others.include_vars(True).keep_time(True))
         .variables([dashboard.DatasourceVariable("datasource").label("Prometheus").type("prometheus"), *variables])
     )
-    placed = [(panel, len(row)) for row in rows for panel in row]
-    for number, (panel, in_row) in enumerate(placed, 1):
-        if COLUMNS % in_row:
-            raise ValueError(f"{title}: {in_row} panels cannot share {COLUMNS} columns")
-        builder.with_panel(panel.id(number).datasource(SOURCE).span(COLUMNS // in_row))
+    numbers = itertools.count(1)
+    for row in rows:
+        if COLUMNS % len(row):
+            raise ValueError(f"{title}: {len(row)} panels cannot share {COLUMNS} columns")
+        height = max(place.h for panel in row if (place := panel.build().grid_pos))
+        for panel in row:
+            builder.with_panel(panel.id(next(numbers)).datasource(SOURCE).span(COLUMNS // len(row)).height(height))
     built = builder.build()
     built.schema_version = SCHEMA_VERSION
     return built
