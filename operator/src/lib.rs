@@ -16,6 +16,7 @@ pub mod events;
 pub mod http;
 pub mod kubectl;
 pub mod lease;
+pub mod logging;
 pub mod metrics;
 pub mod names;
 pub mod observe;

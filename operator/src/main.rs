@@ -6,12 +6,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser as _;
-use raftmq_operator::cli::{Cli, Command, LogFormat, RunArgs};
+use raftmq_operator::cli::{Cli, Command, RunArgs};
 use raftmq_operator::kubectl::{self, KubectlArgs, PluginCli};
 use raftmq_operator::names::OPERATOR;
-use raftmq_operator::{check, crd, run};
+use raftmq_operator::{check, crd, logging, run};
 use tokio::runtime::Builder;
-use tracing_subscriber::EnvFilter;
 
 fn main() -> ExitCode {
     // Cargo ignores `panic = "abort"` for what it builds with tests, and tokio would catch a panic as the end of a task.
@@ -28,7 +27,7 @@ fn main() -> ExitCode {
     }
     match Cli::parse().command {
         Command::Crd { folder } => exit(OPERATOR, define(folder.as_deref())),
-        Command::Run(arguments) => exit(OPERATOR, start(arguments)),
+        Command::Run(arguments) => start(arguments),
         Command::Check(arguments) => {
             let check = check::run(arguments);
             exit(OPERATOR, work(Builder::new_current_thread(), check))
@@ -61,19 +60,20 @@ fn plugin(arguments: KubectlArgs) -> ExitCode {
     )
 }
 
-fn start(arguments: RunArgs) -> Result<(), String> {
-    let filter = EnvFilter::try_new(&arguments.log)
-        .map_err(|error| format!("--log {}: {error}", arguments.log))?;
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(io::stderr)
-        // Internal errors would be printed to standard error, where writing has just failed, and that panics.
-        .log_internal_errors(false);
-    match arguments.log_format {
-        LogFormat::Text => log.init(),
-        LogFormat::Json => log.json().init(),
+fn start(arguments: RunArgs) -> ExitCode {
+    if let Err(error) = logging::start(&arguments.log, arguments.log_format) {
+        return exit(OPERATOR, Err(error));
     }
-    work(Builder::new_multi_thread(), run::run(arguments))
+    match work(Builder::new_multi_thread(), run::run(arguments)) {
+        Ok(()) => {
+            logging::finish("");
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            logging::finish(&format!("{OPERATOR}: {error}\n"));
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Runs `task` to completion.
