@@ -2,11 +2,11 @@
 
 use super::args::PlaceArgs;
 use super::report::{GroupReport, Lead, MemberReport, Report};
-use super::seen::Operator;
+use super::seen::{Operator, Problem};
 use crate::crd::DrainPhase;
 
 /// Reasons of conditions that need a decision by the user. The message explains the choice.
-const DECISIONS: [&str; 12] = [
+const DECISIONS: [&str; 15] = [
     "AwaitingImport",
     "DiskLost",
     "FormerMember",
@@ -17,7 +17,10 @@ const DECISIONS: [&str; 12] = [
     "NothingToRestore",
     "OnlyCopy",
     "RestoreRefused",
+    "SecretMissing",
+    "SignInRefused",
     "VolumeTooSmall",
+    "WatchFailing",
     "WriteRefused",
 ];
 
@@ -47,9 +50,11 @@ pub(super) fn to_do(report: &Report, place: &PlaceArgs) -> String {
     advisor
         .restore()
         .or_else(|| advisor.make_room())
+        .or_else(|| advisor.unblock())
         .or_else(|| advisor.operate())
         .or_else(|| advisor.publish())
         .or_else(|| advisor.decide())
+        .or_else(|| advisor.mend())
         .or_else(|| advisor.wake())
         .or_else(|| advisor.look_after())
         .or_else(|| advisor.remove())
@@ -141,6 +146,20 @@ impl Advisor<'_> {
              `kubectl edit raft {}{}`",
             member.pod, self.report.name, self.flags
         ))
+    }
+
+    /// A leader that refuses sends or withholds messages.
+    fn unblock(&self) -> Option<String> {
+        self.report.groups.iter().find_map(|group| {
+            let problem = group.leader_problem(|one| one.refuses_sends || one.stops_deliveries)?;
+            Some(mend(group.leader.as_ref()?, problem))
+        })
+    }
+
+    /// Any other problem that a broker reports.
+    fn mend(&self) -> Option<String> {
+        self.members()
+            .find_map(|member| Some(mend(&member.pod, member.problems.first()?)))
     }
 
     /// An operator that is not working.
@@ -257,6 +276,10 @@ impl Advisor<'_> {
              raft {cluster}{flags}`"
         ))
     }
+}
+
+fn mend(pod: &str, problem: &Problem) -> String {
+    format!("do what {} of {pod} above says", problem.reason)
 }
 
 fn has_lost_disk(member: &MemberReport) -> bool {

@@ -75,8 +75,8 @@ pub(super) async fn replace(access: &Access, args: &ReplaceArgs) -> Result<(), K
     let choice = access.choose(&[Some(&args.pod)]).await?;
     let Part::Pod(group, pod) = choice.part else {
         return Err(KubectlError::Unknown(format!(
-            "{} is not the pod of a broker; `kubectl raft status` lists them",
-            args.pod
+            "{} is not the pod of a broker; `kubectl raft status -n {}` lists them",
+            args.pod, access.namespace
         )));
     };
     let former = may_replace(&choice.cluster, &group, &pod).map_err(KubectlError::NotNow)?;
@@ -109,10 +109,10 @@ pub(super) async fn replace(access: &Access, args: &ReplaceArgs) -> Result<(), K
 /// # Errors
 /// Explains why the member cannot be replaced now.
 fn may_replace(cluster: &RaftCluster, group: &GroupId, pod: &str) -> Result<i64, String> {
-    let (name, group) = (cluster.name_any(), &group.group);
+    let (name, namespace, group) = (cluster.name_any(), &group.namespace, &group.group);
     if cluster.spec.paused {
         return Err(format!(
-            "the operator changes nothing while {name} is paused: `kubectl raft resume {name}` first"
+            "the operator changes nothing while {name} is paused: `kubectl raft resume {name} -n {namespace}` first"
         ));
     }
     let status = cluster.status.as_ref();
@@ -123,7 +123,7 @@ fn may_replace(cluster: &RaftCluster, group: &GroupId, pod: &str) -> Result<i64,
     let member = member.ok_or_else(|| format!("group {group} has no member in {pod}"))?;
     if status.members.len() < 2 {
         return Err(format!(
-            "{pod} has the only copy of the messages: `kubectl scale raft {name} --replicas=3` first"
+            "{pod} has the only copy of the messages: `kubectl scale raft {name} --replicas=3 -n {namespace}` first"
         ));
     }
     if status.leader.is_none() {

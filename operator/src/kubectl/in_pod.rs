@@ -58,8 +58,8 @@ pub(super) async fn transfer(access: &Access, args: &TransferArgs) -> Result<(),
         }
         Part::Pod(group, pod) => {
             let problem = format!(
-                "{pod} is a pod: `kubectl raft transfer {} --to {pod}` makes it the leader",
-                group.group
+                "{pod} is a pod: `kubectl raft transfer {} --to {pod} -n {}` makes it the leader",
+                group.group, group.namespace
             );
             return Err(KubectlError::Unknown(problem));
         }
@@ -67,7 +67,8 @@ pub(super) async fn transfer(access: &Access, args: &TransferArgs) -> Result<(),
     if cluster.spec.mode == Mode::MasterSlave {
         return Err(KubectlError::NotNow(format!(
             "mode MasterSlave has no elections: `kubectl annotate pod POD \
-             {ANNOTATION_PROMOTE}=true` makes the broker in POD the master"
+             {ANNOTATION_PROMOTE}=true -n {}` makes the broker in POD the master",
+            group.namespace
         )));
     }
     let status = cluster.status.as_ref();
@@ -113,7 +114,8 @@ fn hand_over(
 ) -> Result<(String, Option<i64>), String> {
     let name = &group.group;
     let (status, leader) = status.zip(leader).ok_or_else(|| {
-        format!("group {name} has no leader that can hand over; `kubectl raft status` says why")
+        let namespace = &group.namespace;
+        format!("group {name} has no leader that can hand over; `kubectl raft status -n {namespace}` says why")
     })?;
     let Some(to) = to else {
         if status.members.len() < 2 {
@@ -165,7 +167,10 @@ pub(super) async fn tool(
 ) -> Result<(), KubectlError> {
     let cluster = access.choose(&[args.name.as_ref()]).await?.cluster;
     let pod = helper(&cluster).ok_or_else(|| {
-        KubectlError::NotNow("no broker is ready; `kubectl raft status` says why".to_owned())
+        let namespace = &access.namespace;
+        KubectlError::NotNow(format!(
+            "no broker is ready; `kubectl raft status -n {namespace}` says why"
+        ))
     })?;
     let known = cluster.status.as_ref();
     let known = known.and_then(|status| status.name_server.clone());

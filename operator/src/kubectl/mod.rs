@@ -72,9 +72,7 @@ pub enum KubectlError {
     #[error("nothing was changed")]
     Declined,
     /// Look again later: it may still be done.
-    #[error(
-        "not done after {0:?}, but still in progress; `kubectl raft status` shows how far it is"
-    )]
+    #[error("not done after {0:?}, but still in progress")]
     Timeout(Duration),
     /// Install `kubectl`, or add it to PATH.
     #[error("run kubectl, which runs programs in pods: {0}")]

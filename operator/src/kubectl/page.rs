@@ -62,7 +62,7 @@ fn is_well(member: &MemberReport) -> bool {
         .pod_status
         .as_deref()
         .is_none_or(|status| status == "Running");
-    is_running && member.trouble.is_none()
+    is_running && member.trouble.is_none() && member.problems.is_empty()
 }
 
 /// Whether all groups take messages.
@@ -73,9 +73,9 @@ enum Verdict<'a> {
     Unknown,
 }
 
-/// A leader whose disk is full only serves consumers, so its group does not count as taking messages.
+/// A group whose leader refuses sends does not count as taking messages.
 fn verdict(report: &Report) -> Verdict<'_> {
-    let is_led = |group: &&GroupReport| group.lead == Lead::Serves && !group.is_full();
+    let is_led = |group: &&GroupReport| group.lead == Lead::Serves && !group.refuses_sends();
     let unknown = |group: &GroupReport| group.lead == Lead::Unknown;
     let idle = report
         .groups
@@ -126,6 +126,10 @@ fn group(group: &GroupReport) -> String {
         Lead::Serves if group.is_full() => {
             format!("{leader} leads{term}, and its DISK IS FULL")
         }
+        Lead::Serves if group.refuses_sends() => format!("{leader} leads{term}, and REFUSES SENDS"),
+        Lead::Serves if group.leader_problem(|one| one.stops_deliveries).is_some() => {
+            format!("{leader} leads{term}, and WITHHOLDS MESSAGES")
+        }
         Lead::Serves => format!("{leader} leads{term}"),
         Lead::NoQuorum => format!("NO QUORUM: {leader} leads{term}; {answers}"),
         Lead::Nobody if group.voters == 0 => "NO LEADER".to_owned(),
@@ -139,11 +143,7 @@ fn group(group: &GroupReport) -> String {
     let rows = group.members.iter().map(member);
     let rows = std::iter::once(head.map(str::to_owned).to_vec()).chain(rows);
     let table = table(rows.collect());
-    let troubles = group.members.iter().filter_map(|member| {
-        let trouble = one_line(member.trouble.as_ref()?);
-        Some(format!("  ! {}: {trouble}\n", member.pod))
-    });
-    let troubles: String = troubles.collect();
+    let troubles: String = group.members.iter().map(troubles).collect();
     let drain = match group.drain {
         Some(DrainPhase::Draining) => "; is being drained",
         Some(DrainPhase::Drained) => "; is drained",
@@ -155,6 +155,16 @@ fn group(group: &GroupReport) -> String {
         "Group {}: {lead}{drain}\n{table}{security}{archive}{troubles}",
         group.name
     )
+}
+
+/// Renders what is wrong with a broker, a line for each cause.
+fn troubles(member: &MemberReport) -> String {
+    let problems = member.problems.iter();
+    let problems = problems.map(|problem| format!("{}: {}", problem.reason, problem.message));
+    let lines = member.trouble.iter().cloned().chain(problems);
+    lines
+        .map(|line| format!("  ! {}: {}\n", member.pod, one_line(&line)))
+        .collect()
 }
 
 /// Renders the restorable window. The status of the resource has its end as of some minutes ago.

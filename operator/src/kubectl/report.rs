@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::advice;
 use super::args::PlaceArgs;
 use super::choice::groups;
-use super::seen::{BrokerStatus, Operator, Security, Seen};
+use super::seen::{BrokerStatus, Operator, Problem, Security, Seen};
 use crate::crd::{ArchiveStatus, DrainPhase, GroupStatus, MemberRole};
 use crate::names::{CONTAINER, GroupId};
 use crate::observe::{is_ready, trouble};
@@ -96,6 +96,18 @@ impl GroupReport {
         let mut members = self.members.iter();
         members.any(|member| member.disk_full && Some(&member.pod) == self.leader.as_ref())
     }
+
+    /// Returns the first problem of the leader that has an effect.
+    pub(super) fn leader_problem(&self, has_effect: fn(&Problem) -> bool) -> Option<&Problem> {
+        let mut members = self.members.iter();
+        let leader = members.find(|member| Some(&member.pod) == self.leader.as_ref())?;
+        leader.problems.iter().find(|problem| has_effect(problem))
+    }
+
+    /// Whether the leader refuses messages. Earlier releases report no problems, but a full disk.
+    pub(super) fn refuses_sends(&self) -> bool {
+        self.is_full() || self.leader_problem(|one| one.refuses_sends).is_some()
+    }
 }
 
 /// The state of a broker. Unknown values are absent.
@@ -117,6 +129,8 @@ pub(super) struct MemberReport {
     pub(super) node: Option<String>,
     /// What is wrong with it.
     pub(super) trouble: Option<String>,
+    /// The problems that it reports.
+    pub(super) problems: Vec<Problem>,
     /// Whether Kubernetes cannot run its pod.
     pub(super) is_stuck: bool,
 }
@@ -159,6 +173,16 @@ impl Report {
         let mut conditions = self.conditions.iter();
         conditions.any(|one| one.type_ == "Available" && one.reason == "LeaderNotPublished")
     }
+}
+
+/// Whether the operator says that it does not know who leads.
+fn is_blind(seen: &Seen) -> bool {
+    let mut conditions = seen
+        .cluster
+        .status
+        .iter()
+        .flat_map(|status| &status.conditions);
+    conditions.any(|one| one.type_ == "Available" && one.status == "Unknown")
 }
 
 fn time_of(event: &Event) -> Option<Time> {
@@ -291,7 +315,7 @@ impl<'a> GroupView<'a> {
         }
         let recorded = self.recorded.and_then(|group| group.leader.clone());
         // The leader could not be asked. The operator has a stream to it, or knows within two seconds that it is gone.
-        let is_known = self.seen.operator == Operator::Works;
+        let is_known = self.seen.operator == Operator::Works && !is_blind(self.seen);
         if let Some(leader) = recorded.filter(|leader| is_known && self.says(leader).is_none()) {
             let term = self.recorded.and_then(|group| group.term);
             return (
@@ -339,6 +363,7 @@ impl<'a> GroupView<'a> {
             restarts: container.map(|container| container.restart_count),
             node: pod.and_then(|pod| pod.spec.as_ref()?.node_name.clone()),
             trouble: stuck.or_else(|| self.complaint(name)),
+            problems: says.map(|says| says.problems.clone()).unwrap_or_default(),
             is_stuck,
         }
     }

@@ -48,8 +48,8 @@ async fn all(
     let name = cluster.name_any();
     if cluster.spec.paused {
         return Err(KubectlError::NotNow(format!(
-            "the operator restarts no brokers while {name} is paused: `kubectl raft resume {name}` \
-             first"
+            "the operator restarts no brokers while {name} is paused: `kubectl raft resume {name} -n {}` first",
+            cluster.namespace().unwrap_or_default()
         )));
     }
     if !change.yes && !change.dry_run {

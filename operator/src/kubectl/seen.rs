@@ -85,6 +85,17 @@ pub(super) struct BrokerStatus {
     pub(super) disk_used_percent: Option<u8>,
     pub(super) disk_full: bool,
     pub(super) security: Option<Security>,
+    pub(super) problems: Vec<Problem>,
+}
+
+/// Something that a broker needs an administrator for, in its own words.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Problem {
+    pub(super) reason: String,
+    pub(super) message: String,
+    pub(super) refuses_sends: bool,
+    pub(super) stops_deliveries: bool,
 }
 
 /// The security settings that are in force on a broker, in its own words.

@@ -561,6 +561,45 @@ fn a_full_disk_of_the_leader_keeps_messages_out() {
 }
 
 #[test]
+fn problems_are_shown_and_judged_by_their_effect_at_the_leader() {
+    let with = |pod: usize, effect: &str| {
+        let problem = json!([{"reason": "NewCause", "message": "mend\nit", effect: true}]);
+        let says = BrokerStatus {
+            problems: serde_json::from_value(problem).unwrap(),
+            ..says(pod as u64 + 1, 1, 2)
+        };
+        let mut seen = healthy();
+        seen.brokers.insert(PODS[pod].to_owned(), Ok(says));
+        shown(&seen)
+    };
+    for (pod, effect, headline, lead) in [
+        (
+            0,
+            "refusesSends",
+            "mq TAKES NO MESSAGES",
+            ", and REFUSES SENDS",
+        ),
+        (
+            0,
+            "stopsDeliveries",
+            "mq takes messages",
+            ", and WITHHOLDS MESSAGES",
+        ),
+        (1, "refusesSends", "mq takes messages", ""),
+    ] {
+        let (text, pod) = (with(pod, effect), PODS[pod]);
+        for words in [
+            headline.to_owned(),
+            format!("leads in term 2{lead}\n"),
+            format!("  ! {pod}: NewCause: mend it\n"),
+            format!("To do: do what NewCause of {pod} above says\n"),
+        ] {
+            assert!(text.contains(&words), "{words}: {text}");
+        }
+    }
+}
+
+#[test]
 fn several_clusters_have_a_line_each() {
     let mut other = healthy();
     other.cluster.metadata.name = Some("payments".to_owned());

@@ -72,11 +72,10 @@ pub(super) fn judge(goal: &Goal, cluster: &RaftCluster) -> Stand {
         }
     };
     if status.observed_generation.unwrap_or(0) < generation {
-        return Stand::Waits(
-            "the operator has not processed it yet; `kubectl raft status` says whether the operator \
-             works"
-                .to_owned(),
-        );
+        return Stand::Waits(format!(
+            "the operator has not processed it yet; `kubectl raft status -n {}` says whether the operator works",
+            cluster.namespace().unwrap_or_default()
+        ));
     }
     if is_reached {
         return Stand::Reached;
@@ -149,6 +148,10 @@ pub(super) async fn wait(
             )));
         }
         if let Some(limit) = args.timeout.filter(|limit| begin.elapsed() >= *limit) {
+            let namespace = &access.namespace;
+            remark(format!(
+                "`kubectl raft status {name} -n {namespace}` shows how far it is"
+            ));
             return Err(KubectlError::Timeout(limit));
         }
         sleep(PAUSE).await;
