@@ -21,7 +21,7 @@ use crate::plan::backups::{again, due, status};
 use crate::plan::declared::Problem;
 use crate::reconcile::Context;
 use crate::streams::Signals;
-use crate::topics::{PassError, Reconciled, Shared, attend_once_defined, problem};
+use crate::topics::{PassError, Reconciled, Shared, attend_apart, problem};
 
 impl Reconciled for RaftBackup {
     fn cluster(&self) -> &str {
@@ -89,5 +89,5 @@ async fn create(
 
 /// Manages all backups until `stop` turns true, then finishes the passes in progress.
 pub async fn run(context: Arc<Context>, signals: Signals, stop: watch::Receiver<bool>) {
-    attend_once_defined::<RaftBackup>(&context, &signals, &stop).await;
+    attend_apart::<RaftBackup>(&context, &signals, &stop).await;
 }

@@ -1,17 +1,95 @@
 //! The objects of one kind as watches keep them, indexed by cluster: reconciling one cluster does not touch the objects
 //! of others, however many there are.
+//!
+//! A cache that is not listed or not followed has a [`Gap`]: what it lacks is unknown, not absent.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Debug;
-use std::mem::take;
+use std::mem::{discriminant, take};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
 
 use kube::Resource;
+use kube::core::error_boundary::InvalidObject;
 use kube::runtime::reflector::{ObjectRef, Store};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::names::LABEL_CLUSTER;
-use crate::streams::label;
+use crate::streams::{RETRY_MAX, label};
+
+/// How long a watch must be refused before a status says so. An API server that starts refuses for a moment.
+const REFUSAL_GRACE: Duration = Duration::from_secs(8);
+/// The same for a list that is under way, or gets no answer.
+const SILENCE_GRACE: Duration = Duration::from_secs(30);
+
+const _: () = assert!(RETRY_MAX.as_secs() < REFUSAL_GRACE.as_secs());
+
+/// What a watch is doing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Listing,
+    /// It has a complete list and follows the changes.
+    Current,
+    /// The API server has answered with this error.
+    Refused(String),
+    /// There is no usable answer; holds the reason.
+    Unanswered(String),
+}
+
+impl Phase {
+    pub(crate) fn failure(&self) -> Option<&str> {
+        match self {
+            Self::Listing | Self::Current => None,
+            Self::Refused(why) | Self::Unanswered(why) => Some(why),
+        }
+    }
+}
+
+/// How far the cache of a watch can be believed.
+#[derive(Debug, Clone)]
+pub(crate) struct WatchState {
+    pub(crate) phase: Phase,
+    /// When that phase began.
+    pub(crate) since: Instant,
+    /// Whether a list has ever been complete.
+    pub(crate) is_listed: bool,
+    /// Objects that the store lacks or has in an older version, by namespace and name.
+    pub(crate) undecodable: BTreeMap<(String, String), InvalidObject>,
+}
+
+impl WatchState {
+    pub(crate) fn new(phase: Phase) -> Self {
+        Self {
+            is_listed: phase == Phase::Current,
+            phase,
+            since: Instant::now(),
+            undecodable: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn enter(&mut self, phase: Phase) {
+        if discriminant(&phase) != discriminant(&self.phase) {
+            self.since = Instant::now();
+        }
+        self.phase = phase;
+    }
+}
+
+/// A kind of which the objects of a cluster are unknown.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Gap {
+    pub(crate) kind: String,
+    pub(crate) message: String,
+    /// Whether it is more than the moment that a start or a new list takes.
+    pub(crate) is_lasting: bool,
+}
+
+impl Gap {
+    pub(crate) fn is_of<K: Resource<DynamicType = ()>>(&self) -> bool {
+        self.kind == K::kind(&())
+    }
+}
 
 /// The objects of one kind, over all watched namespaces.
 #[derive(Clone)]
@@ -25,9 +103,53 @@ pub(crate) struct Part<K: Resource<DynamicType = ()> + Clone + 'static> {
     pub(crate) namespace: Option<String>,
     pub(crate) store: Store<K>,
     pub(crate) members: Members,
-    /// True once the initial list is complete. `Store::wait_until_ready` is not used because, of several tasks waiting
-    /// there, kube wakes only the one that was polled last.
-    pub(crate) ready: watch::Receiver<bool>,
+    pub(crate) state: watch::Receiver<WatchState>,
+}
+
+impl<K: Resource<DynamicType = ()> + Clone + 'static> Part<K> {
+    /// Waits until the initial list is complete. Returns false if the watch has ended. Of several tasks that wait in
+    /// `Store::wait_until_ready`, kube wakes only the one that was polled last.
+    pub(crate) async fn listed(&self) -> bool {
+        let mut state = self.state.clone();
+        state.wait_for(|state| state.is_listed).await.is_ok()
+    }
+
+    /// Returns why the objects of a cluster are unknown. `reachable_for` is how long the API server is known to work:
+    /// after its outage, the watches come back one by one.
+    pub(crate) fn gap(
+        &self,
+        namespace: &str,
+        cluster: &str,
+        reachable_for: Duration,
+    ) -> Option<Gap> {
+        let (state, kind, plural) = (self.state.borrow(), K::kind(&()), K::plural(&()));
+        let age = state.since.elapsed();
+        let is_silent = age.min(reachable_for) >= SILENCE_GRACE;
+        let cannot = |why: &str| format!("the operator cannot watch {plural}: {why}");
+        let (message, is_lasting) = match &state.phase {
+            Phase::Listing => (cannot("their list does not arrive"), is_silent),
+            Phase::Unanswered(why) => (cannot(why), is_silent),
+            Phase::Refused(why) => (cannot(why), age >= REFUSAL_GRACE),
+            Phase::Current => {
+                let mut all = state.undecodable.iter();
+                let ((_, name), invalid) = all.find(|((of, _), invalid)| {
+                    let labels = invalid.metadata.labels.as_ref();
+                    let label = labels.and_then(|labels| labels.get(LABEL_CLUSTER));
+                    of == namespace && label.is_some_and(|label| label == cluster)
+                })?;
+                let error = &invalid.error;
+                (
+                    format!("the operator cannot read {kind} {name}: {error}"),
+                    true,
+                )
+            }
+        };
+        Some(Gap {
+            kind: kind.into_owned(),
+            message,
+            is_lasting,
+        })
+    }
 }
 
 impl<K: Resource<DynamicType = ()> + Clone + 'static> Debug for Cache<K> {
@@ -80,10 +202,36 @@ impl<K: Resource<DynamicType = ()> + Clone + 'static> Cache<K> {
         self.parts.iter().map(|part| part.store.clone()).collect()
     }
 
+    pub(crate) fn parts(&self) -> &[Part<K>] {
+        &self.parts
+    }
+
+    /// Whether the objects of a namespace have ever been listed.
+    pub(crate) fn is_listed(&self, namespace: &str) -> bool {
+        let part = self.part(namespace);
+        part.is_some_and(|part| part.state.borrow().is_listed)
+    }
+
+    /// Returns how long the objects of a namespace have been followed without a break; `None` if they are not.
+    pub(crate) fn current_for(&self, namespace: &str) -> Option<Duration> {
+        let state = self.part(namespace)?.state.borrow();
+        (state.phase == Phase::Current).then(|| state.since.elapsed())
+    }
+
+    /// See [`Part::gap`].
+    pub(crate) fn gap(
+        &self,
+        namespace: &str,
+        cluster: &str,
+        reachable_for: Duration,
+    ) -> Option<Gap> {
+        self.part(namespace)?.gap(namespace, cluster, reachable_for)
+    }
+
     /// Waits until the initial lists are complete. Returns false if a watch has ended.
     pub(crate) async fn ready(&self) -> bool {
         for part in &self.parts {
-            if part.ready.clone().wait_for(|ready| *ready).await.is_err() {
+            if !part.listed().await {
                 return false;
             }
         }
@@ -164,12 +312,12 @@ mod tests {
     fn a_cluster_has_its_own_objects_and_none_that_are_gone() {
         let (store, mut writer) = reflector::store::<ConfigMap>();
         let members = Members::default();
-        let (_, ready) = watch::channel(true);
+        let (_, state) = watch::channel(WatchState::new(Phase::Current));
         let cache = Cache::new(vec![Part {
             namespace: None,
             store,
             members: members.clone(),
-            ready,
+            state,
         }]);
         let names = |namespace: &str, cluster: &str| {
             let found = cache.of_cluster(namespace, cluster);

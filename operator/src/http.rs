@@ -23,7 +23,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// State behind the probes and `/metrics`.
 #[derive(Debug, Clone)]
 pub struct Health {
-    /// Whether all initial lists are complete.
+    /// Whether the clusters and pods of any watched namespace have been listed.
     pub ready: watch::Receiver<bool>,
     /// When the operator last tried to renew or take the lease.
     pub tried: watch::Receiver<Instant>,
@@ -84,6 +84,6 @@ async fn ready(State(health): State<Health>) -> Response {
     if *health.ready.borrow() {
         return (StatusCode::OK, "ok\n").into_response();
     }
-    let text = "the first lists from the API server have not arrived yet\n";
+    let text = "RaftClusters and pods have not been listed in any watched namespace\n";
     (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
 }

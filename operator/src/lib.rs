@@ -28,6 +28,7 @@ pub mod refusals;
 pub mod restores;
 pub mod run;
 pub mod secrets;
+mod stale;
 mod standby;
 pub mod steps;
 mod stranded;

@@ -2,6 +2,7 @@
 //! with `broker/docs/metrics.md`.
 
 mod groups;
+mod process;
 mod resources;
 
 use std::collections::HashMap;
@@ -21,6 +22,7 @@ use crate::names::GroupId;
 pub(crate) use self::resources::{ClusterResource, ResourceSource};
 
 use self::groups::GroupMetrics;
+use self::process::ProcessMetrics;
 use self::resources::ResourceMetrics;
 
 /// Prefix of all names.
@@ -76,6 +78,7 @@ pub struct Metrics {
     steps_total: IntCounterVec,
     watch_events_total: IntCounterVec,
     watch_failures_total: IntCounterVec,
+    process: ProcessMetrics,
     clusters: IntGaugeVec,
     conditions: IntGaugeVec,
     declared: IntGaugeVec,
@@ -208,6 +211,7 @@ impl Metrics {
             ),
             lease_held: register(&registry, IntGauge::with_opts(held)),
             lease_changes_total: register(&registry, IntCounter::with_opts(changes)),
+            process: ProcessMetrics::register(&registry),
             shown: Mutex::default(),
             registry,
         }
@@ -221,6 +225,7 @@ impl Metrics {
         let families = {
             let _whole = self.shown();
             self.resources.refresh();
+            self.process.refresh();
             self.registry.gather()
         };
         TextEncoder::new().encode_to_string(&families)

@@ -1,6 +1,7 @@
 //! First step: observes a cluster. Reads the caches and the views of the fast path without any request, and returns
 //! plain data for the two pure steps that follow.
 
+mod diagnostics;
 mod origin;
 mod trouble;
 
@@ -34,6 +35,7 @@ use crate::secrets::Secrets;
 use crate::streams::{Caches, label};
 use crate::validate::ValidCluster;
 
+pub(crate) use self::diagnostics::{Diagnostics, diagnose};
 pub use self::origin::{Origin, Resize, Secured};
 use self::trouble::{is_node_unready, is_slow, is_stranded, scheduling};
 pub(crate) use self::trouble::{shortened, trouble};

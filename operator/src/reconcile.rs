@@ -20,12 +20,12 @@ use crate::apply::{Applier, ApplyError, Written};
 use crate::brokers::Keyring;
 use crate::calm::LeaderTenures;
 use crate::crd::{RaftCluster, RaftClusterStatus};
-use crate::endpoints::Views;
+use crate::endpoints::{Views, awaits_first_reports};
 use crate::events::Events;
 use crate::metrics::Metrics;
-use crate::observe::{World, observe};
+use crate::observe::{Diagnostics, World, diagnose};
 use crate::owner::Owner;
-use crate::plan::{Failure, Input, Notice, Plan, Step, plan, plan_invalid};
+use crate::plan::{Failure, Input, Notice, Plan, Step, plan_diagnosed, plan_invalid};
 use crate::refusals::Refusals;
 use crate::restores::Restores;
 use crate::secrets::SecretStore;
@@ -58,6 +58,9 @@ const EVENT_AFTER_FAILURES: u32 = 5;
 
 /// Interval between passes over a resource that another installation of the operator manages.
 const OTHERS_AGAIN: Duration = Duration::from_secs(30);
+
+/// Interval between looks at a cluster of which too little is known. A watch that recovers wakes it earlier.
+const UNKNOWN_AGAIN: Duration = Duration::from_secs(2);
 
 /// Why a pass has failed.
 #[derive(Debug, Error)]
@@ -198,23 +201,27 @@ pub async fn run(context: Arc<Context>, signals: Signals, stop: watch::Receiver<
     let config = controller::Config::default()
         .concurrency(CONCURRENCY)
         .debounce(DEBOUNCE);
-    let stores = context.caches.clusters.stores();
-    let runs = stores.into_iter().map(|store| {
+    let runs = context.caches.clusters.parts().iter().map(|part| {
         let mut stop = stop.clone();
         let stopped = async move {
             // An error means that the sender is gone, so the process is stopping too.
             let _ = stop.wait_for(|stop| *stop).await;
         };
-        let queue = queue(store.clone(), &signals).take_until(stopped.boxed());
-        controller::applier(
-            |cluster, context| reconcile(cluster, context).boxed(),
-            after_error,
-            Arc::clone(&context),
-            store,
-            queue,
-            config.clone(),
-        )
-        .boxed()
+        let stopped = stopped.boxed().shared();
+        // kube would wait for the first list even after a stop.
+        let listed = stream::once(part.listed()).take_until(stopped.clone());
+        let (context, signals, config) = (&context, &signals, &config);
+        let passes = listed.flat_map(move |_| {
+            controller::applier(
+                |cluster, context| reconcile(cluster, context).boxed(),
+                after_error,
+                Arc::clone(context),
+                part.store.clone(),
+                queue(part.store.clone(), signals).take_until(stopped.clone()),
+                config.clone(),
+            )
+        });
+        passes.boxed()
     });
     let mut results = stream::select_all(runs);
     while let Some(result) = results.next().await {
@@ -314,13 +321,8 @@ async fn pass(
     let before = cluster.status.as_ref().unwrap_or(&blank);
     let owner = before.operator.as_deref();
     if !context.owner.may_manage(owner).await {
-        context
-            .events
-            .publish(
-                guarded,
-                &managed_by(owner, context.owner.me(), &cluster.name_any()),
-            )
-            .await;
+        let notice = managed_by(owner, context.owner.me(), cluster);
+        context.events.publish(guarded, &notice).await;
         return Ok(Action::requeue(OTHERS_AGAIN));
     }
     let now = Timestamp::now();
@@ -346,7 +348,13 @@ async fn pass(
             (ValidCluster { generation, ..last }, Some(invalid))
         }
     };
-    let mut world = observe(&valid, &context.caches, &context.views)?;
+    let (caches, views) = (&context.caches, &context.views);
+    let is_early = awaits_first_reports(caches, views, &valid.namespace, &valid.name);
+    let (mut world, diagnostics) = diagnose(&valid, caches, views)?;
+    // If that lasts, `stale` writes the status.
+    if is_early || diagnostics.holds() {
+        return Ok(Action::requeue(UNKNOWN_AGAIN));
+    }
     stranded::note(&context.topics.client, &context.caches, &valid, &mut world).await;
     context.calm.note(&valid, &mut world);
     context.refusals.note(&valid, &mut world).await;
@@ -356,8 +364,9 @@ async fn pass(
         let (restores, keyring) = (&context.restores, &context.keyring);
         restores.note(keyring, &valid, before, &mut world).await;
     }
+    let invalid = invalid.as_ref();
     let (mut plan, refused) =
-        plan_and_apply(&valid, invalid.as_ref(), before, world, now, context).await?;
+        plan_and_apply(&valid, invalid, before, world, &diagnostics, now, context).await?;
     plan.status.operator = Some(context.owner.me().to_owned());
     report(guarded, cluster, before, &plan, context).await?;
     context.take(&plan, &key(guarded)).await?;
@@ -370,7 +379,8 @@ async fn pass(
 
 /// The Event about a resource of another installation. An operator that may only read its own namespaces cannot see
 /// whether that installation is gone.
-fn managed_by(owner: Option<&str>, me: &str, name: &str) -> Notice {
+fn managed_by(owner: Option<&str>, me: &str, cluster: &RaftCluster) -> Notice {
+    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     Notice {
         warning: true,
         reason: "OtherOperator".to_owned(),
@@ -378,7 +388,7 @@ fn managed_by(owner: Option<&str>, me: &str, name: &str) -> Notice {
             "the operator of {} manages this resource, and that of {me} leaves it alone: let each watch \
              namespaces of its own, or remove one. If the first one is gone and nothing happens within two \
              minutes: `kubectl patch raft {name} --subresource=status --type=merge -p \
-             '{{\"status\":{{\"operator\":null}}}}'`",
+             '{{\"status\":{{\"operator\":null}}}}' -n {namespace}`",
             owner.unwrap_or_default()
         ),
     }
@@ -392,6 +402,7 @@ async fn plan_and_apply(
     invalid: Option<&Invalid>,
     status: &RaftClusterStatus,
     mut world: World,
+    diagnostics: &Diagnostics,
     now: Timestamp,
     context: &Context,
 ) -> Result<(Plan, Option<ApplyError>), ReconcileError> {
@@ -408,7 +419,7 @@ async fn plan_and_apply(
             failures: &failures,
             now,
         };
-        let plan_now = plan(input)?;
+        let plan_now = plan_diagnosed(input, diagnostics)?;
         let written = context
             .applier
             .apply_all(cluster, &plan_now.apply, &world, &context.metrics)
@@ -440,10 +451,11 @@ async fn plan_and_apply(
             return Ok((plan_now, None));
         }
         let texts: Vec<String> = refused.iter().map(ToString::to_string).collect();
-        let told = plan(Input {
+        let input = Input {
             refused: &texts,
             ..input
-        })?;
+        };
+        let told = plan_diagnosed(input, diagnostics)?;
         return Ok((told, refused.into_iter().next()));
     }
 }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use super::*;
 use crate::brokers::BrokerError;
-use crate::cache::{Cache, Members, Part};
+use crate::cache::{Cache, Members, Part, Phase, WatchState};
 use crate::names::GroupId;
 use crate::streams::{self, Scope};
 use crate::validate::tests::{defaults, resource};
@@ -65,12 +65,12 @@ async fn what_was_valid_before_another_operator_held_the_lease_is_forgotten() {
 async fn a_resource_that_only_another_watch_has_is_not_forgotten() {
     let mut context = context();
     let (store, mut writer) = reflector::store::<Guarded>();
-    let (_, ready) = watch::channel(true);
+    let (_, state) = watch::channel(WatchState::new(Phase::Current));
     context.caches.clusters = Cache::new(vec![Part {
         namespace: Some("mq".to_owned()),
         store,
         members: Members::default(),
-        ready,
+        state,
     }]);
     let cluster = || DeserializeGuard(Ok(orders()));
     writer.apply_watcher_event(&Event::Apply(cluster()));
@@ -140,8 +140,8 @@ fn waits_double_after_conflicts_too_and_have_an_end() {
 
 #[test]
 fn an_operator_that_cannot_see_that_another_one_is_gone_says_how_to_go_on() {
-    let note = managed_by(Some("old/raftmq"), "new/raftmq", "orders").note;
+    let note = managed_by(Some("old/raftmq"), "new/raftmq", &orders()).note;
     let command = "`kubectl patch raft orders --subresource=status --type=merge -p \
-                   '{\"status\":{\"operator\":null}}'`";
+                   '{\"status\":{\"operator\":null}}' -n mq`";
     assert!(note.contains(command), "{note}");
 }

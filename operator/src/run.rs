@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future;
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt as _, future};
 use kube::{Client, Config};
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
@@ -17,7 +18,7 @@ use crate::apply::Applier;
 use crate::backups;
 use crate::calm::LeaderTenures;
 use crate::cli::RunArgs;
-use crate::endpoints::{Supervisor, Views, known_groups};
+use crate::endpoints::{Supervisor, Views};
 use crate::events::Events;
 use crate::http::{Health, serve};
 use crate::lease::LeaseLock;
@@ -27,6 +28,7 @@ use crate::reconcile::{self, Context};
 use crate::refusals::Refusals;
 use crate::restores::Restores;
 use crate::secrets::SecretStore;
+use crate::stale;
 use crate::standby;
 use crate::streams::{self, Caches, Scope, Signals};
 use crate::topics::{self, Topics};
@@ -35,9 +37,6 @@ use crate::validate::Defaults;
 
 /// Longest wait for the API server to accept a connection; kube's own is 30 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Longest wait for the first reports of the brokers. A stream opens within milliseconds.
-const FIRST_REPORTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why the operator could not start or had to stop.
 #[derive(Debug, Error)]
@@ -186,11 +185,6 @@ async fn while_held(
                 }
             }
         }
-        tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => return,
-            () = await_first_reports(&context) => {}
-        }
         context.metrics.lease(true);
         let clusters = reconcile::run(Arc::clone(&context), signals.clone(), stop.clone());
         let topics = topics::run(Arc::clone(&context), signals.clone(), stop.clone());
@@ -200,33 +194,23 @@ async fn while_held(
             biased;
             _ = held.wait_for(|held| !*held) => {}
             _ = future::join4(clusters, topics, users, backups) => {}
+            never = stale::run(&context) => match never {},
         }
         context.metrics.lease(false);
     }
 }
 
-/// Waits for the initial lists and the first report of every broker: without them, all brokers would seem unreachable
-/// right after a start. Stops waiting for silent brokers after a while.
-async fn await_first_reports(context: &Context) {
-    if !context.caches.ready().await {
-        return;
-    }
-    let groups = known_groups(&context.caches);
-    let heard = context.views.have_heard(&groups);
-    if tokio::time::timeout(FIRST_REPORTS_TIMEOUT, heard)
-        .await
-        .is_err()
-    {
-        tracing::info!("some brokers have not reported yet");
-    }
-}
-
-/// Returns a receiver that turns true once all initial lists are complete.
+/// Returns a receiver that turns true once the clusters and pods of any watched namespace are listed. A rollout thus
+/// stops at an operator that can do nothing, but not for the trouble of one tenant.
 fn readiness(caches: Caches) -> watch::Receiver<bool> {
     let (sender, receiver) = watch::channel(false);
     tokio::spawn(async move {
-        let ready = caches.ready().await;
-        sender.send_replace(ready);
+        let parts = caches.clusters.parts().iter().zip(caches.pods.parts());
+        let mut lists = FuturesUnordered::new();
+        for (clusters, pods) in parts {
+            lists.push(async move { clusters.listed().await && pods.listed().await });
+        }
+        sender.send_replace(lists.next().await == Some(true));
     });
     receiver
 }

@@ -8,9 +8,9 @@ use futures::{StreamExt as _, stream};
 use k8s_openapi::jiff::Timestamp;
 use tokio::sync::watch;
 
-use crate::endpoints::BrokerState;
+use crate::endpoints::{BrokerState, awaits_first_reports};
 use crate::names::GroupId;
-use crate::observe::observe;
+use crate::observe::diagnose;
 use crate::plan::{Input, plan_health};
 use crate::reconcile::{CONCURRENCY, Context, ReconcileError, report};
 use crate::streams::Guarded;
@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Reports whenever `late` is true, until the process ends.
 pub(crate) async fn run(context: Arc<Context>, mut late: watch::Receiver<bool>) -> &'static str {
-    while context.caches.ready().await && late.wait_for(|late| *late).await.is_ok() {
+    while late.wait_for(|late| *late).await.is_ok() {
         let clusters = stream::iter(context.caches.clusters.all());
         let context = &*context;
         let looks = clusters.for_each_concurrent(usize::from(CONCURRENCY), |cluster| async move {
@@ -54,9 +54,14 @@ async fn look(guarded: &Guarded, context: &Context) -> Result<(), ReconcileError
     {
         return Ok(());
     }
-    let mut world = observe(&cluster, &context.caches, &context.views)?;
+    let (caches, views) = (&context.caches, &context.views);
+    let (mut world, diagnostics) = diagnose(&cluster, caches, views)?;
+    if diagnostics.holds() || awaits_first_reports(caches, views, &cluster.namespace, &cluster.name)
+    {
+        return Ok(());
+    }
     context.secrets.note(&cluster, status, &mut world).await;
-    let plan = plan_health(Input {
+    let input = Input {
         cluster: &cluster,
         invalid: None,
         status,
@@ -64,6 +69,7 @@ async fn look(guarded: &Guarded, context: &Context) -> Result<(), ReconcileError
         refused: &[],
         failures: &[],
         now: Timestamp::now(),
-    })?;
+    };
+    let plan = plan_health(input, &diagnostics)?;
     report(guarded, resource, status, &plan, context).await
 }

@@ -1,11 +1,10 @@
 //! Caches of API server objects, kept up to date on every replica of the operator. There is one watch per kind (and
-//! namespace), each with its own back-off, so that a failing watch does not delay the others.
+//! namespace), and none waits for another.
 
-use std::fmt::Debug;
+mod watch;
+
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures::future::ready;
 use futures::{Stream, StreamExt as _, pin_mut};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{
@@ -14,17 +13,16 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::core::{DeserializeGuard, NamespaceResourceScope};
-use kube::runtime::WatchStreamExt as _;
-use kube::runtime::reflector::{self, store::Writer};
-use kube::runtime::utils::Backoff;
-use kube::runtime::watcher::{self, watcher};
-use kube::{Api, Client, Resource, ResourceExt as _};
-use serde::de::DeserializeOwned;
-use tokio::sync::{broadcast, watch};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::core::DeserializeGuard;
+use kube::{Client, Resource, ResourceExt as _};
+use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 
-use crate::cache::{Cache, Members, Part};
+pub(crate) use self::watch::{Change, RETRY_MAX, follow};
+
+use self::watch::{Selection, Watched};
+use crate::cache::{Cache, Gap};
 use crate::crd::RaftCluster;
 use crate::metrics::Metrics;
 use crate::names::{
@@ -33,13 +31,6 @@ use crate::names::{
 
 /// Number of signals that a slow receiver may fall behind before it has to look at everything.
 const SIGNALS_MAX: usize = 4096;
-
-/// Time after which the API server ends a watch, which is then reopened; kube's default is 290 s. A connection that
-/// died silently is noticed 5 s after that. Unit: seconds.
-const WATCH_SECONDS: u32 = 30;
-
-/// Number of objects per page of an initial list.
-const PAGE_SIZE: u32 = 100;
 
 /// A resource that may fail to deserialize without affecting the others.
 pub type Guarded = DeserializeGuard<RaftCluster>;
@@ -89,7 +80,7 @@ pub enum Source {
 /// A notification that something has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Signal {
-    /// Look at everything from this source, because its list was read again.
+    /// Look at everything from this source, because its list was read again, or its watch has failed or recovered.
     All(Source),
     /// Look at this cluster, or this group of it.
     One {
@@ -143,13 +134,46 @@ pub struct Caches {
     /// Claims of the brokers' volumes.
     pub claims: Cache<PersistentVolumeClaim>,
     pub accounts: Cache<ServiceAccount>,
-    /// NetworkPolicies, which few clusters have. Nothing waits for their initial list: otherwise an operator whose
-    /// roles predate this kind would not publish any leader.
+    /// NetworkPolicies, which few clusters have.
     pub policies: Cache<NetworkPolicy>,
 }
 
 impl Caches {
-    /// Waits until the initial lists of all kinds are complete. Returns false if a watch has ended.
+    /// Returns the kinds of which the objects of a cluster are unknown.
+    pub(crate) fn gaps(&self, namespace: &str, cluster: &str) -> Vec<Gap> {
+        let reachable_for = self.clusters.current_for(namespace).unwrap_or_default();
+        let gaps = [
+            self.clusters.gap(namespace, cluster, reachable_for),
+            self.pods.gap(namespace, cluster, reachable_for),
+            self.slices.gap(namespace, cluster, reachable_for),
+            self.services.gap(namespace, cluster, reachable_for),
+            self.config_maps.gap(namespace, cluster, reachable_for),
+            self.stateful_sets.gap(namespace, cluster, reachable_for),
+            self.budgets.gap(namespace, cluster, reachable_for),
+            self.claims.gap(namespace, cluster, reachable_for),
+            self.accounts.gap(namespace, cluster, reachable_for),
+            self.policies.gap(namespace, cluster, reachable_for),
+        ];
+        gaps.into_iter().flatten().collect()
+    }
+
+    /// Returns the `RaftCluster` with this name as an owner. While that kind is not followed, the slice that it owns
+    /// still names it, so that leaders are published.
+    pub(crate) fn owner(&self, namespace: &str, cluster: &str) -> Option<OwnerReference> {
+        if let Some(found) = self.clusters.get(namespace, cluster) {
+            return found.controller_owner_ref(&());
+        }
+        if self.clusters.current_for(namespace).is_some() {
+            return None;
+        }
+        let slices = self.slices.of_cluster(namespace, cluster);
+        let mut owners = slices.iter().flat_map(|slice| slice.owner_references());
+        let owner = owners.find(|one| one.kind == Guarded::kind(&()) && one.name == cluster);
+        owner.cloned()
+    }
+
+    /// Waits until the initial lists of all kinds but NetworkPolicies are complete, in every namespace. Returns false
+    /// if a watch has ended. No part of the operator waits for that.
     pub async fn ready(&self) -> bool {
         self.clusters.ready().await
             && self.pods.ready().await
@@ -180,16 +204,37 @@ pub fn start(
         tasks,
     };
     Caches {
-        clusters: starter.watch(Source::Cluster, |_| {}),
-        pods: starter.watch(Source::Pod, trim_pod),
-        slices: starter.watch(Source::Slice, |_| {}),
-        services: starter.watch(Source::Child, |_| {}),
-        config_maps: starter.watch(Source::Child, |_| {}),
-        stateful_sets: starter.watch(Source::Child, |_| {}),
-        budgets: starter.watch(Source::Child, |_| {}),
-        claims: starter.watch(Source::Child, |_| {}),
-        accounts: starter.watch(Source::Child, |_| {}),
-        policies: starter.watch(Source::Child, |_| {}),
+        clusters: starter.watch(Source::Cluster, declared),
+        pods: starter.watch(Source::Pod, || Selection {
+            trim: trim_pod,
+            ..managed()
+        }),
+        slices: starter.watch(Source::Slice, managed),
+        services: starter.watch(Source::Child, managed),
+        config_maps: starter.watch(Source::Child, managed),
+        stateful_sets: starter.watch(Source::Child, managed),
+        budgets: starter.watch(Source::Child, managed),
+        claims: starter.watch(Source::Child, managed),
+        accounts: starter.watch(Source::Child, managed),
+        policies: starter.watch(Source::Child, managed),
+    }
+}
+
+/// Selects all resources of a kind that users declare.
+pub(crate) fn declared<K>() -> Selection<DeserializeGuard<K>> {
+    Selection {
+        labels: None,
+        trim: |_| {},
+        salvage: |invalid| Some(DeserializeGuard(Err(invalid))),
+    }
+}
+
+/// Selects the objects that the operator manages.
+fn managed<K>() -> Selection<K> {
+    Selection {
+        labels: Some(MANAGED_SELECTOR),
+        trim: |_| {},
+        salvage: |_| None,
     }
 }
 
@@ -202,151 +247,47 @@ struct Starter<'a> {
 }
 
 impl Starter<'_> {
-    fn watch<K>(&mut self, source: Source, trim: fn(&mut K)) -> Cache<K>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + Debug
-            + DeserializeOwned
-            + Send
-            + Sync
-            + 'static,
-    {
-        let mut parts = Vec::new();
-        for namespace in self.scope.parts() {
-            let api: Api<K> = match &namespace {
-                None => Api::all(self.client.clone()),
-                Some(name) => Api::namespaced(self.client.clone(), name),
-            };
-            let (store, writer) = reflector::store();
-            let (is_ready, ready) = watch::channel(false);
-            let members = Members::default();
-            let watch = Watch {
-                source,
-                trim,
-                is_ready,
-                members: members.clone(),
-                signals: self.signals.clone(),
-                metrics: Arc::clone(self.metrics),
-            };
-            self.tasks.spawn(watch.run(api, writer));
-            parts.push(Part {
-                namespace,
-                store,
-                members,
-                ready,
-            });
-        }
-        Cache::new(parts)
-    }
-}
-
-struct Watch<K> {
-    source: Source,
-    trim: fn(&mut K),
-    is_ready: watch::Sender<bool>,
-    members: Members,
-    signals: Signals,
-    metrics: Arc<Metrics>,
-}
-
-impl<K> Watch<K>
-where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
-{
-    /// Watches until the process ends.
-    async fn run(self, api: Api<K>, writer: Writer<K>) -> &'static str {
-        let selector = (self.source != Source::Cluster).then_some(MANAGED_SELECTOR);
-        let events = follow(api, selector, self.trim, writer, Arc::clone(&self.metrics));
-        pin_mut!(events);
-        let listed = Members::default();
-        while let Some(event) = events.next().await {
-            match event {
-                watcher::Event::Apply(object) => {
-                    self.members.add(&object);
-                    self.tell(&object);
-                }
-                watcher::Event::Delete(object) => {
-                    self.members.remove(&object);
-                    self.tell(&object);
-                }
-                watcher::Event::InitApply(object) => listed.add(&object),
-                watcher::Event::InitDone => {
-                    self.members.begin_anew(&listed);
-                    self.is_ready.send_replace(true);
-                    self.signals.send(Signal::All(self.source));
-                }
-                watcher::Event::Init => {}
-            }
-        }
-        "a watch"
-    }
-
-    fn tell(&self, object: &K) {
-        let Some(namespace) = object.namespace() else {
-            return;
-        };
-        let cluster = match self.source {
-            Source::Cluster => object.meta().name.clone(),
-            _ => label(object, LABEL_CLUSTER).map(str::to_owned),
-        };
-        let Some(cluster) = cluster else { return };
-        self.signals.send(Signal::One {
-            source: self.source,
-            namespace,
-            cluster,
-            group: label(object, LABEL_GROUP).map(str::to_owned),
+    fn watch<K: Watched>(&mut self, source: Source, selection: fn() -> Selection<K>) -> Cache<K> {
+        let parts = self.scope.parts().into_iter().map(|namespace| {
+            let (client, metrics) = (self.client.clone(), Arc::clone(self.metrics));
+            let (part, changes) = follow(client, namespace, selection(), metrics);
+            self.tasks
+                .spawn(relay(source, changes, self.signals.clone()));
+            part
         });
+        Cache::new(parts.collect())
     }
 }
 
-/// Returns the endless events of a watch, except for the start of each list; `writer` receives them first. Failures are
-/// logged and retried.
-pub(crate) fn follow<K>(
-    api: Api<K>,
-    selector: Option<&'static str>,
-    trim: fn(&mut K),
-    writer: Writer<K>,
-    metrics: Arc<Metrics>,
-) -> impl Stream<Item = watcher::Event<K>> + Send
-where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
-{
-    let mut config = watcher::Config::default()
-        .page_size(PAGE_SIZE)
-        .timeout(WATCH_SECONDS);
-    if let Some(selector) = selector {
-        config = config.labels(selector);
-    }
-    let kind = K::kind(&()).into_owned();
-    let mut failures = 0_u32;
-    let events = watcher(api, config)
-        .modify(move |object: &mut K| {
-            object.managed_fields_mut().clear();
-            trim(object);
-        })
-        .reflect(writer)
-        // Every list begins with this event, even one that fails, so the back-off would mistake it for a success.
-        .filter(|event| ready(!matches!(event, Ok(watcher::Event::Init))))
-        .backoff(WatchBackoff::default());
-    events.filter_map(move |event| {
-        match &event {
-            Ok(seen) => {
-                failures = 0;
-                if matches!(seen, watcher::Event::Apply(_) | watcher::Event::Delete(_)) {
-                    metrics.watch_event(&kind);
-                }
-            }
-            Err(error) => {
-                failures = failures.saturating_add(1);
-                metrics.watch_failed(&kind);
-                // Logged less and less often: a missing definition may never be installed.
-                if failures.is_power_of_two() {
-                    tracing::warn!(kind, %error, failures, "watch: trying again");
-                }
-            }
+/// Turns the changes of a watch into signals, until the process ends.
+async fn relay<K: Watched>(
+    source: Source,
+    changes: impl Stream<Item = Change<K>>,
+    signals: Signals,
+) -> &'static str {
+    pin_mut!(changes);
+    while let Some(change) = changes.next().await {
+        let signal = match change {
+            Change::Applied(object) | Change::Deleted(object) => signal(source, &object),
+            Change::Listed | Change::State => Some(Signal::All(source)),
+        };
+        if let Some(signal) = signal {
+            signals.send(signal);
         }
-        ready(event.ok())
+    }
+    "a watch"
+}
+
+fn signal<K: Resource>(source: Source, object: &K) -> Option<Signal> {
+    let cluster = match source {
+        Source::Cluster => object.meta().name.clone(),
+        _ => label(object, LABEL_CLUSTER).map(str::to_owned),
+    };
+    Some(Signal::One {
+        source,
+        namespace: object.namespace()?,
+        cluster: cluster?,
+        group: label(object, LABEL_GROUP).map(str::to_owned),
     })
 }
 
@@ -367,51 +308,5 @@ pub(crate) fn trim_pod(pod: &mut Pod) {
     if let Some(annotations) = &mut pod.metadata.annotations {
         annotations
             .retain(|name, _| name == ANNOTATION_HOSTS || POD_ANNOTATIONS.contains(&name.as_str()));
-    }
-}
-
-/// Back-off of a watch. kube's own goes up to 30 s, during which an operator that has outlived its API server would
-/// miss new pods. It implements a trait of kube, which other back-off crates do not.
-#[derive(Debug, Default)]
-struct WatchBackoff {
-    failures: u32,
-}
-
-impl WatchBackoff {
-    const FIRST: Duration = Duration::from_millis(200);
-    const LONGEST: Duration = Duration::from_secs(5);
-}
-
-impl Iterator for WatchBackoff {
-    type Item = Duration;
-
-    fn next(&mut self) -> Option<Duration> {
-        let wait = Self::FIRST.saturating_mul(2_u32.saturating_pow(self.failures));
-        self.failures = self.failures.saturating_add(1);
-        Some(wait.min(Self::LONGEST))
-    }
-}
-
-impl Backoff for WatchBackoff {
-    fn reset(&mut self) {
-        self.failures = 0;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_watch_waits_longer_each_time_up_to_a_bound_and_starts_over_when_it_works() {
-        let mut backoff = WatchBackoff::default();
-        let waits: Vec<u128> = backoff
-            .by_ref()
-            .take(7)
-            .map(|wait| wait.as_millis())
-            .collect();
-        assert_eq!(waits, [200, 400, 800, 1600, 3200, 5000, 5000]);
-        backoff.reset();
-        assert_eq!(backoff.next(), Some(WatchBackoff::FIRST));
     }
 }

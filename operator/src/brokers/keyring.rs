@@ -144,12 +144,11 @@ impl Source {
     }
 
     fn reading(&self, group: &GroupId, secured: Secured) -> Option<Reading> {
-        let cluster = self.caches.clusters.get(&group.namespace, &group.cluster)?;
+        let owner = self.caches.owner(&group.namespace, &group.cluster)?;
+        let cluster = self.caches.clusters.get(&group.namespace, &group.cluster);
         let status = cluster
-            .0
             .as_ref()
-            .ok()
-            .and_then(|cluster| cluster.status.as_ref());
+            .and_then(|cluster| cluster.0.as_ref().ok()?.status.as_ref());
         let revision = status.and_then(|status| status.security.as_ref()?.revision.clone());
         let mut readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (group.clone(), secured);
@@ -171,7 +170,7 @@ impl Source {
         let reader = Reader {
             client: self.client.clone(),
             group: group.clone(),
-            uid: cluster.uid()?,
+            uid: owner.uid,
         };
         let kept = before.clone();
         let result = async move {
@@ -187,7 +186,10 @@ impl Source {
             before,
         };
         let services = &self.caches.services;
-        readings.retain(|(group, _), _| services.get(&group.namespace, &group.peers()).is_some());
+        readings.retain(|(group, _), _| {
+            let is_unknown = services.current_for(&group.namespace).is_none();
+            is_unknown || services.get(&group.namespace, &group.peers()).is_some()
+        });
         readings.insert(key, reading.clone());
         Some(reading)
     }

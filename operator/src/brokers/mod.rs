@@ -2,6 +2,7 @@
 //! [`NodeView`] rather than protobuf; only the configurations in [`topics`] are plain enough to be used directly.
 
 pub mod archive;
+mod diagnosis;
 mod keyring;
 mod stream;
 pub mod topics;
@@ -16,6 +17,7 @@ use raftmq_api::admin::{self, admin_client::AdminClient};
 use thiserror::Error;
 use tonic::{Code, Response, Status};
 
+pub(crate) use self::diagnosis::{Diagnosis, Problem};
 pub use self::keyring::{Keyring, Target};
 pub use self::stream::{Link, LinkState, PROGRESS_INTERVAL, StatusStream};
 

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
-use super::{CALL_TIMEOUT, CONNECT_TIMEOUT, NodeView, Target, client, describe};
+use super::{CALL_TIMEOUT, CONNECT_TIMEOUT, Diagnosis, NodeView, Target, client, describe};
 
 /// How often a broker reports even if nothing has changed. Two messages a second per pod cost the operator next to
 /// nothing. Silence thus means a broken stream, and no HTTP/2 ping is needed, which would not detect a hanging broker
@@ -66,6 +66,7 @@ pub enum LinkState {
 #[derive(Debug)]
 pub struct StatusStream {
     link: watch::Receiver<Link>,
+    diagnosis: watch::Receiver<Diagnosis>,
     task: JoinHandle<()>,
 }
 
@@ -79,8 +80,23 @@ impl StatusStream {
             heard: Instant::now(),
             state: LinkState::Connecting,
         });
-        let task = tokio::spawn(run(broker.into(), Reporter { sender, changed }));
-        Self { link, task }
+        let (diagnoses, diagnosis) = watch::channel(Diagnosis::default());
+        let reporter = Reporter {
+            sender,
+            diagnoses,
+            changed,
+        };
+        let task = tokio::spawn(run(broker.into(), reporter));
+        Self {
+            link,
+            diagnosis,
+            task,
+        }
+    }
+
+    /// Returns what is wrong at the broker now.
+    pub(crate) fn diagnosis(&self) -> Diagnosis {
+        self.diagnosis.borrow().clone()
     }
 
     /// Returns the newest state.
@@ -98,10 +114,17 @@ impl Drop for StatusStream {
 
 struct Reporter {
     sender: watch::Sender<Link>,
+    diagnoses: watch::Sender<Diagnosis>,
     changed: Arc<Notify>,
 }
 
 impl Reporter {
+    fn diagnose(&self, diagnosis: Diagnosis) {
+        if self.diagnoses.send_replace(diagnosis.clone()) != diagnosis {
+            self.changed.notify_one();
+        }
+    }
+
     fn live(&self, view: NodeView) {
         let mut is_news = true;
         self.sender.send_modify(|link| {
@@ -148,6 +171,8 @@ async fn run(broker: Target, reporter: Reporter) {
         }
         let reason = describe_status(&end);
         tracing::debug!(?broker, reason, "status stream broken");
+        let diagnosis = reporter.diagnoses.borrow().after_break(&end);
+        reporter.diagnose(diagnosis);
         reporter.broken(reason);
         if heard {
             wait = Duration::ZERO;
@@ -178,6 +203,7 @@ async fn follow(broker: &Target, reporter: &Reporter, heard: &mut bool) -> Statu
         match timeout(SILENCE_MAX, stream.message()).await {
             Ok(Ok(Some(status))) => {
                 *heard = true;
+                reporter.diagnose(Diagnosis::of(&status));
                 reporter.live(status.into());
             }
             Ok(Ok(None)) => return Status::unavailable("the broker closed it"),

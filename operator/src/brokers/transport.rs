@@ -1,8 +1,11 @@
 //! The connection to the admin service of a broker. It takes the newest keys for every handshake and every call, so it
 //! outlives their rotation.
 
+use std::error::Error;
 use std::io;
+use std::iter::successors;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -18,6 +21,7 @@ use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
 use tower::{Service, ServiceExt as _, service_fn};
 
+use super::diagnosis::NoAccess;
 use super::{ANSWER_BYTES_MAX, BrokerError, CONNECT_TIMEOUT, Target, describe};
 use crate::names::PORT_HTTP;
 
@@ -69,9 +73,26 @@ async fn connect(target: Target, address: SocketAddr) -> io::Result<TokioIo<Box<
 /// The error becomes part of the status, which must not change with every attempt.
 fn without_time(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        Some(inner) => io::Error::other(format!("TLS: {}", crate::pki::explain(inner))),
+        Some(inner) => io::Error::other(NoAccess(format!("TLS: {}", crate::pki::explain(inner)))),
         None => error,
     }
+}
+
+/// Returns the status of a call that got no answer. Its source tells if the operator's keys are the cause.
+fn unanswered(error: &(dyn Error + 'static)) -> Status {
+    let mut causes = successors(Some(error), |error| Error::source(*error));
+    let no_access = causes.find_map(|cause| {
+        let inner = cause
+            .downcast_ref::<io::Error>()
+            .and_then(io::Error::get_ref);
+        let wrapped = inner.and_then(|inner| inner.downcast_ref::<NoAccess>());
+        wrapped.or(cause.downcast_ref())
+    });
+    let mut status = Status::unavailable(describe(error));
+    if let Some(no_access) = no_access {
+        status.set_source(Arc::new(no_access.clone()));
+    }
+    status
 }
 
 impl Service<Request<Body>> for Transport {
@@ -86,12 +107,13 @@ impl Service<Request<Body>> for Transport {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let Self { target, channel } = self.clone();
         Box::pin(async move {
-            let keys = target.keys().await.map_err(Status::unavailable)?;
+            let keys = target.keys().await;
+            let keys = keys.map_err(|why| unanswered(&NoAccess(why)))?;
             if let Some(authorization) = keys.authorization {
                 request.headers_mut().insert(AUTHORIZATION, authorization);
             }
             let answer = channel.oneshot(request).await;
-            answer.map_err(|error| Status::unavailable(describe(&error)))
+            answer.map_err(|error| unanswered(&error))
         })
     }
 }

@@ -3,6 +3,8 @@
 //! Pods mount the user's Secrets themselves, so the operator never reads the keys of a bucket. The keys for a restore
 //! do nothing until the file of one pod has `restoreInto`.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::json;
 
@@ -38,6 +40,12 @@ fn mounts(cluster: &ValidCluster) -> [Mount<'_>; 4] {
             restore.and_then(|one| one.encryption_key_secret_name.as_ref()),
         ),
     ]
+}
+
+/// Returns the names of the Secrets that pods mount for the archive and the restore.
+pub(crate) fn archive_secrets(cluster: &ValidCluster) -> BTreeSet<String> {
+    let mounts = mounts(cluster).into_iter();
+    mounts.filter_map(|(_, secret)| secret.cloned()).collect()
 }
 
 /// Returns the keys for `broker.conf`.

@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-pub(crate) use self::archive::restore_source;
+pub(crate) use self::archive::{archive_secrets, restore_source};
 pub use self::claim::ClaimSettings;
 pub use self::config_map::{config_map, nodes_map};
 pub use self::live_keys::is_live_key;

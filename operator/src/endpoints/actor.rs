@@ -19,7 +19,8 @@ use super::seen::{Seen, checked, differs, replicas};
 use super::silent::{self, Silences};
 use super::write::{RETRY_MIN, WriteError, answered, retry_after, write};
 use super::{
-    BrokerState, BrokerView, Feed, GroupView, PodInfo, PublishedView, Shared, pod_info, slice,
+    BrokerState, BrokerView, Diagnoses, Feed, GroupView, PodInfo, PublishedView, Shared, Shown,
+    pod_info, slice,
 };
 use crate::brokers::{LinkState, StatusStream};
 use crate::metrics::SwitchPhase;
@@ -71,7 +72,7 @@ pub(super) struct Actor {
     shared: Shared,
     api: Api<EndpointSlice>,
     feed: watch::Receiver<Feed>,
-    view: watch::Sender<Arc<GroupView>>,
+    view: watch::Sender<Shown>,
     changed: Arc<Notify>,
     /// By uid: a recreated pod of the same name is another pod.
     streams: BTreeMap<String, (PodInfo, StatusStream)>,
@@ -93,7 +94,7 @@ impl Actor {
         group: GroupId,
         shared: Shared,
         feed: watch::Receiver<Feed>,
-        view: watch::Sender<Arc<GroupView>>,
+        view: watch::Sender<Shown>,
     ) -> Self {
         Self {
             api: Api::namespaced(shared.client.clone(), &group.namespace),
@@ -168,7 +169,8 @@ impl Actor {
         match feed.slice {
             Some(seen) if self.is_newer(&seen) => self.learn(&seen),
             Some(_) => {}
-            None => self.lose(),
+            None if feed.is_slice_known => self.lose(),
+            None => {}
         }
     }
 
@@ -254,6 +256,14 @@ impl Actor {
                 .map(|(_, until)| *until - Instant::now());
             if wait.is_some_and(|wait| !wait.is_zero()) {
                 return wait;
+            }
+            // Without its watch the slice is read, and a write from an outdated version conflicts.
+            let is_unread = self.known.is_none() && !self.feed.borrow().is_slice_known;
+            if is_unread && let Err(error) = self.read_again(&seen).await {
+                return Some(self.retry_after(&error));
+            }
+            if is_unread {
+                self.show(&seen);
             }
             let handled = self.handled.map(|(of, at)| Handled {
                 of,
@@ -371,9 +381,10 @@ impl Actor {
             refusal: self.refusal.as_ref().map(|(words, _)| words.clone()),
         });
         self.shared.metrics.group_shown(&self.group, &view);
+        let diagnoses = self.diagnoses();
         let is_news = self.view.send_if_modified(|before| {
-            let is_news = differs(before, &view);
-            *before = view;
+            let is_news = differs(&before.view, &view) || before.diagnoses != diagnoses;
+            *before = Shown { view, diagnoses };
             is_news
         });
         if is_news {
@@ -384,6 +395,12 @@ impl Actor {
                 group: Some(self.group.group.clone()),
             });
         }
+    }
+
+    fn diagnoses(&self) -> Diagnoses {
+        let streams = self.streams.values();
+        let diagnoses = streams.map(|(pod, stream)| (pod.name.clone(), stream.diagnosis()));
+        diagnoses.collect()
     }
 
     async fn carry_out(

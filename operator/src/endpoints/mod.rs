@@ -3,7 +3,7 @@
 //! writer of its slice. Services for external listeners follow that slice (see `outside`).
 //!
 //! It works from pods rather than specifications, so a new leader is published even for a group whose resource is
-//! unreadable or paused.
+//! unreadable or paused. It waits for no list but that of the pods in the group's own namespace.
 
 mod actor;
 pub mod decide;
@@ -24,11 +24,11 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Endpoints, Pod};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::{Client, Resource as _};
+use kube::Client;
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinHandle;
 
-use crate::brokers::{Keyring, NodeView, Role};
+use crate::brokers::{Diagnosis, Keyring, NodeView, Role};
 use crate::metrics::Metrics;
 use crate::names::{ANNOTATION_LEADER_PORT, GroupId, LABEL_CLUSTER, LABEL_GROUP, LABEL_LISTENER};
 use crate::streams::{Caches, Signal, Signals, Source, label};
@@ -53,6 +53,8 @@ struct PodInfo {
 struct Feed {
     pods: Vec<PodInfo>,
     slice: Option<Arc<EndpointSlice>>,
+    /// Whether slices are followed. If not, a missing `slice` means nothing.
+    is_slice_known: bool,
     /// The owning resource. While it is `None`, nothing is written.
     owner: Option<OwnerReference>,
 }
@@ -116,9 +118,19 @@ impl GroupView {
     }
 }
 
+/// What is wrong at the brokers of a group, by pod name.
+pub(crate) type Diagnoses = BTreeMap<String, Diagnosis>;
+
+/// What an actor shows of its group.
+#[derive(Debug, Default)]
+struct Shown {
+    view: Arc<GroupView>,
+    diagnoses: Diagnoses,
+}
+
 /// The groups as seen by the fast path, shared with the reconciler, which only reads them.
 #[derive(Debug, Clone, Default)]
-pub struct Views(Arc<RwLock<HashMap<GroupId, watch::Receiver<Arc<GroupView>>>>>);
+pub struct Views(Arc<RwLock<HashMap<GroupId, watch::Receiver<Shown>>>>);
 
 impl Views {
     /// Returns the newest view of a group; empty if it has no pods.
@@ -127,24 +139,33 @@ impl Views {
         let views = self.0.read().unwrap_or_else(PoisonError::into_inner);
         views
             .get(group)
-            .map(|view| Arc::clone(&view.borrow()))
+            .map(|view| Arc::clone(&view.borrow().view))
             .unwrap_or_default()
+    }
+
+    pub(crate) fn diagnoses(&self, group: &GroupId) -> Diagnoses {
+        let views = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let shown = views
+            .get(group)
+            .map(|shown| shown.borrow().diagnoses.clone());
+        shown.unwrap_or_default()
+    }
+
+    fn has_heard(&self, group: &GroupId) -> bool {
+        let brokers = &self.get(group).brokers;
+        let is_open = |broker: &BrokerView| broker.state == BrokerState::Connecting;
+        !brokers.is_empty() && !brokers.values().any(is_open)
     }
 
     /// Waits until every broker of these groups has reported or turned out to be unreachable.
     pub async fn have_heard(&self, groups: &BTreeSet<GroupId>) {
-        let is_heard = |group: &GroupId| {
-            let brokers = &self.get(group).brokers;
-            let is_open = |broker: &BrokerView| broker.state == BrokerState::Connecting;
-            !brokers.is_empty() && !brokers.values().any(is_open)
-        };
-        while !groups.iter().all(is_heard) {
+        while !groups.iter().all(|group| self.has_heard(group)) {
             // Actors start and end in the meantime, so there is no single notification to wait for.
             tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }
 
-    fn insert(&self, group: GroupId, view: watch::Receiver<Arc<GroupView>>) {
+    fn insert(&self, group: GroupId, view: watch::Receiver<Shown>) {
         let mut views = self.0.write().unwrap_or_else(PoisonError::into_inner);
         views.insert(group, view);
     }
@@ -157,6 +178,26 @@ impl Views {
 
 /// Interval at which [`Views::have_heard`] looks again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Longest wait for the first reports of brokers. A stream opens within milliseconds.
+const FIRST_REPORTS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Whether the pods of a cluster have just been listed, and some of their brokers would wrongly seem unreachable.
+pub(crate) fn awaits_first_reports(
+    caches: &Caches,
+    views: &Views,
+    namespace: &str,
+    cluster: &str,
+) -> bool {
+    let time = caches.pods.current_for(namespace);
+    if time.is_some_and(|time| time >= FIRST_REPORTS_TIMEOUT) {
+        return false;
+    }
+    let pods = caches.pods.of_cluster(namespace, cluster);
+    let with_address = pods.iter().filter(|pod| pod_info(pod).is_some());
+    let mut groups = with_address.filter_map(|pod| group_of(pod));
+    groups.any(|group| !views.has_heard(&group))
+}
 
 /// Returns the groups that have pods with an address.
 #[must_use]
@@ -250,9 +291,6 @@ impl Supervisor {
     /// Runs until the process ends.
     pub async fn run(mut self) -> &'static str {
         let mut signals = self.shared.signals.listen();
-        if !self.caches.ready().await {
-            return "a watch of the endpoint fast path";
-        }
         self.look_at_all();
         loop {
             match signals.recv().await {
@@ -339,7 +377,7 @@ impl Supervisor {
             label(&**service, LABEL_GROUP) == Some(&group.group)
                 && (label(&**service, LABEL_LISTENER).is_some() || service.metadata.name == inside)
         });
-        if services.is_empty() {
+        if services.is_empty() || !caches.slices.is_listed(&group.namespace) {
             self.outside.set(&self.shared, group, None);
             self.legacy.set(&self.shared, group, None);
             return;
@@ -378,7 +416,7 @@ impl Supervisor {
 
     fn start(&mut self, group: GroupId, feed: Feed) {
         let (feed, receiver) = watch::channel(feed);
-        let (view, views) = watch::channel(Arc::default());
+        let (view, views) = watch::channel(Shown::default());
         let actor = actor::Actor::new(group.clone(), self.shared.clone(), receiver, view);
         let task = tokio::spawn(actor.run());
         self.views.insert(group.clone(), views);
@@ -396,15 +434,16 @@ impl Supervisor {
             .filter_map(|pod| pod_info(pod))
             .collect();
         pods.sort_by(|left, right| left.name.cmp(&right.name));
+        let is_slice_known = self.caches.slices.current_for(&group.namespace).is_some();
         let slice = pods.first().and_then(|pod| {
             let name = slice::name(group, pod.ip);
             self.caches.slices.get(&group.namespace, &name)
         });
-        let cluster = self.caches.clusters.get(&group.namespace, &group.cluster);
         Feed {
             pods,
             slice,
-            owner: cluster.and_then(|cluster| cluster.controller_owner_ref(&())),
+            is_slice_known,
+            owner: self.caches.owner(&group.namespace, &group.cluster),
         }
     }
 }

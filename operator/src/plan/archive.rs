@@ -1,15 +1,17 @@
 //! What the status says about the archives of a cluster. Pure.
 //!
-//! Clients never wait for the bucket, so none of this keeps a cluster from being Ready.
+//! Clients never wait for the bucket, so none of this keeps a cluster from being Ready, except a missing Secret:
+//! no pod starts without it.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 
 use crate::brokers::NodeView;
 use crate::brokers::archive::{ArchiveView, LAG_MAX, Window};
 use crate::crd::ArchiveStatus;
-use crate::observe::shortened;
+use crate::observe::{World, shortened};
 use crate::validate::ValidCluster;
 
+use super::Step;
 use super::group::Finding;
 
 /// Reason when the leader cannot use the bucket.
@@ -91,6 +93,22 @@ fn fault(archive: &ArchiveView) -> Option<(&'static str, String)> {
     }
     let is_empty = archive.window.is_none();
     is_empty.then(|| (STARTING, "has nothing to restore yet".to_owned()))
+}
+
+/// Reports the Secrets of `spec.backup` and `spec.restoreFrom` that do not exist.
+pub(super) fn missing_secrets(world: &World) -> Vec<Finding> {
+    let missing = world.secrets.missing_of_archive().map(|name| Finding {
+        reason: "SecretMissing",
+        message: format!(
+            "Secret {name} of the archive does not exist, and no new pod starts without it: create it, or remove it from the specification"
+        ),
+    });
+    missing.collect()
+}
+
+/// Whether a step may be taken: no broker is stopped whose successor could not start.
+pub(super) fn allows_step(step: &Step, world: &World) -> bool {
+    !matches!(step, Step::Evict { .. }) || world.secrets.missing_of_archive().next().is_none()
 }
 
 /// Returns the rank of a finding: faults first, and what is unknown last.

@@ -3,32 +3,40 @@
 //! | Condition | True means |
 //! | --- | --- |
 //! | Ready | all of the below as they should be; what `kubectl wait` waits for |
-//! | Available | every group has a leader, and its Service leads there |
+//! | Available | every group that has served has a leader that takes sends, and its Service leads there |
 //! | Progressing | brokers are created or join; a load balancer is waited for; groups are drained or removed |
-//! | Degraded | a broker is unreachable, behind or without its data; or a name is taken |
+//! | Degraded | a broker is unreachable, behind, without its data or has a problem; or a name is taken |
 //! | ConfigApplied | every broker runs with the newest specification |
 //! | Paused | `spec.paused` |
 //! | SecurityApplied | `spec.tls` and `spec.auth` are in force, and nothing is being rotated; absent without them |
+//! | Spread | the members of each group run on different nodes; absent for single brokers, and no part of Ready |
 //! | Archiving | the archive of every group keeps up; absent without `spec.backup`, and no part of Ready |
 //! | Restored | the groups were formed from the archive; absent without `spec.restoreFrom`, and no part of Ready |
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
+use crate::cache::Gap;
 use crate::validate::{Invalid, ValidCluster};
 
+use super::findings::NOT_READY;
 use super::group::{Assessment, Finding};
 use super::hibernation::HIBERNATED;
 use super::objects::Taken;
+use super::problems::{Problems, SIGN_IN_REFUSED};
 use super::roll::ROLLING;
 use super::security::Security;
-use super::{archive, restore};
+use super::spread::SPREAD;
+use super::{additions, archive, restore};
 
 /// Longest message, well below the API server's limit of 32 KiB to stay readable. Unit: bytes.
 const MESSAGE_BYTES_MAX: usize = 2048;
 
 /// Reason of conditions when the specification is invalid.
 pub(super) const INVALID: &str = "InvalidSpec";
+
+/// Reason of conditions when objects of the cluster cannot be watched.
+pub(crate) const WATCH_FAILING: &str = "WatchFailing";
 
 /// The condition that only clusters with TLS or authentication have.
 pub(super) const SECURITY_APPLIED: &str = "SecurityApplied";
@@ -54,10 +62,35 @@ impl ConditionStatus {
     }
 }
 
+/// Like a [`Finding`], with a reason that may be a broker's.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Cause {
+    pub(super) reason: String,
+    pub(super) message: String,
+}
+
+impl From<&Finding> for Cause {
+    fn from(finding: &Finding) -> Self {
+        Self {
+            reason: finding.reason.to_owned(),
+            message: finding.message.clone(),
+        }
+    }
+}
+
+impl From<&Gap> for Cause {
+    fn from(gap: &Gap) -> Self {
+        Self {
+            reason: WATCH_FAILING.to_owned(),
+            message: gap.message.clone(),
+        }
+    }
+}
+
 struct Verdict {
     kind: &'static str,
     truth: ConditionStatus,
-    reason: &'static str,
+    reason: String,
     message: String,
 }
 
@@ -85,13 +118,13 @@ impl Verdicts {
 fn verdict(
     kind: &'static str,
     truth: ConditionStatus,
-    reason: &'static str,
+    reason: &str,
     message: impl Into<String>,
 ) -> Verdict {
     Verdict {
         kind,
         truth,
-        reason,
+        reason: reason.to_owned(),
         message: message.into(),
     }
 }
@@ -111,22 +144,36 @@ pub(super) fn readiness(
 }
 
 /// Builds a verdict from the first reason and all messages.
+fn from_causes(kind: &'static str, truth: ConditionStatus, causes: &[Cause]) -> Option<Verdict> {
+    let first = causes.first()?;
+    let messages: Vec<&str> = causes.iter().map(|cause| cause.message.as_str()).collect();
+    Some(verdict(kind, truth, &first.reason, messages.join("; ")))
+}
+
 fn from_findings(
     kind: &'static str,
     truth: ConditionStatus,
     findings: &[&Finding],
 ) -> Option<Verdict> {
-    let first = findings.first()?;
-    let messages: Vec<&str> = findings
-        .iter()
-        .map(|finding| finding.message.as_str())
-        .collect();
-    Some(verdict(kind, truth, first.reason, messages.join("; ")))
+    from_causes(kind, truth, &causes(findings.iter().copied()))
+}
+
+fn causes<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Cause> {
+    findings.into_iter().map(Cause::from).collect()
 }
 
 /// The findings of a pass.
 pub(super) struct Found<'a> {
     pub(super) groups: &'a [Assessment],
+    /// Groups that do not serve yet, and that no client depends on.
+    pub(super) added: &'a [&'a str],
+    pub(super) problems: &'a Problems,
+    /// Kinds that the pass goes on without.
+    pub(super) gaps: &'a [Gap],
+    /// Secrets of the user that pods mount, and that do not exist.
+    pub(super) missing: &'a [Finding],
+    /// Nodes with several members of a group; `None` if not known.
+    pub(super) shared: Option<&'a [Finding]>,
     pub(super) taken: &'a [Taken],
     pub(super) security: &'a Security,
     /// Errors of the API server, in its words.
@@ -146,10 +193,6 @@ pub(super) struct Found<'a> {
 /// Judges a cluster with a valid specification.
 pub(super) fn judge(cluster: &ValidCluster, found: &Found<'_>) -> Verdicts {
     let (groups, security) = (found.groups, found.security);
-    let unavailable: Vec<&Finding> = groups
-        .iter()
-        .filter_map(|g| g.unavailable.as_ref())
-        .collect();
     let progress = groups.iter().filter_map(|g| g.progress.as_ref());
     let progress = progress.chain(found.pending).chain(&security.changing);
     let progress: Vec<&Finding> = progress.collect();
@@ -159,19 +202,15 @@ pub(super) fn judge(cluster: &ValidCluster, found: &Found<'_>) -> Verdicts {
         .iter()
         .map(|text| write_refused(text))
         .collect();
-    let causes = taken.iter().chain(&refused).chain(&security.problems);
-    let mut trouble: Vec<&Finding> = causes.clone().collect();
-    trouble.extend(groups.iter().flat_map(|group| &group.trouble));
-    trouble.sort_by_key(|finding| gravity(finding.reason));
-    let available = from_findings("Available", ConditionStatus::False, &unavailable)
-        .unwrap_or_else(|| {
-            verdict(
-                "Available",
-                ConditionStatus::True,
-                "LeadersPublished",
-                "every group has a leader",
-            )
-        });
+    let roots = taken.iter().chain(&refused).chain(&security.problems);
+    let mut roots = causes(roots.chain(found.missing));
+    roots.extend(found.gaps.iter().map(Cause::from));
+    let mut trouble = [&roots[..], &found.problems.all].concat();
+    trouble.extend(causes(groups.iter().flat_map(|group| &group.trouble)));
+    trouble.sort_by_key(|cause| match found.problems.refusing.contains(cause) {
+        true => 0,
+        false => gravity(&cause.reason),
+    });
     let aside = found.aside.iter().chain(&security.rotating);
     let all: Vec<&Finding> = progress.iter().copied().chain(aside).collect();
     let progressing =
@@ -183,37 +222,84 @@ pub(super) fn judge(cluster: &ValidCluster, found: &Found<'_>) -> Verdicts {
                 "nothing is under way",
             )
         });
-    let degraded = from_findings("Degraded", ConditionStatus::True, &trouble)
-        .unwrap_or_else(|| healthy(groups));
+    let degraded =
+        from_causes("Degraded", ConditionStatus::True, &trouble).unwrap_or_else(|| healthy(groups));
     // What keeps the cluster from being ready, the cause before the effect.
     let config = config_applied(found);
     // A refused write is already listed there.
     let is_new = config.truth != ConditionStatus::True && config.reason != "WriteRefused";
-    let not_applied = is_new.then(|| Finding {
-        reason: config.reason,
+    let not_applied = is_new.then(|| Cause {
+        reason: config.reason.clone(),
         message: config.message.clone(),
     });
-    let mut obstacles = causes.collect::<Vec<_>>();
-    obstacles.extend(&progress);
-    obstacles.extend(&unavailable);
-    obstacles.extend(&trouble);
-    obstacles.extend(&not_applied);
-    let mut verdicts = vec![ready(obstacles), available, progressing, degraded, config];
+    let mut obstacles = [&found.problems.refusing[..], &roots].concat();
+    obstacles.extend(causes(progress));
+    obstacles.extend(causes(groups.iter().flat_map(|group| &group.unavailable)));
+    obstacles.extend(trouble);
+    obstacles.extend(not_applied);
+    let mut verdicts = vec![
+        ready(obstacles),
+        available(found),
+        progressing,
+        degraded,
+        config,
+    ];
     verdicts.push(paused(cluster));
+    verdicts.extend(found.shared.filter(|_| is_replicated(cluster)).map(spread));
     verdicts.extend(security_applied(security));
     verdicts.extend(cluster.spec.backup.as_ref().map(|_| archiving(groups)));
     verdicts.extend(cluster.spec.restore_from.as_ref().map(|_| restored(groups)));
     Verdicts(verdicts)
 }
 
-fn ready(mut obstacles: Vec<&Finding>) -> Verdict {
+fn available(found: &Found<'_>) -> Verdict {
+    let is_needed = |group: &&Assessment| !found.added.contains(&group.status.name.as_str());
+    let needed = found.groups.iter().filter(is_needed);
+    let mut idle = causes(needed.flat_map(|group| &group.unavailable));
+    idle.extend_from_slice(&found.problems.refusing);
+    // A group that does not let the operator in may well serve.
+    idle.sort_by_key(|cause| cause.reason == SIGN_IN_REFUSED);
+    let truth = match idle.first() {
+        Some(first) if first.reason == SIGN_IN_REFUSED => ConditionStatus::Unknown,
+        _ => ConditionStatus::False,
+    };
+    let mut available = from_causes("Available", truth, &idle).unwrap_or_else(|| {
+        let message = match found.added {
+            [] => "every group has a leader",
+            _ => "every group in service has a leader",
+        };
+        verdict(
+            "Available",
+            ConditionStatus::True,
+            "LeadersPublished",
+            message,
+        )
+    });
+    for group in found.added {
+        available.message = format!("{}; {}", available.message, additions::note(group));
+    }
+    available
+}
+
+fn is_replicated(cluster: &ValidCluster) -> bool {
+    cluster.spec.replicas > 1
+}
+
+fn spread(shared: &[Finding]) -> Verdict {
+    from_causes(SPREAD, ConditionStatus::False, &causes(shared)).unwrap_or_else(|| {
+        let message = "the members of each group run on different nodes";
+        verdict(SPREAD, ConditionStatus::True, SPREAD, message)
+    })
+}
+
+fn ready(mut obstacles: Vec<Cause>) -> Verdict {
     let mut said = Vec::new();
-    obstacles.retain(|finding| {
-        let is_new = !said.contains(finding);
-        said.push(*finding);
+    obstacles.retain(|cause| {
+        let is_new = !said.contains(cause);
+        said.push(cause.clone());
         is_new
     });
-    from_findings("Ready", ConditionStatus::False, &obstacles).unwrap_or_else(|| {
+    from_causes("Ready", ConditionStatus::False, &obstacles).unwrap_or_else(|| {
         verdict(
             "Ready",
             ConditionStatus::True,
@@ -260,7 +346,7 @@ fn restored(groups: &[Assessment]) -> Verdict {
     verdict(restore::RESTORED, truth, reason, message)
 }
 
-/// Returns the old conditions, without those of security, the archive and the restore once the cluster has none.
+/// Returns the old conditions, without those that no longer apply to the cluster.
 pub(super) fn still_judged(
     before: &[Condition],
     cluster: &ValidCluster,
@@ -268,6 +354,7 @@ pub(super) fn still_judged(
 ) -> Vec<Condition> {
     let is_judged = |one: &&Condition| match one.type_.as_str() {
         SECURITY_APPLIED => security.status.is_some(),
+        SPREAD => is_replicated(cluster),
         ARCHIVING => cluster.spec.backup.is_some(),
         restore::RESTORED => cluster.spec.restore_from.is_some(),
         _ => true,
@@ -296,8 +383,9 @@ fn gravity(reason: &str) -> u8 {
         "WriteRefused" => 1,
         "DiskLost" => 2,
         "MembersDiffer" | "ImageTooOld" | "SecretUnreadable" => 3,
-        "MemberUnreachable" => 4,
-        _ => 5,
+        "MemberUnreachable" => 5,
+        "MemberBehind" | NOT_READY => 6,
+        _ => 4,
     }
 }
 
@@ -411,6 +499,19 @@ pub(super) fn judge_invalid(invalid: &Invalid, is_known: bool) -> Verdicts {
     Verdicts(verdicts)
 }
 
+/// Judges a cluster that is left alone because of `gaps`. If `is_seen`, its brokers are known all the same.
+pub(super) fn judge_stale(gaps: &[Gap], is_seen: bool) -> Verdicts {
+    let messages: Vec<&str> = gaps.iter().map(|gap| gap.message.as_str()).collect();
+    let message = format!("nothing is changed, because {}", messages.join("; "));
+    let judged = |(kind, truth)| verdict(kind, truth, WATCH_FAILING, message.clone());
+    let known = [
+        ("Ready", ConditionStatus::False),
+        ("Degraded", ConditionStatus::True),
+    ];
+    let unknown = (!is_seen).then_some(("Available", ConditionStatus::Unknown));
+    Verdicts(known.into_iter().chain(unknown).map(judged).collect())
+}
+
 /// Merges new conditions into the old ones. Conditions that were not judged stay, and a transition time changes only
 /// with its status.
 pub(super) fn merge(
@@ -435,7 +536,7 @@ pub(super) fn merge(
         let condition = Condition {
             type_: verdict.kind.to_owned(),
             status: verdict.truth.name().to_owned(),
-            reason: verdict.reason.to_owned(),
+            reason: verdict.reason,
             message,
             observed_generation: generation,
             last_transition_time: same_since.unwrap_or(Time(now)),

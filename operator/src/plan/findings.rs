@@ -3,7 +3,7 @@
 use crate::brokers::Member;
 use crate::crd::{GroupStatus, MemberRole, Mode};
 use crate::names::{ANNOTATION_REPLACE, GroupId};
-use crate::observe::GroupWorld;
+use crate::observe::{Diagnostics, GroupWorld};
 
 use super::group::Finding;
 use super::lifecycle::Formed;
@@ -107,7 +107,7 @@ pub(super) fn progress(
             let missing: Vec<String> = seats
                 .iter()
                 .filter(|seat| seat.view.is_none())
-                .map(|seat| pod_with_trouble(world, &seat.pod))
+                .map(|seat| pod_with_trouble(group, world, &seat.pod))
                 .collect();
             let what = if missing.is_empty() {
                 "its brokers to agree on a leader".to_owned()
@@ -126,7 +126,7 @@ pub(super) fn progress(
             let joining: Vec<String> = seats
                 .iter()
                 .filter(|seat| role(seat, status.bootstrap.as_ref()) == MemberRole::New)
-                .map(|seat| pod_with_trouble(world, &seat.pod))
+                .map(|seat| pod_with_trouble(group, world, &seat.pod))
                 .collect();
             if joining.is_empty() {
                 return None;
@@ -139,7 +139,11 @@ pub(super) fn progress(
     }
 }
 
-pub(super) fn trouble(formed: Formed<'_>, status: &GroupStatus) -> Vec<Finding> {
+pub(super) fn trouble(
+    formed: Formed<'_>,
+    status: &GroupStatus,
+    diagnostics: &Diagnostics,
+) -> Vec<Finding> {
     let (group, world, seats) = (formed.group, formed.world, formed.seats);
     let mut findings = Vec::new();
     let copied = recovery::volumes_copied(group, seats).filter(|_| status.leader.is_none());
@@ -150,6 +154,8 @@ pub(super) fn trouble(formed: Formed<'_>, status: &GroupStatus) -> Vec<Finding> 
     for seat in seats {
         match role(seat, Some(bootstrap)) {
             MemberRole::DiskLost => findings.push(disk_lost(group, seat, status)),
+            // It does answer; `problems` reports how.
+            MemberRole::Unreachable if diagnostics.lockout(&seat.pod).is_some() => {}
             MemberRole::Unreachable => findings.push(Finding {
                 reason: "MemberUnreachable",
                 message: unreachable(formed, &seat.pod),
@@ -166,7 +172,7 @@ pub(super) fn trouble(formed: Formed<'_>, status: &GroupStatus) -> Vec<Finding> 
                         message: format!("{} has not caught up with the leader", seat.pod),
                     });
                 } else if !is_behind {
-                    findings.extend(not_ready(world, &seat.pod));
+                    findings.extend(not_ready(group, world, &seat.pod));
                 }
             }
             MemberRole::New => {}
@@ -175,9 +181,18 @@ pub(super) fn trouble(formed: Formed<'_>, status: &GroupStatus) -> Vec<Finding> 
     findings
 }
 
+/// Returns the command that gives up the data of a pod.
+pub(super) fn replace_command(group: &GroupId, pod: &str) -> String {
+    let namespace = &group.namespace;
+    format!("`kubectl annotate pod {pod} {ANNOTATION_REPLACE}=true -n {namespace}`")
+}
+
 /// Describes a member that does not answer, and what happens if it never will.
 fn unreachable(formed: Formed<'_>, pod: &str) -> String {
-    let message = format!("{} does not answer", pod_with_trouble(formed.world, pod));
+    let message = format!(
+        "{} does not answer",
+        pod_with_trouble(formed.group, formed.world, pod)
+    );
     let Some(facts) = formed.world.pods.get(pod) else {
         return message;
     };
@@ -185,7 +200,7 @@ fn unreachable(formed: Formed<'_>, pod: &str) -> String {
     // The operator cannot always be sure that the volume is out of reach.
     let may_be_lost = is_lost || facts.node_address.is_none() && facts.trouble.is_some();
     let has_run = !facts.never_ran && facts.trouble.is_none();
-    let command = format!("`kubectl annotate pod {pod} {ANNOTATION_REPLACE}=true`");
+    let command = replace_command(formed.group, pod);
     match (formed.cluster.spec.replace_lost_after_minutes, &facts.node) {
         (Some(minutes), Some(node)) if !may_be_lost && has_run && formed.lead().is_some() => {
             format!(
@@ -212,16 +227,17 @@ fn unreachable(formed: Formed<'_>, pod: &str) -> String {
 }
 
 /// A pod that Kubernetes does not route to although its broker is well: another of its containers may be down.
-fn not_ready(world: &GroupWorld, pod: &str) -> Option<Finding> {
+fn not_ready(group: &GroupId, world: &GroupWorld, pod: &str) -> Option<Finding> {
     let facts = world.pods.get(pod)?;
     (!facts.ready).then(|| Finding {
         reason: NOT_READY,
-        message: format!("{} is not ready", pod_with_trouble(world, pod)),
+        message: format!("{} is not ready", pod_with_trouble(group, world, pod)),
     })
 }
 
 /// Describes a lost disk (G3) and what to do about it.
 fn disk_lost(group: &GroupId, seat: &Seat, status: &GroupStatus) -> Finding {
+    let command = replace_command(group, &seat.pod);
     let (pod, group) = (&seat.pod, &group.group);
     let is_formed = status
         .bootstrap
@@ -238,8 +254,7 @@ fn disk_lost(group: &GroupId, seat: &Seat, status: &GroupStatus) -> Finding {
         let then = if status.leader.is_some() {
             format!(
                 "the other brokers continue without it. Give the pod its old volume back, or let a \
-                 new member take its place with `kubectl annotate pod {pod} \
-                 {ANNOTATION_REPLACE}=true`"
+                 new member take its place with {command}"
             )
         } else {
             "condition Available says why the group has no leader, and what to do".to_owned()

@@ -10,14 +10,15 @@ use std::collections::BTreeSet;
 use crate::brokers::{Member, NodeView};
 use crate::crd::{Bootstrap, BootstrapMember, GroupStatus, MemberStatus, Mode};
 use crate::names::{GroupId, PORT_REMOTING};
-use crate::observe::{GroupWorld, PodFacts};
+use crate::observe::{Diagnostics, GroupWorld, PodFacts};
 use crate::validate::ValidCluster;
 
 use super::lifecycle::{self, Formed, Next};
 use super::seats::{Seat, mark_lost_disks, newest_leader, role, seats};
 use super::step::RESIZE;
 use super::{
-    Failure, Step, archive, findings, hibernation, listeners, moving, recovery, restore, roll,
+    Failure, Step, archive, findings, hibernation, listeners, moving, problems, recovery, restore,
+    roll,
 };
 
 /// A finding about one group that a person should know about or act on.
@@ -81,6 +82,7 @@ pub(super) fn assess(
     world: &GroupWorld,
     before: &GroupStatus,
     failures: &[Failure],
+    diagnostics: &Diagnostics,
 ) -> Assessment {
     let (mut seats, mut next_node_id) = seats(cluster, group, world, before);
     let recorded = before.bootstrap.as_ref();
@@ -128,11 +130,12 @@ pub(super) fn assess(
         is_rolling: next.is_rolling,
         is_hibernating: false,
         held_back: next.held_back,
-        unavailable: findings::unavailable(formed, &status),
+        unavailable: findings::unavailable(formed, &status)
+            .map(|found| problems::unless_locked_out(found, &status, diagnostics)),
         progress: next
             .progress
             .or_else(|| findings::progress(group, world, &seats, &status)),
-        trouble: findings::trouble(formed, &status),
+        trouble: findings::trouble(formed, &status, diagnostics),
         archive: archive::finding(&group.group, leader),
         outdated: outdated(formed),
         stopped: roll::stopped(formed),

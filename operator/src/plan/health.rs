@@ -1,17 +1,22 @@
-//! The part of a plan that an operator without the lease may write: observations, but no decisions. Pure.
+//! What an operator may write without the lease, or with stale caches: observations, but no decisions. Pure.
 
-use super::{Input, Plan, notices, plan};
+use k8s_openapi::jiff::Timestamp;
+
+use crate::cache::Gap;
+use crate::crd::RaftClusterStatus;
+use crate::observe::Diagnostics;
+
+use super::{Input, Plan, UNSETTLED_REQUEUE, conditions, notices, plan_diagnosed};
 
 /// The conditions that follow from the failure of a broker.
 const CONDITIONS: [&str; 3] = ["Ready", "Available", "Degraded"];
 
 /// Plans a pass that only reports leaders and failed brokers. It never makes a cluster Ready.
-pub(crate) fn plan_health(input: Input<'_>) -> Result<Plan, serde_json::Error> {
-    let Plan {
-        status: seen,
-        again,
-        ..
-    } = plan(input)?;
+pub(crate) fn plan_health(
+    input: Input<'_>,
+    diagnostics: &Diagnostics,
+) -> Result<Plan, serde_json::Error> {
+    let seen = plan_diagnosed(input, diagnostics)?.status;
     let mut status = input.status.clone();
     for old in &mut status.conditions {
         if let Some(new) = seen.conditions.iter().find(|new| new.type_ == old.type_)
@@ -33,14 +38,39 @@ pub(crate) fn plan_health(input: Input<'_>) -> Result<Plan, serde_json::Error> {
         }
     }
     status.summary = seen.summary;
-    Ok(Plan {
+    Ok(only_status(input.status, status))
+}
+
+/// Plans the status of a cluster that is left alone because of `gaps`. `health` is from [`plan_health`], if its brokers
+/// are known.
+pub(crate) fn plan_stale(
+    gaps: &[Gap],
+    before: &RaftClusterStatus,
+    health: Option<Plan>,
+    generation: Option<i64>,
+    now: Timestamp,
+) -> Plan {
+    let verdicts = conditions::judge_stale(gaps, health.is_some());
+    let mut status = health.map_or_else(|| before.clone(), |health| health.status);
+    // The others were judged as if what is unknown were absent.
+    for (new, old) in status.conditions.iter_mut().zip(&before.conditions) {
+        if new.type_ != "Available" {
+            new.clone_from(old);
+        }
+    }
+    status.conditions = conditions::merge(&status.conditions, verdicts, generation, now);
+    only_status(before, status)
+}
+
+fn only_status(before: &RaftClusterStatus, status: RaftClusterStatus) -> Plan {
+    Plan {
         apply: Vec::new(),
         secrets: Vec::new(),
         remove: Vec::new(),
         step: None,
         failures: Vec::new(),
-        notices: notices::between(input.status, &status),
+        notices: notices::between(before, &status),
         status,
-        again,
-    })
+        again: UNSETTLED_REQUEUE,
+    }
 }

@@ -18,7 +18,7 @@ use crate::validate::ValidCluster;
 
 use super::group::Finding;
 use super::seats::{Seat, newest_leader, pod_with_trouble, voters};
-use super::{Failure, Step, claims, loss, moving, recovery, roll, slaves, volumes};
+use super::{Failure, Step, claims, findings, loss, moving, recovery, roll, slaves, volumes};
 
 /// Lets the leader choose its successor.
 const ANY_NODE: u64 = 0;
@@ -320,7 +320,7 @@ fn join(formed: Formed<'_>, lead: &Lead<'_>) -> Option<Next> {
     if joining.is_empty() {
         return None;
     }
-    let name = |seat: &&Seat| pod_with_trouble(formed.world, &seat.pod);
+    let name = |seat: &&Seat| pod_with_trouble(formed.group, formed.world, &seat.pod);
     let awaited = joining
         .iter()
         .filter(|seat| formed.may_vote(seat) || !seat.is_well());
@@ -372,7 +372,7 @@ fn learner(formed: Formed<'_>, seat: &Seat, members: &[Member]) -> Result<Option
             .then_some(Change::RemoveLearner(seat.node_id)));
     }
     if seat.has_others_id {
-        return Err(former_member(&seat.pod));
+        return Err(former_member(formed, &seat.pod));
     }
     let Some(view) = seat.view.as_ref().filter(|_| !seat.is_former()) else {
         return Ok(None);
@@ -381,7 +381,7 @@ fn learner(formed: Formed<'_>, seat: &Seat, members: &[Member]) -> Result<Option
     // broker continues where it was: it has its vote and its log, and its id was not reused.
     let is_former = seat.incarnation.as_ref() == Some(&view.incarnation);
     if view.initialized && !is_former && !is_log_of(view, members, formed.founders) {
-        return Err(former_member(&seat.pod));
+        return Err(former_member(formed, &seat.pod));
     }
     let is_known = !view.incarnation.is_empty() && !view.raft_address.is_empty();
     Ok(is_known.then(|| {
@@ -394,12 +394,12 @@ fn learner(formed: Formed<'_>, seat: &Seat, members: &[Member]) -> Result<Option
     }))
 }
 
-fn former_member(pod: &str) -> Finding {
+fn former_member(formed: Formed<'_>, pod: &str) -> Finding {
     Finding {
         reason: "FormerMember",
         message: format!(
-            "{pod} has the volume of another group, or of an unknown member: delete this volume with \
-             `kubectl annotate pod {pod} {ANNOTATION_REPLACE}=true`"
+            "{pod} has the volume of another group, or of an unknown member: delete this volume with {}",
+            findings::replace_command(formed.group, pod)
         ),
     }
 }

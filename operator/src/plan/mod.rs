@@ -8,6 +8,7 @@
 //!
 //! A plan has at most one step, regardless of the number of groups.
 
+mod additions;
 mod archive;
 pub(crate) mod backups;
 mod balance;
@@ -28,6 +29,7 @@ mod loss;
 mod moving;
 mod notices;
 mod objects;
+mod problems;
 mod recovery;
 mod removal;
 pub(crate) mod restore;
@@ -36,6 +38,7 @@ mod seats;
 mod security;
 pub mod settings;
 mod slaves;
+mod spread;
 mod step;
 mod terms;
 pub(crate) mod user_keys;
@@ -51,11 +54,12 @@ use crate::build::Desired;
 use crate::crd::{GroupStatus, Quantity, RaftClusterStatus, Summary};
 use crate::drift::is_smaller;
 use crate::names::{GroupId, PORT_NAMESRV, cluster_selector, namesrv};
-use crate::observe::World;
+use crate::observe::{Diagnostics, World};
 use crate::secrets::SecretWrite;
 use crate::validate::{Invalid, ValidCluster};
 
-pub(crate) use self::health::plan_health;
+pub(crate) use self::conditions::WATCH_FAILING;
+pub(crate) use self::health::{plan_health, plan_stale};
 pub use self::notices::Notice;
 pub(crate) use self::objects::other_owner;
 pub use self::removal::{Leftover, LeftoverKind};
@@ -70,6 +74,9 @@ const SETTLED_REQUEUE: Duration = Duration::from_mins(5);
 const UNSETTLED_REQUEUE: Duration = Duration::from_secs(10);
 /// The same when only leaders are left to be balanced, once they have been stable for long enough.
 const UNBALANCED_REQUEUE: Duration = Duration::from_mins(1);
+
+/// The same for a cluster with Secrets for its archive, which are not watched.
+const ARCHIVED_REQUEUE: Duration = Duration::from_secs(30);
 
 /// The input of a pass.
 #[derive(Debug, Clone, Copy)]
@@ -131,26 +138,39 @@ pub struct Plan {
 /// # Errors
 /// Fails when a built object cannot be serialized to JSON, which does not happen.
 pub fn plan(input: Input<'_>) -> Result<Plan, serde_json::Error> {
+    plan_diagnosed(input, &Diagnostics::default())
+}
+
+/// Like [`plan`], with what brokers complain of and what cannot be seen.
+pub(crate) fn plan_diagnosed(
+    input: Input<'_>,
+    diagnostics: &Diagnostics,
+) -> Result<Plan, serde_json::Error> {
     let cluster = &ValidCluster {
         security: input.status.security.clone(),
         ..input.cluster.clone()
     };
     let input = Input { cluster, ..input };
-    plan_with(input, security::look(input)?)
+    plan_with(input, diagnostics, security::look(input)?)
 }
 
-fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::Error> {
+fn plan_with(
+    input: Input<'_>,
+    diagnostics: &Diagnostics,
+    security: Security,
+) -> Result<Plan, serde_json::Error> {
     let Input {
         cluster,
         status: before,
         world,
         ..
     } = input;
-    let mut groups = assess(input);
+    let mut groups = assess(input, diagnostics);
     let further = further(cluster, before, world, &mut groups);
     let mut objects = objects::desired(cluster, before, world, &groups)?;
     objects.extend_from_slice(&security.objects);
-    objects.retain(|object| security.allows_object(object, world));
+    objects
+        .retain(|one| security.allows_object(one, world) && diagnostics.knows(&one.resource.kind));
     let mut behind = live::look(cluster, &objects, world);
     behind.pods.extend_from_slice(&security.behind);
     let is_built = objects::have_sets(cluster, &objects);
@@ -158,13 +178,15 @@ fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::E
     let remove = objects::unwanted_policies(cluster, world);
     let mut status = without_conditions(cluster, before, world, &groups);
     let is_paused = cluster.spec.paused;
-    let is_open = |failure: &&Failure| {
-        let is_further = further.steps.iter().any(|step| failure.is_of(step));
-        is_further || groups.iter().any(|group| group.is_open(failure))
-    };
-    let failures: Vec<Failure> = input.failures.iter().filter(is_open).cloned().collect();
+    let failures = open_failures(input, &groups, &further.steps);
+    let shared = spread::look(world, &groups);
     let found = conditions::Found {
         groups: &groups,
+        added: &additions::look(before, world, &groups),
+        problems: &problems::look(&groups, diagnostics),
+        gaps: &diagnostics.gaps,
+        missing: &archive::missing_secrets(world),
+        shared: shared.as_deref(),
         taken: &taken,
         refused: &refusals(input, &failures),
         security: &security,
@@ -181,11 +203,11 @@ fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::E
     }
     let balance = balance::next(cluster, world, &groups).filter(|_| verdicts.is_ready());
     let is_settled = verdicts.is_ready() || groups.iter().all(Assessment::is_hibernated);
-    let again = match &balance {
-        _ if !is_settled || !further.former.is_empty() => UNSETTLED_REQUEUE,
-        Some(_) => UNBALANCED_REQUEUE,
-        None => SETTLED_REQUEUE,
-    };
+    let again = again(
+        world,
+        is_settled && further.former.is_empty(),
+        balance.is_some(),
+    );
     status.security.clone_from(&security.status);
     let kept = conditions::still_judged(&before.conditions, cluster, &security);
     status.conditions = conditions::merge(&kept, verdicts, cluster.generation, input.now);
@@ -193,7 +215,7 @@ fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::E
     let step = next_step(input, groups, further.steps, &failures, |group, kinds| {
         objects::is_due(&apply, world, group, kinds)
     })
-    .filter(|step| security.allows_step(step))
+    .filter(|step| security.allows_step(step) && archive::allows_step(step, world))
     .or_else(|| listeners::refresh(cluster, world, &apply, &behind.pods))
     .or_else(|| Some(balance.filter(|hand_over| hand_over.is_calm)?.step));
     Ok(Plan {
@@ -206,6 +228,25 @@ fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::E
         secrets: security.writes,
         status,
     })
+}
+
+/// Returns the failures whose steps are still due.
+fn open_failures(input: Input<'_>, groups: &[Assessment], further: &[Step]) -> Vec<Failure> {
+    let is_open = |failure: &&Failure| {
+        let is_further = further.iter().any(|step| failure.is_of(step));
+        is_further || groups.iter().any(|group| group.is_open(failure))
+    };
+    input.failures.iter().filter(is_open).cloned().collect()
+}
+
+/// Returns the time until the next pass.
+fn again(world: &World, is_settled: bool, is_unbalanced: bool) -> Duration {
+    match (is_settled, is_unbalanced) {
+        (false, _) => UNSETTLED_REQUEUE,
+        _ if !world.secrets.of_archive.is_empty() => ARCHIVED_REQUEUE,
+        (true, true) => UNBALANCED_REQUEUE,
+        (true, false) => SETTLED_REQUEUE,
+    }
 }
 
 fn pending_listeners(cluster: &ValidCluster, world: &World, groups: &[Assessment]) -> Vec<Finding> {
@@ -227,7 +268,7 @@ fn refusals(input: Input<'_>, failures: &[Failure]) -> Vec<String> {
     input.refused.iter().chain(of_steps).cloned().collect()
 }
 
-fn assess(input: Input<'_>) -> Vec<Assessment> {
+fn assess(input: Input<'_>, diagnostics: &Diagnostics) -> Vec<Assessment> {
     let groups = input.cluster.groups.iter().map(|group| {
         let world = input.world.groups.get(&group.group);
         let world = world.cloned().unwrap_or_default();
@@ -236,7 +277,14 @@ fn assess(input: Input<'_>) -> Vec<Assessment> {
             ..GroupStatus::default()
         };
         let before = input.status.group(&group.group).unwrap_or(&new);
-        group::assess(input.cluster, group, &world, before, input.failures)
+        group::assess(
+            input.cluster,
+            group,
+            &world,
+            before,
+            input.failures,
+            diagnostics,
+        )
     });
     groups.collect()
 }

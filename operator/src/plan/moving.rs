@@ -199,15 +199,16 @@ fn replace(formed: Formed<'_>, lead: &Lead<'_>) -> Next {
 }
 
 fn waiting_for(formed: Formed<'_>, seat: &Seat) -> String {
-    let pod = pod_with_trouble(formed.world, &seat.pod);
+    let pod = pod_with_trouble(formed.group, formed.world, &seat.pod);
     if !is_unbound(formed, seat) {
         return format!("waiting for {pod} to catch up");
     }
     let class = claim_of(formed, seat).and_then(|claim| claim.settings.class.as_deref());
     format!(
-        "{pod} waits for a volume of class {}; `kubectl describe pvc {}` says why",
+        "{pod} waits for a volume of class {}; `kubectl describe pvc {} -n {}` says why",
         class.unwrap_or("(default)"),
-        formed.group.claim(&seat.pod)
+        formed.group.claim(&seat.pod),
+        formed.group.namespace
     )
 }
 

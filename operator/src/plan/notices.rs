@@ -14,6 +14,7 @@ use super::removal::REMOVING;
 use super::roll::{RESIZING, ROLLING, STOPPED};
 use super::security::{CHANGING, ROTATING};
 use super::slaves::{MASTER_DOWN, PROMOTING};
+use super::spread::SPREAD;
 use super::terms::LATER_LEADER_AWAY;
 use super::{archive, drain, restore};
 
@@ -122,6 +123,8 @@ pub(super) fn between(before: &RaftClusterStatus, after: &RaftClusterStatus) -> 
     if let Some(condition) = became(SECURITY_APPLIED, "False").filter(is_work) {
         notices.push(normal(&condition.reason, condition.message.clone()));
     }
+    let shared = became(SPREAD, "False");
+    notices.extend(shared.map(|one| warning(&one.reason, one.message.clone())));
     let is_fault = |one: &&Condition| archive::FAULTS.contains(&one.reason.as_str());
     if let Some(condition) = became(ARCHIVING, "False").filter(is_fault) {
         notices.push(warning(&condition.reason, condition.message.clone()));

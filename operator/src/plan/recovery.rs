@@ -122,22 +122,22 @@ impl<'a> SurvivingLogs<'a> {
     }
 
     /// Returns the command by which a person accepts that loss, with an annotation of the pod.
-    pub(super) fn command(&self, annotation: &str) -> String {
+    pub(super) fn command(&self, group: &GroupId, annotation: &str) -> String {
         match consent(self.view) {
             Some(consent) => format!(
-                "`kubectl annotate --overwrite pod {} {annotation}={consent}`",
-                self.seat.pod
+                "`kubectl annotate --overwrite pod {} {annotation}={consent} -n {}`",
+                self.seat.pod, group.namespace
             ),
             None => "use a newer image first, whose brokers report where their logs end".to_owned(),
         }
     }
 
     /// Describes the decision.
-    fn offer(&self) -> String {
+    fn offer(&self, group: &GroupId) -> String {
         format!(
             "{}. To continue with it alone, and let the others join it with new volumes: {}",
             self.words(),
-            self.command(ANNOTATION_RECOVER)
+            self.command(group, ANNOTATION_RECOVER)
         )
     }
 }
@@ -200,7 +200,7 @@ pub(super) fn quorum_lost(group: &GroupId, seats: &[Seat]) -> Option<Finding> {
          continue with what is left. {}",
         group.group,
         remains.lost.join(", "),
-        remains.offer()
+        remains.offer(group)
     );
     Some(Finding {
         reason: QUORUM_LOST,
@@ -234,7 +234,10 @@ pub(super) fn all_lost(formed: Formed<'_>, recorded: Option<&Bootstrap>) -> Opti
     let seat = seats.first().filter(|_| has_lost_all(recorded, seats))?;
     let (pod, view) = (&seat.pod, seat.view.as_ref()?);
     let command = |consent| {
-        format!("`kubectl annotate --overwrite pod {pod} {ANNOTATION_RECOVER}={consent}`")
+        let namespace = &formed.group.namespace;
+        format!(
+            "`kubectl annotate --overwrite pod {pod} {ANNOTATION_RECOVER}={consent} -n {namespace}`"
+        )
     };
     let restore = command(consent_to_restore(view));
     let newest = |from: &RestoreFrom| RestoreFrom {
@@ -372,7 +375,7 @@ pub(super) fn next(formed: Formed<'_>) -> Option<Next> {
         SurvivingLogs::of(formed.seats).filter(|remains| is_asked && !remains.can_elect())?;
     Some(Next::said(Finding {
         reason: NOT_ACCEPTED,
-        message: remains.offer(),
+        message: remains.offer(formed.group),
     }))
 }
 

@@ -358,7 +358,7 @@ fn download(formed: Formed<'_>, restore: &RestoreStatus) -> Option<Next> {
     if pod.is_some_and(|pod| pod.trouble.is_some()) {
         let message = format!(
             "{} cannot restore group {}. To begin again, for example with another time: {start_over}",
-            pod_with_trouble(formed.world, name),
+            pod_with_trouble(formed.group, formed.world, name),
             group.group
         );
         return Some(Next::new(step, REFUSED, message));

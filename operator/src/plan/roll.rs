@@ -118,7 +118,7 @@ pub(super) fn next(formed: Formed<'_>, lead: &Lead<'_>) -> Option<Next> {
     if let Some(waiting) = seats.find(|seat| is_new(seat) && !formed.is_up(&seat.pod)) {
         return match stopped(formed) {
             Some(stopped) => Some(Next::said(stopped)),
-            None => wait_for(&pod_with_trouble(formed.world, &waiting.pod)),
+            None => wait_for(&pod_with_trouble(formed.group, formed.world, &waiting.pod)),
         };
     }
     let followers = outdated

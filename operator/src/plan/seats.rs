@@ -310,7 +310,7 @@ pub(super) fn role(seat: &Seat, bootstrap: Option<&Bootstrap>) -> MemberRole {
 }
 
 /// Returns the name of a pod, and why it does not run if that is known.
-pub(super) fn pod_with_trouble(world: &GroupWorld, pod: &str) -> String {
+pub(super) fn pod_with_trouble(group: &GroupId, world: &GroupWorld, pod: &str) -> String {
     let facts = world.pods.get(pod);
     if let Some(node) = facts.and_then(PodFacts::dead_node) {
         return format!("{pod} (its node {node} is not ready)");
@@ -327,7 +327,8 @@ pub(super) fn pod_with_trouble(world: &GroupWorld, pod: &str) -> String {
         }
         None if facts.is_some_and(|facts| facts.terminating) => format!("{pod} (is being deleted)"),
         None if facts.is_some_and(|facts| facts.is_slow) => {
-            format!("{pod} (has not started for minutes; `kubectl describe pod {pod}` says why)")
+            let command = format!("kubectl describe pod {pod} -n {}", group.namespace);
+            format!("{pod} (has not started for minutes; `{command}` says why)")
         }
         None => pod.to_owned(),
     }

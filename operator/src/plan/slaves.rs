@@ -43,7 +43,7 @@ pub(super) fn master_down(formed: Formed<'_>) -> Option<Finding> {
             "{name}, the master of group {group}, is down, and mode MasterSlave has no elections: \
              bring it back, or let a slave take its place. {}. To accept that: {}",
             remains.words(),
-            remains.command(ANNOTATION_PROMOTE)
+            remains.command(formed.group, ANNOTATION_PROMOTE)
         )
     };
     Some(Finding {
@@ -230,7 +230,7 @@ pub(super) fn without_master(formed: Formed<'_>) -> Option<Next> {
     let message = format!(
         "the master does not answer. {}. To accept that: {}",
         remains.words(),
-        remains.command(ANNOTATION_PROMOTE)
+        remains.command(formed.group, ANNOTATION_PROMOTE)
     );
     Some(Next::said(Finding {
         reason: NOT_ACCEPTED,

@@ -5,11 +5,12 @@
 use crate::brokers::NodeView;
 use crate::crd::GroupStatus;
 use crate::endpoints::{BrokerState, PublishedView};
-use crate::names::{ANNOTATION_REPLACE, GroupId};
+use crate::names::GroupId;
 use crate::observe::{GroupWorld, World};
 use crate::validate::ValidCluster;
 
 use super::Step;
+use super::findings::replace_command;
 use super::group::{Assessment, Finding};
 
 /// Reason when the leader of the later term is down, and may be the only broker with the messages that it acknowledged.
@@ -29,7 +30,7 @@ pub(super) fn look(cluster: &ValidCluster, world: &World, groups: &mut [Assessme
             continue;
         };
         match away(&group.status, of_group, later) {
-            Some(pod) => group.unavailable = Some(missed(&group.status, pod)),
+            Some(pod) => group.unavailable = Some(missed(id, &group.status, pod)),
             None => steps.extend(forget(id, of_group)),
         }
     }
@@ -61,14 +62,14 @@ fn away<'a>(status: &'a GroupStatus, world: &GroupWorld, later: &PublishedView) 
     (!answers).then_some(&*member.pod)
 }
 
-fn missed(status: &GroupStatus, pod: &str) -> Finding {
+fn missed(group: &GroupId, status: &GroupStatus, pod: &str) -> Finding {
     let (name, leader) = (&status.name, status.leader.as_deref().unwrap_or("nobody"));
     Finding {
         reason: LATER_LEADER_AWAY,
         message: format!(
             "{leader} leads group {name} again, without the messages that {pod} acknowledged after \
-             it: bring {pod} back, or delete its data with `kubectl annotate pod {pod} \
-             {ANNOTATION_REPLACE}=true`"
+             it: bring {pod} back, or delete its data with {}",
+            replace_command(group, pod)
         ),
     }
 }

@@ -3,6 +3,7 @@
 mod archive;
 mod balance;
 mod claims;
+mod diagnostics;
 mod drain;
 mod hibernation;
 mod lifecycle;

@@ -39,7 +39,8 @@ pub(super) fn grow(formed: Formed<'_>) -> Option<Next> {
     }
     if let Some((seat, _)) = claims.iter().find(|(_, claim)| has_less(claim)) {
         let claim = formed.group.claim(&seat.pod);
-        let why = format!("`kubectl describe pvc {claim}` shows its progress");
+        let namespace = &formed.group.namespace;
+        let why = format!("`kubectl describe pvc {claim} -n {namespace}` shows its progress");
         return next(
             None,
             format!("{message}; waiting for that of {}, {why}", seat.pod),

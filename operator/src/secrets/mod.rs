@@ -134,6 +134,15 @@ pub struct Secrets {
     pub(crate) remembered: BTreeMap<String, Data>,
     /// Why no Certificate can be requested from cert-manager.
     pub(crate) issuer_problem: Option<String>,
+    /// By name: whether a Secret of the archive is known to be missing.
+    pub(crate) of_archive: BTreeMap<String, bool>,
+}
+
+impl Secrets {
+    pub(crate) fn missing_of_archive(&self) -> impl Iterator<Item = &String> {
+        let all = self.of_archive.iter();
+        all.filter_map(|(name, is_missing)| is_missing.then_some(name))
+    }
 }
 
 /// Whether brokers can start with this content of a Secret that they mount.

@@ -1,10 +1,10 @@
-//! Reads and writes Secrets, each by its name. The operator may neither list nor watch them, and asks for none of a
-//! cluster without `spec.tls` and `spec.auth`.
+//! Reads and writes Secrets, each by its name. The operator may neither list nor watch them, and reads none of a
+//! cluster without `spec.tls` and `spec.auth`. Of those for an archive it only asks whether they exist.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::{Data, SecretWrite, Stored, is_intact, mounted};
 use crate::apply::{API_TIMEOUT, ApplyError, answered};
-use crate::build::{cluster_metadata, security::certificate_resource};
+use crate::build::{archive_secrets, cluster_metadata, security::certificate_resource};
 use crate::crd::{RaftClusterStatus, SecurityStatus};
 use crate::names;
 use crate::observe::World;
@@ -75,7 +75,8 @@ impl SecretStore {
             .iter()
             .map(|name| read(&self.client, &cluster.namespace, name))
             .collect();
-        let answers = join_all(reads).await;
+        let (answers, of_archive) = join(join_all(reads), self.of_archive(cluster)).await;
+        world.secrets.of_archive = of_archive;
         let found = wanted.into_iter().zip(answers);
         world.secrets.found = found
             .filter_map(|(name, found)| Some((name, found.transpose()?)))
@@ -93,6 +94,17 @@ impl SecretStore {
             }
             world.secrets.remembered.clone_from(remembered);
         });
+    }
+
+    /// Returns which Secrets of the archive are missing. Without the permission or an answer, none counts as missing.
+    async fn of_archive(&self, cluster: &ValidCluster) -> BTreeMap<String, bool> {
+        let api: Api<Secret> = Api::namespaced(self.client.clone(), &cluster.namespace);
+        let mut found = BTreeMap::new();
+        for name in archive_secrets(cluster) {
+            let answer = timeout(API_TIMEOUT, api.get_metadata_opt(&name)).await;
+            found.insert(name, matches!(answer, Ok(Ok(None))));
+        }
+        found
     }
 
     async fn note_certificate(

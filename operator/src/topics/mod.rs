@@ -16,23 +16,23 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, future};
-use kube::api::ListParams;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::{self, Action, Error as ControllerError};
-use kube::runtime::reflector::{self, Store};
-use kube::{Api, Client, ResourceExt as _};
+use kube::runtime::reflector::Store;
+use kube::{Client, ResourceExt as _};
 use tokio::sync::watch;
-use tokio::time::sleep;
 
-use crate::apply::{ApplyError, Custom, answered};
+use crate::apply::{ApplyError, Custom};
 use crate::brokers::BrokerError;
 use crate::brokers::topics::{Leader, Leaders};
+use crate::cache::{Gap, Part};
 use crate::crd::{RaftGroup, RaftTopic};
+use crate::endpoints::awaits_first_reports;
 use crate::metrics::{ClusterResource, ResourceSource};
 use crate::names::{self, GroupId};
 use crate::plan::declared::{ClusterFacts, Outcome, Standing};
 use crate::reconcile::{Context, wait_after};
-use crate::streams::{Scope, Signals, follow};
+use crate::streams::{Scope, Signals, declared, follow};
 
 pub(crate) use self::kinds::Reconciled;
 pub(crate) use self::pass::{PassError, problem};
@@ -54,9 +54,6 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Number of attempts before the status reports unreachable brokers for something that was ready. An election is over
 /// sooner, and need not be reported.
 const TRIES_BEFORE_REPORT: u32 = 3;
-
-/// Pause between two looks for a definition that is not installed.
-const DEFINITION_AGAIN: Duration = Duration::from_secs(10);
 
 /// Settings: what is watched, and how often it is compared with the brokers.
 #[derive(Clone)]
@@ -101,11 +98,9 @@ impl Shared {
     pub(crate) fn cluster(&self, namespace: &str, name: &str) -> Option<ClusterFacts> {
         let cluster = self.context.caches.clusters.get(namespace, name)?;
         let mut facts = ClusterFacts::of(cluster.0.as_ref().ok());
-        let ca = self
-            .context
-            .caches
-            .config_maps
-            .get(namespace, &names::ca(name));
+        let maps = &self.context.caches.config_maps;
+        let ca = maps.current_for(namespace);
+        let ca = ca.and_then(|_| maps.get(namespace, &names::ca(name)));
         facts.ca = ca.and_then(|ca| ca.data.as_ref()?.get("ca.crt").cloned());
         Some(facts)
     }
@@ -118,6 +113,28 @@ impl Shared {
             self.cluster(&key.0, &key.1).map(|facts| (key, facts))
         });
         clusters.collect()
+    }
+
+    /// Returns what a pass over a resource of this watch needs and does not know. Without its cluster, for example, it
+    /// would let go of a resource that is being deleted.
+    fn gap<K: Reconciled>(&self, resource: &K, own: &Part<DeserializeGuard<K>>) -> Option<Gap> {
+        let (namespace, cluster) = (resource.namespace().unwrap_or_default(), resource.cluster());
+        let caches = &self.context.caches;
+        let reachable_for = caches.clusters.current_for(&namespace).unwrap_or_default();
+        let pods = caches.pods.gap(&namespace, cluster, reachable_for);
+        let maps = caches.config_maps.gap(&namespace, cluster, reachable_for);
+        own.gap(&namespace, cluster, reachable_for)
+            .or_else(|| caches.clusters.gap(&namespace, cluster, reachable_for))
+            // Brokers are reached at the last known addresses, and users keep the CA that they have.
+            .or(pods.filter(|_| !caches.pods.is_listed(&namespace)))
+            .or(maps.filter(|gap| !gap.is_lasting))
+    }
+
+    /// Whether the leaders of the cluster of a resource are about to be known.
+    fn is_early(&self, resource: &impl Reconciled) -> bool {
+        let Context { caches, views, .. } = &*self.context;
+        let namespace = resource.namespace().unwrap_or_default();
+        awaits_first_reports(caches, views, &namespace, resource.cluster())
     }
 
     /// Whether this installation is in charge of a resource, which is so if it is in charge of its cluster.
@@ -219,42 +236,14 @@ pub async fn run(context: Arc<Context>, signals: Signals, stop: watch::Receiver<
     .await;
 }
 
-/// Like [`attend`], for a kind that earlier releases did not have.
-pub(crate) async fn attend_once_defined<K: Reconciled>(
+/// Like [`attend`], with connections of its own.
+pub(crate) async fn attend_apart<K: Reconciled>(
     context: &Arc<Context>,
     signals: &Signals,
     stop: &watch::Receiver<bool>,
 ) {
-    tokio::select! {
-        () = stopped(stop.clone()) => return,
-        () = await_definition::<K>(&context.topics) => {}
-    }
     let leaders = Arc::new(Leaders::new(context.keyring.clone()));
     attend::<K>(context, &leaders, signals, stop).await;
-}
-
-/// Waits until a kind can be listed. An installation without its definition is in order, so it should not have a watch
-/// that keeps failing.
-async fn await_definition<K: Reconciled>(Topics { client, scope, .. }: &Topics) {
-    let (kind, one) = (K::kind(&()), ListParams::default().limit(1));
-    let mut is_reported = false;
-    loop {
-        for namespace in scope.parts() {
-            let api: Api<K> = match &namespace {
-                None => Api::all(client.clone()),
-                Some(name) => Api::namespaced(client.clone(), name),
-            };
-            if answered(&kind, "", api.list_metadata(&one)).await.is_ok() {
-                return;
-            }
-        }
-        if !std::mem::replace(&mut is_reported, true) {
-            tracing::info!(
-                "{kind}s cannot be listed: they need the definitions and roles of this release"
-            );
-        }
-        sleep(DEFINITION_AGAIN).await;
-    }
 }
 
 /// Manages the resources of one kind until `stop` turns true.
@@ -273,11 +262,9 @@ async fn attend<K: Reconciled>(
         .concurrency(CONCURRENCY)
         .debounce(DEBOUNCE);
     let runs = scope.parts().into_iter().map(|namespace| {
-        let api: Api<DeserializeGuard<K>> = match &namespace {
-            None => Api::all(client.clone()),
-            Some(name) => Api::namespaced(client.clone(), name),
-        };
-        let (store, writer) = reflector::store();
+        let metrics = Arc::clone(&context.metrics);
+        let (part, events) = follow(client.clone(), namespace, declared::<K>(), metrics);
+        let store = part.store.clone();
         let shared = Arc::new(Shared {
             context: Arc::clone(context),
             leaders: Arc::clone(leaders),
@@ -288,7 +275,6 @@ async fn attend<K: Reconciled>(
             counted: Mutex::default(),
         });
         context.metrics.show_resources(Arc::downgrade(&shared));
-        let events = follow(api, None, |_| {}, writer, Arc::clone(&context.metrics));
         let queue = Queue {
             shared: Arc::clone(&shared),
             store: store.clone(),
@@ -298,7 +284,7 @@ async fn attend<K: Reconciled>(
         };
         let stopped = stopped(stop.clone()).boxed();
         let passes = controller::applier(
-            |resource, shared| pass(resource, shared).boxed(),
+            move |resource, shared| pass(resource, part.clone(), shared).boxed(),
             after_error,
             Arc::clone(&shared),
             store.clone(),

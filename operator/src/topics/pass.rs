@@ -16,17 +16,21 @@ use super::kinds::{Declared, Reconciled};
 use crate::apply::{ApplyError, answered};
 use crate::brokers::BrokerError;
 use crate::brokers::topics::Leader;
+use crate::cache::Part;
 use crate::crd::{DeletionPolicy, RaftUser};
 use crate::names::FINALIZER;
-use crate::plan::Notice;
 use crate::plan::declared::{
     Deletion, Found, Outcome, Problem, Put, Standing, Why, after_failure, again, blocker, deletion,
     notice, puts, status, without_guesses,
 };
 use crate::plan::users::is_expected_at;
+use crate::plan::{Notice, WATCH_FAILING};
 
 /// Interval between attempts to delete something at the brokers.
 const DELETION_AGAIN: Duration = Duration::from_secs(2);
+
+/// Interval between looks at a resource of which too little is known.
+const UNKNOWN_AGAIN: Duration = Duration::from_secs(1);
 
 /// Why a pass has failed.
 #[derive(Debug, Error)]
@@ -60,8 +64,23 @@ impl PassError {
 /// Runs one pass over a resource.
 pub(super) async fn pass<K: Reconciled>(
     guarded: Arc<DeserializeGuard<K>>,
+    own: Part<DeserializeGuard<K>>,
     shared: Arc<Shared>,
 ) -> Result<Action, PassError> {
+    if let Ok(resource) = &guarded.0 {
+        let gap = shared.gap(resource, &own);
+        if let Some(gap) = gap.as_ref().filter(|gap| gap.is_lasting) {
+            let notice = Notice {
+                warning: true,
+                reason: WATCH_FAILING.to_owned(),
+                note: format!("{}; this resource waits", gap.message),
+            };
+            shared.context.events.publish(resource, &notice).await;
+        }
+        if gap.is_some() || shared.is_early(resource) {
+            return Ok(Action::requeue(UNKNOWN_AGAIN));
+        }
+    }
     let started = Instant::now();
     let result = match &guarded.0 {
         Ok(resource) if shared.may_manage(resource).await => resource.reconcile(&shared).await,

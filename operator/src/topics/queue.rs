@@ -9,14 +9,13 @@ use futures::stream::{self, BoxStream, Stream, StreamExt as _};
 use kube::ResourceExt as _;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{ObjectRef, Store};
-use kube::runtime::watcher::Event;
 use tokio::sync::broadcast;
 
 use super::Shared;
 use super::claims::Claims;
 use super::kinds::Reconciled;
 use crate::plan::declared::{ClusterFacts, wakes};
-use crate::streams::{Signal, Source};
+use crate::streams::{Change, Signal, Source};
 
 /// A resource that is due.
 pub(super) type Due<K> = Result<ObjectRef<DeserializeGuard<K>>, Infallible>;
@@ -25,7 +24,7 @@ pub(super) type Due<K> = Result<ObjectRef<DeserializeGuard<K>>, Infallible>;
 pub(super) struct Queue<K: Reconciled> {
     pub(super) shared: Arc<Shared>,
     pub(super) store: Store<DeserializeGuard<K>>,
-    pub(super) events: BoxStream<'static, Event<DeserializeGuard<K>>>,
+    pub(super) events: BoxStream<'static, Change<DeserializeGuard<K>>>,
     pub(super) signals: broadcast::Receiver<Signal>,
     /// Clusters as they were when their resources were last woken, by namespace and name.
     pub(super) clusters: HashMap<(String, String), ClusterFacts>,
@@ -51,26 +50,26 @@ impl<K: Reconciled> Queue<K> {
                     let names = self.see_cluster(&namespace, &cluster);
                     (namespace, names)
                 }
-                Ok(Signal::All(Source::Cluster)) | Err(broadcast::error::RecvError::Lagged(_)) => {
-                    self.clusters = self.shared.clusters();
-                    return Some(self.all());
+                Ok(Signal::All(Source::Cluster | Source::Child)) | Err(broadcast::error::RecvError::Lagged(_)) => {
+                    let before = std::mem::replace(&mut self.clusters, self.shared.clusters());
+                    return Some(if before == self.clusters { Vec::new() } else { self.all() });
                 }
                 Ok(_) => return Some(Vec::new()),
                 Err(broadcast::error::RecvError::Closed) => return None,
             },
             event = self.events.next() => match event? {
-                Event::Apply(resource) => {
+                Change::Applied(resource) => {
                     (resource.namespace().unwrap_or_default(), self.see(&resource))
                 }
-                Event::Delete(resource) => {
+                Change::Deleted(resource) => {
                     let (namespace, name) =
                         (resource.namespace().unwrap_or_default(), resource.name_any());
                     let names = self.shared.claims().forget(&namespace, &name);
                     (namespace, names)
                 }
-                Event::InitDone => return Some(self.begin_anew()),
-                // The store replaces its content only when the list is complete.
-                Event::Init | Event::InitApply(_) => return Some(Vec::new()),
+                Change::Listed => return Some(self.begin_anew()),
+                // Passes that have found the cache stale are repeated by themselves.
+                Change::State => return Some(Vec::new()),
             },
         };
         self.shared.count();

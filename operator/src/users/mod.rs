@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::crd::RaftUser;
 use crate::reconcile::Context;
 use crate::streams::Signals;
-use crate::topics::{PassError, Reconciled, Shared, attend_once_defined};
+use crate::topics::{PassError, Reconciled, Shared, attend_apart};
 
 impl Reconciled for RaftUser {
     fn cluster(&self) -> &str {
@@ -35,5 +35,5 @@ impl Reconciled for RaftUser {
 
 /// Manages all users until `stop` turns true, then finishes the passes in progress.
 pub async fn run(context: Arc<Context>, signals: Signals, stop: watch::Receiver<bool>) {
-    attend_once_defined::<RaftUser>(&context, &signals, &stop).await;
+    attend_apart::<RaftUser>(&context, &signals, &stop).await;
 }

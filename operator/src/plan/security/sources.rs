@@ -62,8 +62,8 @@ pub(super) fn own_ca<'a>(pass: &mut Pass<'a>) -> Option<Source<'a>> {
         Err(Finding { reason, message }) if is_used && !is_requested => {
             let message = format!(
                 "{message}, so no certificate can be renewed: restore it, or start a new CA with `kubectl annotate \
-                 raft {} --overwrite {ANNOTATION_ROTATE_CA}=$(date +%s)`",
-                pass.cluster.name
+                 raft {} --overwrite {ANNOTATION_ROTATE_CA}=$(date +%s) -n {}`",
+                pass.cluster.name, pass.cluster.namespace
             );
             pass.plan.problems.push(finding(reason, message));
         }

@@ -29,7 +29,7 @@ fn the_status_says_who_has_most_and_what_to_confirm_and_nothing_is_done() {
     for words in [
         "because orders-broker-a-0, orders-broker-a-1 lost their volumes",
         "orders-broker-a-2 has most of what is left, all messages up to physical offset 500",
-        "`kubectl annotate --overwrite pod orders-broker-a-2 raftmq.io/recover=lose-after-500`",
+        "`kubectl annotate --overwrite pod orders-broker-a-2 raftmq.io/recover=lose-after-500 -n mq`",
     ] {
         assert!(message.contains(words), "{message}");
     }
@@ -106,7 +106,7 @@ fn a_group_that_has_lost_all_disks_begins_anew_when_somebody_accepts_it() {
         let (_, words) = message
             .split_once("pod orders-broker-a-0 raftmq.io/recover=")
             .unwrap();
-        let words = words.trim_end_matches('`').to_owned();
+        let words = words.trim_end_matches(" -n mq`").to_owned();
         // The consent for another folder does not count.
         for word in ["true", "lose-all-i0"] {
             sim.pods.get_mut(&0).unwrap().recover = Some(word.to_owned());

@@ -247,7 +247,7 @@ fn a_group_that_has_lost_all_disks_is_restored_or_emptied_as_a_person_decides() 
             pass_by(&mut sim);
             assert!(sim.steps.is_empty(), "{mode}: {:?}", sim.steps);
             let (_, _, message) = condition(&sim.status, "Available");
-            let mut words = message.split(['=', '`']);
+            let mut words = message.split(['=', ' ']);
             let word = words.find(|word| word.starts_with(consent)).unwrap();
             sim.pods.get_mut(&0).unwrap().recover = Some(word.to_owned());
             sim.settle();

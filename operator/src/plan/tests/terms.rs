@@ -58,7 +58,7 @@ fn who_led_in_it_is_waited_for_until_its_data_is_given_up() {
     assert_eq!(reason, "LaterLeaderAway");
     for words in [
         "orders-broker-a-1 leads group broker-a again",
-        "`kubectl annotate pod orders-broker-a-2 raftmq.io/replace=true`",
+        "`kubectl annotate pod orders-broker-a-2 raftmq.io/replace=true -n mq`",
     ] {
         assert!(message.contains(words), "{message}");
     }

@@ -198,6 +198,13 @@ pub(super) fn condition<'a>(
         .iter()
         .find(|one| one.type_ == kind)
         .unwrap();
+    for command in condition
+        .message
+        .split('`')
+        .filter(|part| part.starts_with("kubectl "))
+    {
+        assert!(command.contains(" -n mq"), "no namespace in {command}");
+    }
     (&condition.status, &condition.reason, &condition.message)
 }
 
