@@ -62,7 +62,7 @@ def manifest(bucket, namespace, name, **spec):
         {"apiVersion": version, "kind": kind, "metadata": {"name": name, "namespace": namespace}, **rest}
         for version, kind, name, rest in items
     ]
-    first = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}
+    first = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": mq.RESTRICTED}}
     return json.dumps({"apiVersion": "v1", "kind": "List", "items": [first, *objects]})
 
 

@@ -26,6 +26,9 @@ PORT_NAMESRV = 9876
 
 RESOURCES = "/apis/raftmq.io/v1alpha1/namespaces"
 
+# The labels of a namespace that only admits restricted pods.
+RESTRICTED = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
+
 IS_BED = "RAFTMQ_BED" in os.environ
 # The processes of brokers are visible on our own node and in the bed, but not on an external cluster.
 IS_OURS = capsule.MARK in os.environ
@@ -268,8 +271,7 @@ def container_of(namespace, pod, sidecar=None):
 
 def make_namespace(client, name):
     """Creates a namespace that only admits restricted pods."""
-    labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
-    body = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}}
+    body = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": RESTRICTED}}
     client.apply(f"/api/v1/namespaces/{name}", body)
 
 

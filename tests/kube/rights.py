@@ -27,11 +27,11 @@ OF_OWNERS = re.compile("cannot set (an ownerRef|blockOwnerDeletion)")
 GRANTED = 30
 
 
-def grant(client: api.Api, release: str) -> tuple[str, pathlib.Path]:
-    """Creates the account and the roles of a release with default values. Returns the name of its Lease, and a
-    kubeconfig of the account."""
+def grant(client: api.Api, release: str, *options: str) -> tuple[str, pathlib.Path]:
+    """Creates the account and the roles of a release, with these options of Helm. Returns the name of its Lease, and
+    a kubeconfig of the account."""
     version = f"--kube-version={client.get('/version')['gitVersion']}"
-    manifest = mq.helm("template", release, CHART, f"--namespace={NAMESPACE}", "--no-hooks", version)
+    manifest = mq.helm("template", release, CHART, f"--namespace={NAMESPACE}", "--no-hooks", version, *options)
     documents = "\n---\n".join(filter(OF_RIGHTS.search, manifest.split("\n---\n")))
     made = json.loads(mq.kubectl("apply", "--server-side", "--filename=-", "--output=json", text=documents))["items"]
     (account,) = re.findall(r"serviceAccountName: (\S+)", manifest)

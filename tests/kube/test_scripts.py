@@ -25,6 +25,8 @@ BED = [
     "dead_node.py",
     "recipes.py",
     "truth.py",
+    "causes.py",
+    "tenants.py",
     "plugin.py",
     "modes.py",
     "slaves.py",
