@@ -3,7 +3,7 @@
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use super::{World, observe};
+use super::{ChildKey, World, observe};
 use crate::build::disruption_budget;
 use crate::cache::Gap;
 use crate::endpoints::{Diagnoses, Views};
@@ -52,9 +52,11 @@ pub(crate) fn diagnose(
     // First, because a list may arrive in between.
     let mut gaps = caches.gaps(&cluster.namespace, &cluster.name);
     let mut world = observe(cluster, caches, views)?;
-    for gap in &gaps {
-        world.children.retain(|(kind, _), _| *kind != gap.kind);
-    }
+    let is_unknown = |(kind, _): &ChildKey| gaps.iter().any(|gap| gap.kind == *kind);
+    let stale: Vec<_> = world
+        .children
+        .extract_if(.., |key, _| is_unknown(key))
+        .collect();
     if gaps.iter().any(Gap::is_of::<PodDisruptionBudget>) {
         for group in world.groups.values_mut() {
             group.evictions = None;
@@ -62,8 +64,13 @@ pub(crate) fn diagnose(
     }
     let groups = || cluster.groups.iter();
     let has_budget = || groups().any(|group| disruption_budget(cluster, group).is_some());
-    gaps.retain(|gap| !gap.is_of::<PodDisruptionBudget>() || has_budget());
-    gaps.retain(|gap| !gap.is_of::<NetworkPolicy>() || cluster.spec.network_policy.is_some());
+    gaps.retain(|gap| {
+        !gap.is_of_side_kind()
+            || gap.is_of::<PodDisruptionBudget>() && has_budget()
+            || gap.is_of::<NetworkPolicy>() && cluster.spec.network_policy.is_some()
+            // It may be left over, and cannot be deleted now.
+            || stale.iter().any(|((kind, _), _)| *kind == gap.kind)
+    });
     let brokers = groups().flat_map(|group| views.diagnoses(group)).collect();
     Ok((world, Diagnostics { brokers, gaps }))
 }

@@ -203,11 +203,8 @@ fn plan_with(
     }
     let balance = balance::next(cluster, world, &groups).filter(|_| verdicts.is_ready());
     let is_settled = verdicts.is_ready() || groups.iter().all(Assessment::is_hibernated);
-    let again = again(
-        world,
-        is_settled && further.former.is_empty(),
-        balance.is_some(),
-    );
+    let is_settled = is_settled && further.former.is_empty();
+    let again = again(world, is_settled, balance.is_some());
     status.security.clone_from(&security.status);
     let kept = conditions::still_judged(&before.conditions, cluster, &security);
     status.conditions = conditions::merge(&kept, verdicts, cluster.generation, input.now);
