@@ -181,24 +181,30 @@ def rights_of(rules: list[dict[str, Any]]) -> Iterator[Right]:
         )
 
 
+def published_leader(group: mq.Group) -> tuple[int, str] | None:
+    """Returns the term and the pod of the leader in the slice; None while there is a stand-in."""
+    slices = f"/apis/discovery.k8s.io/v1/namespaces/{group.namespace}/endpointslices"
+    found = group.client.get(f"{slices}/{group.leader_service}-ipv4")
+    notes = found["metadata"]["annotations"]
+    if notes["raftmq.io/published"] != "Leader":
+        return None
+    return int(notes["raftmq.io/term"]), group.pod_at(next(timeline.ready_addresses(found)))
+
+
 def replace_leader(group: mq.Group, is_quick: bool = False) -> str:
     """Deletes the leading pod, or only makes it hand over. Returns the next leader once it is published."""
-    group.await_caught_up()
-    old = group.pods()[group.await_leader()]
+    e2e.await_that("three ready pods", NOTICED, lambda: sum(map(mq.is_ready, group.pods().values())) == 3)
+    term, pod = e2e.await_that("a published leader", NOTICED, lambda: published_leader(group))
     if is_quick:
-        grpc.transfer_leader(f"{old['status']['podIP']}:{mq.PORT_HTTP}")
+        grpc.transfer_leader(f"{group.pods()[pod]['status']['podIP']}:{mq.PORT_HTTP}")
     else:
-        group.delete_pod(old["metadata"]["name"])
-    path = f"/apis/discovery.k8s.io/v1/namespaces/{group.namespace}/endpointslices/{group.leader_service}-ipv4"
+        group.delete_pod(pod)
 
-    def published() -> str | None:
-        addresses = list(timeline.ready_addresses(group.client.get(path)))
-        if len(addresses) != 1 or addresses == [old["status"]["podIP"]]:
-            return None
-        leader = group.leader()
-        return leader if leader == group.pod_at(addresses[0]) else None
+    def successor() -> str | None:
+        found = published_leader(group)
+        return found[1] if found and found[0] > term else None
 
-    return e2e.await_that(f"a new leader to be published in {group.namespace}", NOTICED, published)
+    return e2e.await_that(f"a new leader to be published in {group.namespace}", NOTICED, successor)
 
 
 def each_right(platform: Platform) -> None:
@@ -246,7 +252,7 @@ def stale(platform: Platform) -> None:
 def objects(platform: Platform) -> None:
     """The API server accepts times beyond the operator's range, and any nesting where the schema is open."""
     client, group = platform.client, platform.troubled.group()
-    labels = group.pods()[group.await_leader()]["metadata"]["labels"]
+    labels = group.pods()[f"{group.base}-0"]["metadata"]["labels"]
     labels = {key: labels[key] for key in ("app.kubernetes.io/managed-by", "raftmq.io/cluster")}
     limits = {"allowPrivilegeEscalation": False, "runAsNonRoot": True, "capabilities": {"drop": ["ALL"]}}
     container = {
