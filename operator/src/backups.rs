@@ -21,7 +21,7 @@ use crate::plan::backups::{again, due, status};
 use crate::plan::declared::Problem;
 use crate::reconcile::Context;
 use crate::streams::Signals;
-use crate::topics::{PassError, Reconciled, Shared, attend_once_defined, problem};
+use crate::topics::{PassError, Reconciled, Shared, attend_apart, problem};
 
 impl Reconciled for RaftBackup {
     fn cluster(&self) -> &str {
@@ -35,6 +35,10 @@ impl Reconciled for RaftBackup {
     fn is_ready(&self) -> bool {
         let ready = self.status.as_ref().and_then(|status| status.ready());
         ready.is_some_and(|ready| ready.status == "True")
+    }
+
+    fn last_backup(&self) -> Option<Timestamp> {
+        Some(self.status.as_ref()?.backups.first()?.time.0)
     }
 
     async fn reconcile(&self, shared: &Shared) -> Result<Action, PassError> {
@@ -85,5 +89,5 @@ async fn create(
 
 /// Manages all backups until `stop` turns true, then finishes the passes in progress.
 pub async fn run(context: Arc<Context>, signals: Signals, stop: watch::Receiver<bool>) {
-    attend_once_defined::<RaftBackup>(&context, &signals, &stop).await;
+    attend_apart::<RaftBackup>(&context, &signals, &stop).await;
 }
