@@ -99,7 +99,7 @@ fn describe((segment, removal): (String, Removal)) -> String {
         }
         _ => "its messages cannot be read until another member has provided them",
     };
-    format!("another program has deleted segment {segment}: {outcome}")
+    format!("another program has deleted or replaced segment {segment}: {outcome}")
 }
 
 /// Lets a log whose oldest segments were deleted begin behind them. Returns whether that was the case, and there is a

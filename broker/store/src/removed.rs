@@ -10,7 +10,11 @@ use crate::error::StoreError;
 use crate::extend::SYNC_BYTES;
 use crate::pinned::{displaced, is_displaced};
 use crate::record::HEADER_BYTES;
+use crate::scrub::Scrub;
 use crate::segment::{Segment, base_of};
+
+/// Sealed segments whose length is checked at one look.
+const MEASURED_AT_A_TIME: usize = 64;
 
 /// What became of a deleted segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +37,7 @@ pub struct SegmentWatch {
     /// deletes many files does so in any order.
     missed: Vec<Arc<Segment>>,
     written: Written,
+    lengths: Lengths,
 }
 
 impl SegmentWatch {
@@ -59,9 +64,12 @@ impl SegmentWatch {
             missed.push(Arc::clone(segment));
             before.iter().any(|one| Arc::ptr_eq(one, segment))
         };
-        let file = last.handle.if_open();
-        let is_replaced = file.is_some_and(|file| is_displaced(log.disk(), last.path(), &*file));
-        let is_gone = (is_replaced || !is_there(last)) && is_missed_again(last);
+        let is_lost = |segment: &Segment| {
+            let file = segment.handle.if_open();
+            !is_there(segment)
+                || file.is_some_and(|file| is_displaced(log.disk(), segment.path(), &*file))
+        };
+        let is_gone = is_lost(last) && is_missed_again(last);
         if is_gone || self.written.is_erased(log, last) {
             return Ok(Err(displaced(last.path())));
         }
@@ -73,7 +81,7 @@ impl SegmentWatch {
         let (mut removed, gone_until) = (Vec::new(), log.damage().gone_until());
         for pair in segments.windows(2) {
             let (segment, end) = (&pair[0], pair[1].base);
-            if segment.base < gone_until || is_there(segment) || !is_missed_again(segment) {
+            if segment.base < gone_until || !is_lost(segment) || !is_missed_again(segment) {
                 continue;
             }
             log.note_removal();
@@ -86,7 +94,52 @@ impl SegmentWatch {
             };
             removed.push((segment.name(), removal));
         }
+        let emptied = self.lengths.find_cut(log, &segments, &self.missed)?;
+        removed.extend(emptied.map(|name| (name, Removal::Damaged)));
         Ok(Ok(removed))
+    }
+}
+
+/// Finds sealed segments that were cut short, sooner than the scrub would.
+#[derive(Debug, Default)]
+struct Lengths {
+    /// The place in the log at which the next look goes on.
+    next: usize,
+    /// The addresses of those that were verified for being short.
+    verified: Vec<u64>,
+}
+
+impl Lengths {
+    /// Returns the name of one whose damage is now recorded.
+    fn find_cut(
+        &mut self,
+        log: &CommitLog,
+        segments: &[Arc<Segment>],
+        missed: &[Arc<Segment>],
+    ) -> Result<Option<String>, StoreError> {
+        let from = if self.next + 1 < segments.len() {
+            self.next
+        } else {
+            0
+        };
+        self.next = from + MEASURED_AT_A_TIME;
+        for pair in segments[from..].windows(2).take(MEASURED_AT_A_TIME) {
+            let (segment, end) = (&pair[0], pair[1].base);
+            if segment.written() < end || missed.iter().any(|one| Arc::ptr_eq(one, segment)) {
+                continue;
+            }
+            let length = log.disk().open(segment.path()).and_then(|file| file.len());
+            if !length.is_ok_and(|length| length < end - segment.base) {
+                self.verified.retain(|base| *base != segment.base);
+            } else if !self.verified.contains(&segment.base) {
+                self.verified.push(segment.base);
+                if Scrub::finds_damage(log, segment.base)? {
+                    log.note_removal();
+                    return Ok(Some(segment.name()));
+                }
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -122,6 +175,12 @@ fn replace(log: &CommitLog, segment: &Segment, bytes: u64) -> Result<Removal, St
     if old.is_some() && log.space().available_bytes() / 2 < bytes {
         return Ok(Removal::NoRoom);
     }
+    let io = |source| StoreError::io("write segment again", segment.path(), source);
+    if disk.exists(segment.path()).map_err(io)? {
+        // It may be somebody's only copy of something.
+        let aside = segment.path().with_extension("foreign");
+        disk.rename(segment.path(), &aside).map_err(io)?;
+    }
     let write = || {
         let new = disk.create(segment.path())?;
         new.set_len(bytes)?;
@@ -140,7 +199,7 @@ fn replace(log: &CommitLog, segment: &Segment, bytes: u64) -> Result<Removal, St
     let new = write().map_err(|source| {
         // The next look must miss it again.
         let _ = disk.remove(segment.path());
-        StoreError::io("write segment again", segment.path(), source)
+        io(source)
     })?;
     if old.is_some() {
         segment.handle.set(new);
@@ -203,6 +262,20 @@ mod tests {
         disk.edit(last.path(), |bytes| bytes.fill(0));
         append_flushed(&log, 1, 1, 10);
         assert!(watch.look(&log, &[]).unwrap().is_err());
+    }
+
+    #[test]
+    fn a_sealed_segment_that_is_cut_short_or_replaced_is_noticed() {
+        let (disk, log, _) = delete(&[]);
+        let segments = log.state().segments.clone();
+        disk.edit(segments[4].path(), |bytes| bytes.truncate(1500));
+        disk.remove(segments[6].path()).unwrap();
+        disk.create(segments[6].path()).unwrap();
+        let mut watch = SegmentWatch::default();
+        let mut look = || watch.look(&log, &[]).unwrap().unwrap();
+        assert_eq!(look(), [(segments[4].name(), Removal::Damaged)]);
+        assert_eq!(look(), [(segments[6].name(), Removal::Rewritten)]);
+        assert_eq!(look(), []);
     }
 
     #[test]

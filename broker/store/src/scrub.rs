@@ -35,6 +35,20 @@ pub enum Scrubbed {
 }
 
 impl Scrub {
+    /// Verifies the sealed segment that begins at an address, in one go.
+    pub(crate) fn finds_damage(log: &CommitLog, base: u64) -> Result<bool, StoreError> {
+        let mut scrub = Self {
+            from: base,
+            at: None,
+        };
+        loop {
+            match scrub.step(log)? {
+                Scrubbed::Whole(_) if scrub.from == base => {}
+                other => return Ok(matches!(other, Scrubbed::Damaged(_))),
+            }
+        }
+    }
+
     /// Skips the rest of the segment in progress, which could not be read.
     pub fn skip_segment(&mut self) {
         self.from += 1;

@@ -123,9 +123,8 @@ impl GroupTime {
     /// Takes a step from before the start into account.
     pub(crate) fn recall(&self, step: ClockStep) {
         let mut judge = self.judge();
-        let offset = judge.offset();
-        let until_ms = step.until_ms.cast_signed().saturating_sub(offset).min(0);
-        judge.remember(until_ms, offset.saturating_sub_unsigned(step.behind_ms));
+        let started_ms = judge.offset().max(0).cast_unsigned();
+        judge.recall(started_ms.saturating_sub(step.until_ms), step.behind_ms);
     }
 
     pub(crate) fn set_checked(&self) {

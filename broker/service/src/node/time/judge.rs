@@ -34,11 +34,15 @@ pub(super) struct Judge {
     offset: Offset,
     /// Whether that goes back to a majority.
     is_agreed: bool,
+    /// The lowest offset by which messages have been stamped since the last step of that time.
+    stamped: Offset,
     is_skewed: bool,
     /// The uptime since which the machine's clock has shown another time that nobody contradicts, and which.
     jump: Option<(u64, Offset)>,
     /// The time as if the broker had started at its newest message.
     before_start: Option<Offset>,
+    /// The same, or as if it had started when it is last known to have run, if that is later.
+    without_downtime: Option<Offset>,
     /// Offsets by which messages may have been stamped, each with the uptime at which that ended. Oldest first.
     former: VecDeque<(i64, Offset)>,
 }
@@ -48,9 +52,11 @@ impl Judge {
         Self {
             offset: own,
             is_agreed: false,
+            stamped: before_start.map_or(own, |newest| newest.max(own)),
             is_skewed: false,
             jump: None,
             before_start,
+            without_downtime: before_start,
             former: VecDeque::new(),
         }
     }
@@ -85,7 +91,7 @@ impl Judge {
     pub(super) fn follow(&mut self, own: Offset) -> bool {
         let follows = !self.is_skewed && agree(own, self.offset);
         if follows {
-            self.offset = own;
+            (self.offset, self.stamped) = (own, own);
         }
         follows
     }
@@ -112,33 +118,51 @@ impl Judge {
             None => self.without_majority(uptime_ms, own, others),
         };
         let believed = if agree(own, believed) { own } else { believed };
-        if !agree(believed, self.offset) {
-            self.remember(uptime_ms.cast_signed(), self.offset);
-        }
-        self.offset = believed;
+        self.believe(uptime_ms, believed);
         // The times by which other members stamp, as far as nobody can tell whether they or this one are right.
         let rivals = others.iter().filter(|_| majority.is_none());
         let rivals =
             rivals.filter_map(|other| other.agreed.or((!self.is_agreed).then_some(other.wall)));
         let rival = rivals.filter(|rival| !agree(*rival, believed)).min();
         if let Some(rival) = rival {
-            self.remember(uptime_ms.cast_signed(), rival);
+            let newest = self.unconfirmed_start(uptime_ms);
+            self.remember(
+                uptime_ms.cast_signed(),
+                newest.map_or(rival, |newest| newest.max(rival)),
+            );
         }
         self.is_skewed = believed != own || rival.is_some() || self.later(uptime_ms).is_some();
         majority
     }
 
+    fn believe(&mut self, uptime_ms: u64, offset: Offset) {
+        let is_step = !agree(offset, self.offset);
+        self.offset = offset;
+        let stamping = self.stamping(uptime_ms);
+        if is_step {
+            self.remember(uptime_ms.cast_signed(), self.stamped);
+        }
+        if is_step || stamping == offset || stamping < self.stamped {
+            self.stamped = stamping;
+        }
+    }
+
     /// The time goes on as before, unless a jump has lasted and nobody shows the old time.
     fn without_majority(&mut self, uptime_ms: u64, own: Offset, others: &[Witness]) -> Offset {
-        // Machines often set their clocks only after their services have started. Of the clocks that fit the log, the
-        // earliest delivers nothing too soon.
-        if let Some(newest) = self.unconfirmed_start(uptime_ms) {
-            let clocks = others.iter().map(|other| other.wall).chain([own]);
+        // Of the clocks that fit the log, the earliest delivers nothing too soon. The machine's own is among them only at
+        // first: machines often set their clocks after their services have started.
+        if let Some(newest) = self.before_start.filter(|_| !self.is_agreed) {
+            let is_early = uptime_ms < JUMP_HELD_MS;
+            let clocks = others
+                .iter()
+                .map(|other| other.wall)
+                .chain(is_early.then_some(own));
             let earliest = clocks
                 .filter(|clock| *clock >= newest || agree(*clock, newest))
                 .min();
-            let is_better =
-                |clock: &Offset| *clock < self.offset || (*clock != own && self.offset < newest);
+            let is_better = |clock: &Offset| {
+                *clock < self.offset || (is_early && *clock != own && self.offset < newest)
+            };
             if let Some(earliest) = earliest.filter(is_better) {
                 self.jump = None;
                 return earliest;
@@ -159,8 +183,18 @@ impl Judge {
         own
     }
 
+    /// Records that messages may have been stamped `behind_ms` too early until `ago_ms` before the start.
+    pub(super) fn recall(&mut self, ago_ms: u64, behind_ms: u64) {
+        let ran = self.offset.saturating_sub_unsigned(ago_ms);
+        self.without_downtime = self.without_downtime.map(|newest| newest.max(ran));
+        self.remember(
+            ran - self.offset,
+            self.offset.saturating_sub_unsigned(behind_ms),
+        );
+    }
+
     /// Records that messages may have been stamped by an offset until an uptime, which may lie before the start.
-    pub(super) fn remember(&mut self, until_ms: i64, offset: Offset) {
+    fn remember(&mut self, until_ms: i64, offset: Offset) {
         let same = self.former.pop_back_if(|(_, last)| agree(*last, offset));
         self.former
             .push_back((until_ms, same.map_or(offset, |(_, last)| last.min(offset))));
@@ -178,7 +212,7 @@ impl Judge {
     }
 
     /// Returns the offsets that may have been right within the last `span_ms`, each with the uptime at which that ended.
-    /// Without a majority, the time since the newest message may be a step of the clock too.
+    /// Without a majority, downtime may be a step of the clock too.
     pub(super) fn possible(
         &self,
         uptime_ms: u64,
@@ -186,7 +220,7 @@ impl Judge {
     ) -> impl Iterator<Item = (i64, Offset)> {
         let now_ms = uptime_ms.cast_signed();
         let since_ms = now_ms.saturating_sub_unsigned(span_ms);
-        let before_start = self.before_start.filter(|_| !self.is_agreed);
+        let before_start = self.without_downtime.filter(|_| !self.is_agreed);
         let earlier = self
             .former
             .iter()
@@ -194,7 +228,7 @@ impl Judge {
             .chain(before_start.map(|offset| (0, offset)));
         earlier
             .filter(move |(until_ms, _)| *until_ms > since_ms)
-            .chain([(now_ms, self.offset)])
+            .chain([(now_ms, self.stamped)])
     }
 
     /// Whether ages of `span_ms` may be judged yet. The newest message may itself stem from a wrong clock.
@@ -299,6 +333,34 @@ mod tests {
             assert_eq!(believed(NOW, NOW, &[wrong]), NOW);
             assert_eq!(believed(wrong, wrong, &[NOW]), NOW);
         }
+    }
+
+    #[test]
+    fn a_member_that_has_waited_alone_takes_the_earlier_clock_of_the_next() {
+        let mut judge = Judge::new(NOW + DAY, Some(NOW - 60_000));
+        judge.compare(0, NOW + DAY, &[]);
+        judge.compare(2 * JUMP_HELD_MS, NOW + DAY, &showing(&[NOW]));
+        assert_eq!(judge.offset(), NOW);
+    }
+
+    #[test]
+    fn only_a_clock_that_has_stamped_holds_up_retention() {
+        for newest in [NOW - 60_000, NOW - 6 * DAY] {
+            let mut judge = Judge::new(NOW - 5 * DAY, Some(newest));
+            let lowest = newest.max(NOW - 5 * DAY);
+            judge.compare(0, NOW - 5 * DAY, &[]);
+            judge.compare(10, NOW, &[]);
+            assert_eq!(judge.possible(10, KEPT).last(), Some((10, lowest)));
+            judge.compare(10 + JUMP_HELD_MS, NOW, &[]);
+            assert_eq!(judge.lowest_offset(KEPT, KEPT), Some(lowest));
+        }
+    }
+
+    #[test]
+    fn an_idle_run_is_no_downtime() {
+        let mut judge = Judge::new(NOW, Some(NOW - 10 * DAY));
+        judge.recall(KEPT, 7 * DAY as u64);
+        assert_eq!(judge.lowest_offset(PROBATION_MS, KEPT), Some(NOW - 3 * DAY));
     }
 
     #[test]
