@@ -32,7 +32,11 @@ crds:
 # Namespaces to watch; all if empty. With a list, the operator gets Roles instead of a ClusterRole.
 watchNamespaces: []
 
-# Enforces spec.deletionProtection of RaftClusters with a cluster-wide admission policy.
+# DNS domain of the Kubernetes cluster, such as cluster.local, for the names in certificates. Defaults to the one in the
+# search path of the operator's pod.
+clusterDomain: ""
+
+# Enforces spec.deletionProtection of RaftClusters, and protects the definitions, with cluster-wide admission policies.
 deletionProtection: true
 
 rbac:
@@ -85,6 +89,7 @@ securityContext:
 # if the Kubernetes cluster has OpenShift's API; true; false.
 openshift: auto
 
+# These apply to the pod of `helm test` too.
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}
@@ -124,5 +129,5 @@ metrics:
       grafana_dashboard: "1"
     annotations: {}
 
-# Labels for all objects of the chart.
+# Labels for all objects of the chart. They cannot replace app.kubernetes.io/name and app.kubernetes.io/instance.
 commonLabels: {}

@@ -13,18 +13,28 @@
 {{- end }}
 
 {{- define "raftmq-operator.selector" -}}
-app.kubernetes.io/name: {{ include "raftmq-operator.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/name: {{ include "raftmq-operator.name" . | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{- define "raftmq-operator.labels" -}}
-{{ include "raftmq-operator.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
-{{- with .Values.commonLabels }}
-{{ toYaml . }}
+{{- /* Turns a version into the value of a label, which has no "+", and at most 63 characters. */}}
+{{- define "raftmq-operator.labelValue" -}}
+{{- . | replace "+" "_" | trunc 63 | trimAll "-_." }}
 {{- end }}
+
+{{- /* Labels of every object, each key once. commonLabels replace all but those of the selector. */}}
+{{- define "raftmq-operator.labels" -}}
+{{- $labels := dict
+  "app.kubernetes.io/version" (include "raftmq-operator.labelValue" .Chart.AppVersion)
+  "app.kubernetes.io/managed-by" .Release.Service
+  "helm.sh/chart" (include "raftmq-operator.labelValue" (printf "%s-%s" .Chart.Name .Chart.Version)) }}
+{{- mergeOverwrite $labels (.Values.commonLabels | default dict) (include "raftmq-operator.selector" . | fromYaml) | toYaml }}
+{{- end }}
+
+{{- /* Labels of every pod. podLabels replace all but those of the selector. */}}
+{{- define "raftmq-operator.podLabels" -}}
+{{- $labels := include "raftmq-operator.labels" . | fromYaml }}
+{{- mergeOverwrite $labels (.Values.podLabels | default dict) (include "raftmq-operator.selector" . | fromYaml) | toYaml }}
 {{- end }}
 
 {{- define "raftmq-operator.serviceAccount" -}}
@@ -61,7 +71,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- /* Security context of the operator's pods. */}}
 {{- define "raftmq-operator.podSecurityContext" -}}
 {{- if include "raftmq-operator.assignedUsers" . }}
-{{- omit .Values.podSecurityContext "runAsUser" "runAsGroup" "fsGroup" | toYaml }}
+{{- omit (.Values.podSecurityContext | default dict) "runAsUser" "runAsGroup" "fsGroup" | toYaml }}
 {{- else }}
 {{- toYaml .Values.podSecurityContext }}
 {{- end }}

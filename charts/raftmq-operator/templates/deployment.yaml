@@ -1,8 +1,8 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ include "raftmq-operator.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "raftmq-operator.fullname" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "raftmq-operator.labels" . | nindent 4 }}
 spec:
@@ -18,16 +18,13 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "raftmq-operator.labels" . | nindent 8 }}
-        {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- include "raftmq-operator.podLabels" . | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      serviceAccountName: {{ include "raftmq-operator.serviceAccount" . }}
+      serviceAccountName: {{ include "raftmq-operator.serviceAccount" . | toYaml }}
       enableServiceLinks: false
       securityContext:
         {{- include "raftmq-operator.podSecurityContext" . | nindent 8 }}
@@ -36,7 +33,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
+      priorityClassName: {{ . | quote }}
       {{- end }}
       containers:
         - name: operator
@@ -50,7 +47,7 @@ spec:
             {{- end }}
             - --lease-name={{ include "raftmq-operator.fullname" . }}
             - --lease-namespace={{ .Release.Namespace }}
-            - --log={{ .Values.logLevel }}
+            - {{ printf "--log=%s" .Values.logLevel | toYaml }}
             - --log-format={{ .Values.logFormat }}
             {{- with .Values.watchNamespaces }}
             - --namespaces={{ join "," . }}
@@ -63,6 +60,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            {{- with .Values.clusterDomain }}
+            - name: RAFTMQ_CLUSTER_DOMAIN
+              value: {{ . | quote }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -2,8 +2,8 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "raftmq-operator.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "raftmq-operator.fullname" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "raftmq-operator.labels" . | nindent 4 }}
 spec:

@@ -41,7 +41,7 @@ roleRef:
   name: {{ $role | quote }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "raftmq-operator.serviceAccount" $ }}
-    namespace: {{ $.Release.Namespace }}
+    name: {{ include "raftmq-operator.serviceAccount" $ | quote }}
+    namespace: {{ $.Release.Namespace | quote }}
 {{- end }}
 {{- end }}

@@ -9,8 +9,8 @@
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ $name }}
-  namespace: {{ . }}
+  name: {{ $name | quote }}
+  namespace: {{ . | quote }}
   labels:
     {{- include "raftmq-operator.labels" $ | nindent 4 }}
 rules:
@@ -19,14 +19,14 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ $name }}
-  namespace: {{ . }}
+  name: {{ $name | quote }}
+  namespace: {{ . | quote }}
   labels:
     {{- include "raftmq-operator.labels" $ | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: {{ $name }}
+  name: {{ $name | quote }}
 subjects:
   - {{- toYaml $subject | nindent 4 }}
 {{- end }}
@@ -67,7 +67,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}-lease
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "raftmq-operator.labels" . | nindent 4 }}
 rules:
@@ -76,14 +76,14 @@ rules:
     verbs: [create]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    resourceNames: [{{ $name }}]
+    resourceNames: [{{ $name | quote }}]
     verbs: [get, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}-lease
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "raftmq-operator.labels" . | nindent 4 }}
 roleRef:
@@ -99,9 +99,8 @@ kind: ClusterRole
 metadata:
   name: {{ printf "%s-edit" $clusterName | quote }}
   labels:
-    rbac.authorization.k8s.io/aggregate-to-admin: "true"
-    rbac.authorization.k8s.io/aggregate-to-edit: "true"
-    {{- include "raftmq-operator.labels" . | nindent 4 }}
+    {{- $into := dict "rbac.authorization.k8s.io/aggregate-to-admin" "true" "rbac.authorization.k8s.io/aggregate-to-edit" "true" }}
+    {{- merge $into (include "raftmq-operator.labels" . | fromYaml) | toYaml | nindent 4 }}
 rules:
   - apiGroups: [raftmq.io]
     resources: [raftbackups, raftclusters, raftclusters/scale, raftgroups, rafttopics, raftusers]
@@ -112,8 +111,8 @@ kind: ClusterRole
 metadata:
   name: {{ printf "%s-view" $clusterName | quote }}
   labels:
-    rbac.authorization.k8s.io/aggregate-to-view: "true"
-    {{- include "raftmq-operator.labels" . | nindent 4 }}
+    {{- $into = dict "rbac.authorization.k8s.io/aggregate-to-view" "true" }}
+    {{- merge $into (include "raftmq-operator.labels" . | fromYaml) | toYaml | nindent 4 }}
 rules:
   - apiGroups: [raftmq.io]
     resources: [raftbackups, raftbackups/status, raftclusters, raftclusters/status, raftgroups, raftgroups/status,

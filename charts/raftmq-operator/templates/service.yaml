@@ -3,7 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "raftmq-operator.fullname" . | trunc 55 | trimSuffix "-" }}-metrics
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "raftmq-operator.labels" . | nindent 4 }}
   {{- with .Values.metrics.service.annotations }}

@@ -2,8 +2,8 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "raftmq-operator.serviceAccount" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "raftmq-operator.serviceAccount" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "raftmq-operator.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}

@@ -3,25 +3,27 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ include "raftmq-operator.fullname" . | trunc 57 | trimSuffix "-" }}-check
-  namespace: {{ .Release.Namespace }}
-  # Not the labels of the operators: their Service and disruption budget would select this pod.
+  namespace: {{ .Release.Namespace | quote }}
   labels:
-    app.kubernetes.io/name: {{ include "raftmq-operator.name" . | trunc 57 | trimSuffix "-" }}-check
-    app.kubernetes.io/instance: {{ .Release.Name }}
-    app.kubernetes.io/managed-by: {{ .Release.Service }}
+    {{- /* With the name of the operators, their Service and disruption budget would select this pod. */}}
+    {{- $name := printf "%s-check" (include "raftmq-operator.name" . | trunc 57 | trimSuffix "-") }}
+    {{- set (include "raftmq-operator.podLabels" . | fromYaml) "app.kubernetes.io/name" $name | toYaml | nindent 4 }}
   annotations:
-    helm.sh/hook: test
-    # A failed pod is kept for its log.
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- /* A failed pod is kept for its log. */}}
+    {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+    {{- merge $hook (.Values.podAnnotations | default dict) | toYaml | nindent 4 }}
 spec:
   restartPolicy: Never
-  serviceAccountName: {{ include "raftmq-operator.serviceAccount" . }}
+  serviceAccountName: {{ include "raftmq-operator.serviceAccount" . | toYaml }}
   enableServiceLinks: false
   securityContext:
     {{- include "raftmq-operator.podSecurityContext" . | nindent 4 }}
   {{- with .Values.imagePullSecrets }}
   imagePullSecrets:
     {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with .Values.priorityClassName }}
+  priorityClassName: {{ . | quote }}
   {{- end }}
   containers:
     - name: check
@@ -34,6 +36,10 @@ spec:
         {{- with .Values.watchNamespaces }}
         - --namespaces={{ join "," . }}
         {{- end }}
+      {{- with .Values.extraEnv }}
+      env:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       resources:
         {{- toYaml .Values.resources | nindent 8 }}
       securityContext:
@@ -41,6 +47,11 @@ spec:
   {{- with .Values.nodeSelector }}
   nodeSelector:
     {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with (.Values.affinity).nodeAffinity }}
+  affinity:
+    nodeAffinity:
+      {{- toYaml . | nindent 6 }}
   {{- end }}
   {{- with .Values.tolerations }}
   tolerations:
