@@ -50,6 +50,10 @@ spec:
           spec:
             description: 'A RocketMQ-compatible message broker whose commit log is a Raft log: one or more groups of brokers, each of which replaces a failed leader automatically.'
             properties:
+              admissionCheck:
+                default: true
+                description: Before it stops a broker or changes the template of its pod, the operator checks that Kubernetes will admit the new pod. Set it to false only where a rule refuses the operator's dry run, but not the pods of StatefulSets.
+                type: boolean
               auth:
                 description: Users and permissions. `{}` refuses every request without a user that may make it. A running cluster gets there step by step.
                 nullable: true
@@ -204,8 +208,8 @@ spec:
                       maxProperties: 64
                       type: object
                       x-kubernetes-validations:
-                      - message: labels and annotations that begin with raftmq.io/ or app.kubernetes.io/ belong to the operator
-                        rule: self.all(key, !key.startsWith('raftmq.io/') && !key.startsWith('app.kubernetes.io/'))
+                      - message: app.kubernetes.io/name, instance, component and managed-by, and all keys that begin with raftmq.io/, belong to the operator
+                        rule: self.all(key, !key.startsWith('raftmq.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
                     host:
                       description: Name or address by which clients reach the nodes or the load balancer, without a port. It goes into the status and, with `tls`, into the certificate.
                       maxLength: 253
@@ -290,6 +294,30 @@ spec:
                     type: array
                     x-kubernetes-list-type: set
                 type: object
+              inheritedMetadata:
+                description: Labels and annotations of every object of this cluster, including pods, volume claims and Secrets. A change restarts the brokers, one after the other.
+                properties:
+                  annotations:
+                    additionalProperties:
+                      maxLength: 4096
+                      type: string
+                    description: Additional annotations. Those that other fields set take precedence.
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: app.kubernetes.io/name, instance, component and managed-by, and all keys that begin with raftmq.io/, belong to the operator
+                      rule: self.all(key, !key.startsWith('raftmq.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                  labels:
+                    additionalProperties:
+                      maxLength: 4096
+                      type: string
+                    description: Additional labels. Those of the operator, of `storage` and of `podTemplate` take precedence.
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: app.kubernetes.io/name, instance, component and managed-by, and all keys that begin with raftmq.io/, belong to the operator
+                      rule: self.all(key, !key.startsWith('raftmq.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                type: object
               ipFamilyPolicy:
                 default: SingleStack
                 description: IP families of the Services for clients, as in a Service. `SingleStack` is the first family of the Kubernetes cluster, IPv4 or IPv6. A change may restart the brokers, one after the other.
@@ -311,8 +339,8 @@ spec:
                       maxProperties: 64
                       type: object
                       x-kubernetes-validations:
-                      - message: labels and annotations that begin with raftmq.io/ or app.kubernetes.io/ belong to the operator
-                        rule: self.all(key, !key.startsWith('raftmq.io/') && !key.startsWith('app.kubernetes.io/'))
+                      - message: app.kubernetes.io/name, instance, component and managed-by, and all keys that begin with raftmq.io/, belong to the operator
+                        rule: self.all(key, !key.startsWith('raftmq.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
                     host:
                       description: Name or address by which clients reach the nodes or the load balancer, without a port. `{group}` is replaced with the name of the group. Defaults to the addresses of the nodes that brokers run on, or to that of the load balancer.
                       maxLength: 253
@@ -532,8 +560,12 @@ spec:
                 default: false
                 description: When true, the operator changes nothing in this cluster, but still publishes leaders.
                 type: boolean
+              podDisruptionBudget:
+                default: true
+                description: A PodDisruptionBudget for each group, so that the drain of a node takes one broker at a time. Set it to false where budgets are forbidden; drains may then stop several brokers at once.
+                type: boolean
               podTemplate:
-                description: 'Merged into the pods that the operator builds, as a strategic merge patch: containers, volumes and environment variables by name. The container of the broker is called `broker`.'
+                description: 'Merged into the pods that the operator builds, as a strategic merge patch: containers, volumes and environment variables by name, and `null` removes a field. The container of the broker is called `broker`.'
                 nullable: true
                 properties:
                   metadata:
@@ -548,8 +580,8 @@ spec:
                         maxProperties: 64
                         type: object
                         x-kubernetes-validations:
-                        - message: labels and annotations that begin with raftmq.io/ or app.kubernetes.io/ belong to the operator
-                          rule: self.all(key, !key.startsWith('raftmq.io/') && !key.startsWith('app.kubernetes.io/'))
+                        - message: app.kubernetes.io/name, instance, component and managed-by, and all keys that begin with raftmq.io/, belong to the operator
+                          rule: self.all(key, !key.startsWith('raftmq.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
                       labels:
                         additionalProperties:
                           maxLength: 4096
@@ -558,8 +590,8 @@ spec:
                         maxProperties: 64
                         type: object
                         x-kubernetes-validations:
-                        - message: labels and annotations that begin with raftmq.io/ or app.kubernetes.io/ belong to the operator
-                          rule: self.all(key, !key.startsWith('raftmq.io/') && !key.startsWith('app.kubernetes.io/'))
+                        - message: app.kubernetes.io/name, instance, component and managed-by, and all keys that begin with raftmq.io/, belong to the operator
+                          rule: self.all(key, !key.startsWith('raftmq.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
                     type: object
                   spec:
                     description: Any field of a pod's `spec`.
@@ -707,8 +739,8 @@ spec:
                 maxProperties: 64
                 type: object
                 x-kubernetes-validations:
-                - message: labels and annotations that begin with raftmq.io/ or app.kubernetes.io/ belong to the operator
-                  rule: self.all(key, !key.startsWith('raftmq.io/') && !key.startsWith('app.kubernetes.io/'))
+                - message: app.kubernetes.io/name, instance, component and managed-by, and all keys that begin with raftmq.io/, belong to the operator
+                  rule: self.all(key, !key.startsWith('raftmq.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
               storage:
                 description: Volume of each broker.
                 properties:
@@ -720,8 +752,8 @@ spec:
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: labels and annotations that begin with raftmq.io/ or app.kubernetes.io/ belong to the operator
-                      rule: self.all(key, !key.startsWith('raftmq.io/') && !key.startsWith('app.kubernetes.io/'))
+                    - message: app.kubernetes.io/name, instance, component and managed-by, and all keys that begin with raftmq.io/, belong to the operator
+                      rule: self.all(key, !key.startsWith('raftmq.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
                   labels:
                     additionalProperties:
                       maxLength: 4096
@@ -730,8 +762,8 @@ spec:
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: labels and annotations that begin with raftmq.io/ or app.kubernetes.io/ belong to the operator
-                      rule: self.all(key, !key.startsWith('raftmq.io/') && !key.startsWith('app.kubernetes.io/'))
+                    - message: app.kubernetes.io/name, instance, component and managed-by, and all keys that begin with raftmq.io/, belong to the operator
+                      rule: self.all(key, !key.startsWith('raftmq.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
                   size:
                     description: Size of the volume, such as `100Gi`. Messages are kept until `fileReservedTime` is over or the volume is nearly full. It can grow while the brokers run, if the storage class allows it; if not, it may be set back to `status.volumeSize`. For a size below that, the brokers are replaced one by one.
                     maxLength: 32

@@ -24,6 +24,9 @@ spec:
   # tls: {}                    # clients must use TLS; see production.yaml
   # auth: {}                   # clients must sign in
   # deletionProtection: true   # it cannot be deleted
+  # inheritedMetadata:         # for every object of the cluster
+  #   labels: {cost-center: shop}
+  # podDisruptionBudget: false # where budgets are forbidden
   # config:                    # keys of RocketMQ's broker.conf
   #   fileReservedTime: "48"
   #   autoCreateTopicEnable: "false"

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use thiserror::Error;
 use tokio::time::timeout;
 
+use crate::admission::{Admission, changes_pods};
 use crate::brokers::{BrokerError, Keyring};
 use crate::build::{Desired, hash_of};
 use crate::metrics::Metrics;
@@ -102,6 +103,18 @@ fn words(error: &kube::Error) -> String {
     }
 }
 
+/// Names the way out where disruption budgets are forbidden.
+fn with_advice(mut error: ApplyError) -> ApplyError {
+    if let ApplyError::Api { kind, source, .. } = &mut error
+        && kind == "PodDisruptionBudget"
+        && let kube::Error::Api(status) = &mut **source
+        && status.code < 500
+    {
+        status.message += "; to do without budgets, set spec.podDisruptionBudget to false";
+    }
+    error
+}
+
 /// Writes objects and statuses.
 pub struct Applier {
     client: Client,
@@ -161,7 +174,7 @@ impl Applier {
     }
 
     /// Writes the objects that are missing or differ, in order. A write that the API server refuses does not stop the
-    /// others, except for the StatefulSets whose pods need it.
+    /// others, except for the StatefulSets whose pods need it. Running pods get no template that would not be admitted.
     ///
     /// # Errors
     /// Fails when an object cannot be written for any other reason.
@@ -175,11 +188,22 @@ impl Applier {
         let mut written = Written::default();
         let mut silent: Vec<&str> = Vec::new();
         let mut unwritten: Vec<&Desired> = Vec::new();
+        let mut templates: Vec<&Desired> = objects.iter().collect();
+        templates.retain(|object| changes_pods(cluster, object, world));
+        let mut is_admitted = true;
         for object in objects {
+            // Not sooner, because the pods may need what comes before.
+            if templates.first() == Some(&object) {
+                let admission = self.admission(cluster);
+                let checked = admission.of_templates(cluster, &templates, world).await;
+                is_admitted = checked.is_ok();
+                written.refused.extend(checked.err());
+            }
+            let is_held = !is_admitted && templates.contains(&object);
             let kind = object.resource.kind.as_str();
             // An admission webhook for this kind hangs, and would cost a timeout for every object.
             let is_silent = silent.contains(&kind);
-            if is_silent || unwritten.iter().any(|other| needs(object, other)) {
+            if is_silent || is_held || unwritten.iter().any(|other| needs(object, other)) {
                 unwritten.push(object);
                 continue;
             }
@@ -193,7 +217,7 @@ impl Applier {
                     if matches!(error, ApplyError::NoAnswer { .. }) {
                         silent.push(kind);
                     }
-                    written.refused.push(error);
+                    written.refused.push(with_advice(error));
                     unwritten.push(object);
                 }
                 Err(error) => return Err(error),
@@ -304,6 +328,24 @@ impl Applier {
     /// Fails when a broker or the API server refuses or does not answer.
     pub async fn take(&self, step: &Step, metrics: &Metrics) -> Result<(), ApplyError> {
         steps::take_with(&self.client, &self.keyring, step, metrics).await
+    }
+
+    /// Like [`Self::take`], but stops no broker whose successor would not be admitted.
+    pub(crate) async fn take_if_admitted(
+        &self,
+        cluster: &ValidCluster,
+        step: &Step,
+        metrics: &Metrics,
+    ) -> Result<(), ApplyError> {
+        self.admission(cluster).of_step(cluster, step).await?;
+        self.take(step, metrics).await
+    }
+
+    fn admission<'a>(&'a self, cluster: &'a ValidCluster) -> Admission<'a> {
+        Admission {
+            client: &self.client,
+            namespace: &cluster.namespace,
+        }
     }
 
     /// Drops the state kept for the objects of a deleted cluster.

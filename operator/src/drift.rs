@@ -70,6 +70,11 @@ pub(crate) fn bytes(size: &Quantity) -> Option<u64> {
     format!("{amount:.0}").parse().ok()
 }
 
+/// Returns a quantity in whole thousandths, the finest unit that quotas count.
+pub(crate) fn thousandths(quantity: &str) -> Option<f64> {
+    Some((amount(&Value::from(quantity))? * 1000.0).round())
+}
+
 /// Whether two quantities are the same amount, such as `1000m` and `1`.
 fn same_amount(desired: &Value, observed: &Value) -> bool {
     match (amount(desired), amount(observed)) {

@@ -1,6 +1,7 @@
 //! The operator of `RaftCluster`s: observes, validates, plans and applies, and separately publishes the leader of every
 //! group as fast as it can. `operator/README.md` describes the architecture.
 
+mod admission;
 pub mod apply;
 pub mod backups;
 pub mod brokers;
@@ -10,6 +11,7 @@ pub mod calm;
 pub mod check;
 pub mod cli;
 pub mod crd;
+pub mod domain;
 pub mod drift;
 pub mod endpoints;
 pub mod events;

@@ -9,7 +9,7 @@ use clap::Parser as _;
 use raftmq_operator::cli::{Cli, Command, RunArgs};
 use raftmq_operator::kubectl::{self, KubectlArgs, PluginCli};
 use raftmq_operator::names::OPERATOR;
-use raftmq_operator::{check, crd, logging, run};
+use raftmq_operator::{check, crd, domain, logging, run};
 use tokio::runtime::Builder;
 
 fn main() -> ExitCode {
@@ -61,7 +61,9 @@ fn plugin(arguments: KubectlArgs) -> ExitCode {
 }
 
 fn start(arguments: RunArgs) -> ExitCode {
-    if let Err(error) = logging::start(&arguments.log, arguments.log_format) {
+    let prepared =
+        domain::find().and_then(|()| logging::start(&arguments.log, arguments.log_format));
+    if let Err(error) = prepared {
         return exit(OPERATOR, Err(error));
     }
     match work(Builder::new_multi_thread(), run::run(arguments)) {

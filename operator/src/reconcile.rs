@@ -136,12 +136,21 @@ impl Context {
     }
 
     /// Takes the step of a plan, if there is one. A refusal becomes part of the next status.
-    async fn take(&self, plan: &Plan, key: &(String, String)) -> Result<(), ApplyError> {
+    async fn take(
+        &self,
+        cluster: &ValidCluster,
+        plan: &Plan,
+        key: &(String, String),
+    ) -> Result<(), ApplyError> {
         if let Some(Step::BalanceLeaders { group, .. }) = &plan.step {
             self.calm.moved(group);
         }
         let taken = match &plan.step {
-            Some(step) => self.applier.take(step, &self.metrics).await,
+            Some(step) => {
+                self.applier
+                    .take_if_admitted(cluster, step, &self.metrics)
+                    .await
+            }
             None => Ok(()),
         };
         let failures = failures_after(plan, &taken);
@@ -369,7 +378,7 @@ async fn pass(
         plan_and_apply(&valid, invalid, before, world, &diagnostics, now, context).await?;
     plan.status.operator = Some(context.owner.me().to_owned());
     report(guarded, cluster, before, &plan, context).await?;
-    context.take(&plan, &key(guarded)).await?;
+    context.take(&valid, &plan, &key(guarded)).await?;
     match refused {
         // The status reports it, and retries back off.
         Some(error) => Err(error.into()),

@@ -2,7 +2,9 @@
 //! `crd::rules`; this covers what they cannot see, above all the free-form pod template.
 
 mod archive;
+mod inherited;
 mod migration;
+mod nulls;
 mod security;
 
 use k8s_openapi::DeepMerge as _;
@@ -12,6 +14,7 @@ use kube::Resource as _;
 use serde_json::Value;
 use thiserror::Error;
 
+pub(crate) use self::nulls::is_null;
 pub use self::security::Requests;
 
 use crate::crd::{
@@ -44,6 +47,7 @@ pub struct ValidCluster {
     pub owner: OwnerReference,
     /// Generation of the specification.
     pub generation: Option<i64>,
+    /// The specification. Its `storage` includes what claims inherit.
     pub spec: RaftClusterSpec,
     /// Image of the brokers, resolved.
     pub image: String,
@@ -133,10 +137,12 @@ pub fn validate(cluster: &RaftCluster, defaults: &Defaults) -> Result<ValidClust
     let owner = cluster
         .controller_owner_ref(&())
         .ok_or_else(|| missing("metadata.uid"))?;
-    let spec = cluster.spec.clone();
+    let mut spec = cluster.spec.clone();
     check_size(&name, &spec)?;
     check_grpc_listeners(&spec)?;
     migration::check(&spec)?;
+    inherited::check(&spec.inherited_metadata)?;
+    inherited::pass_to_claims(&mut spec);
     let id = |group: &str| GroupId {
         namespace: namespace.clone(),
         cluster: name.clone(),
@@ -238,8 +244,8 @@ fn pod_override(template: Option<&PodTemplate>) -> Result<PodTemplateSpec, Inval
     let Some(free_form) = &template.spec else {
         return Ok(pod);
     };
+    let mut free_form = nulls::check(free_form)?;
     // `containers` is required in a pod, but not in a template that is merged over one.
-    let mut free_form = free_form.clone();
     if let Some(fields) = free_form.as_object_mut() {
         fields
             .entry("containers")
@@ -283,8 +289,7 @@ fn unknown_field(free_form: &Value, typed: &Value) -> Option<String> {
                 .iter()
                 .find_map(|(name, value)| match known.get(name) {
                     Some(inner) => unknown_field(value, inner).map(|path| format!(".{name}{path}")),
-                    // Empty fields are omitted.
-                    None => (!value.is_null()).then(|| format!(".{name}")),
+                    None => Some(format!(".{name}")),
                 })
         }
         (Value::Array(items), Value::Array(known)) => {

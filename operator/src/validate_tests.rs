@@ -97,6 +97,35 @@ fn a_field_that_no_pod_has_is_named() {
 }
 
 #[test]
+fn null_is_invalid_for_a_field_that_is_needed_or_misspelt() {
+    for (container, expected) in [
+        (
+            json!({"env": null}),
+            "containers[broker].env: must not be null",
+        ),
+        (
+            json!({"readinessProbe": null}),
+            "readinessProbe: must not be null",
+        ),
+        (
+            json!({"livenesProbe": null}),
+            "containers[0].livenesProbe: is not a field",
+        ),
+        (
+            json!({"resources": {"request": null}}),
+            "resources.request: is not a field",
+        ),
+    ] {
+        let problem = problem(&with_broker(container));
+        assert!(problem.contains(expected), "{problem}");
+    }
+    let spec = json!({"storage": {"size": "1Gi"}, "podTemplate": {"spec": {"volumes": null}}});
+    assert!(problem(&resource(spec)).starts_with("spec.podTemplate.spec.volumes: must not"));
+    let requests = json!({"resources": {"requests": {"example.com/a": null}}});
+    assert!(validate(&with_broker(requests), &defaults()).is_ok());
+}
+
+#[test]
 fn what_makes_a_container_the_broker_cannot_be_changed() {
     for (container, word) in [
         (json!({"command": ["sh"]}), "command"),

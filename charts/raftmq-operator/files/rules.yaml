@@ -42,6 +42,14 @@
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [list, watch, patch, delete]
+# Before a broker is stopped, dry runs and the quotas tell whether its new pod and claim will be admitted. RBAC has no
+# verb for a dry run. The operator creates neither kind itself, and its StatefulSets can create any pod or claim anyway.
+- apiGroups: [""]
+  resources: [persistentvolumeclaims, pods]
+  verbs: [create]
+- apiGroups: [""]
+  resources: [limitranges, resourcequotas]
+  verbs: [list]
 # Deleted without their pods and recreated when volumes grow; deleted with their pods when a group is removed.
 - apiGroups: [apps]
   resources: [statefulsets]

@@ -6,15 +6,11 @@ use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::crd::{Quantity, Storage};
+use crate::crd::{InheritedMetadata, Quantity, Storage};
 use crate::names::{DATA_VOLUME, GroupId};
 
-/// Annotation with the keys of the labels from the specification, separated by commas. Only these are ever removed.
-const OWN_LABELS: &str = "raftmq.io/labels";
-/// The same for annotations.
-const OWN_ANNOTATIONS: &str = "raftmq.io/annotations";
 /// Annotation with the class from the specification. A class without it may come from an admission webhook, which
 /// would add it to every new template.
 const OWN_CLASS: &str = "raftmq.io/storage-class";
@@ -44,7 +40,7 @@ impl ClaimSettings {
     /// Returns the settings of a new template.
     pub(crate) fn wanted(storage: &Storage) -> Self {
         let class = storage.storage_class_name.clone();
-        let mut annotations = annotations(storage);
+        let mut annotations = entries(storage).listed_annotations();
         annotations.extend(class.clone().map(|class| (OWN_CLASS.to_owned(), class)));
         Self {
             class,
@@ -63,17 +59,11 @@ impl ClaimSettings {
 
     /// Returns the merge patch of `metadata` that leads to the labels and annotations of `storage`, if they differ.
     pub(crate) fn metadata_patch(&self, storage: &Storage) -> Option<Value> {
-        let own = |list: &str| {
-            self.annotations
-                .get(list)
-                .map_or("", String::as_str)
-                .split(',')
-        };
-        let labels = changes(&self.labels, &storage.labels, own(OWN_LABELS));
-        let removable = own(OWN_ANNOTATIONS).chain([OWN_LABELS, OWN_ANNOTATIONS]);
-        let annotations = changes(&self.annotations, &annotations(storage), removable);
-        let differs = !labels.is_empty() || !annotations.is_empty();
-        differs.then(|| json!({"labels": labels, "annotations": annotations}))
+        entries(storage).patch(&ObjectMeta {
+            labels: Some(self.labels.clone()),
+            annotations: Some(self.annotations.clone()),
+            ..ObjectMeta::default()
+        })
     }
 
     /// Builds the claim template. Claims have no owner, so they outlive the `RaftCluster`.
@@ -106,40 +96,19 @@ impl ClaimSettings {
     }
 }
 
-/// Returns the annotations of the specification, with the lists of its keys.
-fn annotations(storage: &Storage) -> BTreeMap<String, String> {
-    let mut annotations = storage.annotations.clone();
-    for (list, entries) in [
-        (OWN_LABELS, &storage.labels),
-        (OWN_ANNOTATIONS, &storage.annotations),
-    ] {
-        let keys: Vec<&str> = entries.keys().map(String::as_str).collect();
-        if !keys.is_empty() {
-            annotations.insert(list.to_owned(), keys.join(","));
-        }
+/// Returns the labels and annotations that claims get from the specification.
+fn entries(storage: &Storage) -> InheritedMetadata {
+    InheritedMetadata {
+        labels: storage.labels.clone(),
+        annotations: storage.annotations.clone(),
     }
-    annotations
-}
-
-/// Returns the entries to set, and with `None` those to remove.
-fn changes<'a>(
-    present: &BTreeMap<String, String>,
-    wanted: &BTreeMap<String, String>,
-    removable: impl Iterator<Item = &'a str>,
-) -> BTreeMap<String, Option<String>> {
-    let mut changes: BTreeMap<_, _> = removable.map(|key| (key.to_owned(), None)).collect();
-    changes.extend(
-        wanted
-            .clone()
-            .into_iter()
-            .map(|(key, value)| (key, Some(value))),
-    );
-    changes.retain(|key, value| present.get(key) != value.as_ref());
-    changes
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
+    use super::super::inherited::{OWN_ANNOTATIONS, OWN_LABELS};
     use super::*;
 
     fn storage(mut fields: Value) -> Storage {

@@ -25,7 +25,7 @@ pub fn service_account(cluster: &ValidCluster) -> ServiceAccount {
 /// over before they stop. A group of one has no budget, since one that allows nothing would block every drain forever.
 #[must_use]
 pub fn disruption_budget(cluster: &ValidCluster, group: &GroupId) -> Option<PodDisruptionBudget> {
-    if cluster.spec.replicas < 2 {
+    if cluster.spec.replicas < 2 || !cluster.spec.pod_disruption_budget {
         return None;
     }
     Some(PodDisruptionBudget {

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::{Desired, cluster_metadata, hash_of};
 use crate::crd::{AuthMode, IssuerRef, SecurityStatus, TlsStage};
+use crate::domain;
 use crate::names::{
     self, ANNOTATION_AUTH, ANNOTATION_DESIRED, ANNOTATION_TLS, AUTH_VOLUME, GroupId, NODES_PATH,
     PEER_TLS_VOLUME, TLS_VOLUME, secret_path,
@@ -218,10 +219,9 @@ pub(crate) fn server_names(cluster: &ValidCluster) -> BTreeSet<String> {
             .flat_map(|listener| &listener.host);
         all.extend(hosts.map(|host| host.replace("{group}", &group.group)));
     }
+    let full = format!(".svc.{}", domain::get());
     for service in services {
-        all.extend(
-            ["", ".svc", ".svc.cluster.local"].map(|end| format!("{service}.{namespace}{end}")),
-        );
+        all.extend(["", ".svc", &full].map(|end| format!("{service}.{namespace}{end}")));
         all.push(service);
     }
     let extra = cluster.spec.tls.iter().flat_map(|tls| &tls.extra_names);
@@ -259,6 +259,13 @@ pub(crate) fn certificate(cluster: &ValidCluster, issuer: &IssuerRef) -> Desired
     });
     if !addresses.is_empty() {
         body["spec"]["ipAddresses"] = json!(addresses);
+    }
+    let mut inherited = cluster.spec.inherited_metadata.for_data();
+    // cert-manager refuses its own annotations there.
+    let is_allowed = |key: &String, _: &mut String| !key.starts_with("cert-manager.io/");
+    inherited.annotations.retain(is_allowed);
+    if !inherited.is_empty() {
+        body["spec"]["secretTemplate"] = json!(inherited);
     }
     body["metadata"]["annotations"][ANNOTATION_DESIRED] = json!(hash_of(&body));
     Desired {

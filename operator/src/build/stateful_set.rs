@@ -11,7 +11,7 @@ use k8s_openapi::api::apps::v1::{
 use k8s_openapi::api::core::v1::{ConfigMap, Container, PersistentVolumeClaim, PodTemplateSpec};
 use serde_json::json;
 
-use super::{ClaimSettings, GroupInput, archive, group_metadata, hash_of, pod, security};
+use super::{ClaimSettings, GroupInput, archive, group_metadata, hash_of, nulls, pod, security};
 use crate::crd::WhenScaled;
 use crate::names::{ANNOTATION_RESOURCES, ANNOTATION_TEMPLATE};
 use crate::validate::ValidCluster;
@@ -26,7 +26,14 @@ pub fn stateful_set(cluster: &ValidCluster, group: &GroupInput, config: &ConfigM
     let mut template = pod::template(cluster, &group.id, config);
     security::secure(&mut template, cluster, &group.id);
     archive::equip(&mut template, cluster, &group.id);
+    let given = cluster.spec.pod_template.as_ref();
+    if let (Some(spec), Some(patch)) = (&mut template.spec, given.and_then(|one| one.spec.as_ref()))
+    {
+        nulls::remove(spec, patch);
+    }
     template.merge_from(cluster.pod_override.clone());
+    let inherited = &cluster.spec.inherited_metadata;
+    inherited.add_to_template(template.metadata.get_or_insert_default());
     note_origin(&mut template);
     // Both are set in one write, so that hibernation never deletes a volume.
     let (pods, when_scaled) = if cluster.spec.hibernate {

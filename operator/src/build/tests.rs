@@ -359,6 +359,72 @@ fn pods_name_no_user_where_kubernetes_gives_them_one() {
     assert_eq!((users, security.run_as_non_root), ([None; 3], Some(true)));
 }
 
+fn set_of(mut spec: Value) -> Value {
+    spec["storage"]["size"] = json!("1Gi");
+    let cluster = cluster(spec);
+    let group = input(&cluster, 0);
+    let set = stateful_set(&cluster, &group, &config_map(&cluster, &group));
+    json!(set)["spec"].take()
+}
+
+#[test]
+fn null_in_a_pod_template_removes_a_field() {
+    let broker = json!({
+        "name": "broker",
+        "livenessProbe": null,
+        "startupProbe": {"httpGet": null, "tcpSocket": {"port": "http"}},
+        "resources": {"requests": {"cpu": null}},
+    });
+    let spread = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": null});
+    let spec = json!({
+        "securityContext": {"runAsUser": null},
+        "affinity": {"$patch": "delete"},
+        "topologySpreadConstraints": [spread],
+        "containers": [broker],
+    });
+    let set = set_of(json!({"podTemplate": {"spec": spec}}));
+    let pod = &set["template"]["spec"];
+    for (path, is_there) in [
+        ("/securityContext/runAsUser", false),
+        ("/securityContext/runAsGroup", true),
+        ("/affinity", false),
+        ("/topologySpreadConstraints/0/labelSelector", false),
+        ("/topologySpreadConstraints/1/labelSelector", true),
+        ("/containers/0/livenessProbe", false),
+        ("/containers/0/readinessProbe", true),
+        ("/containers/0/startupProbe/httpGet", false),
+        ("/containers/0/startupProbe/tcpSocket", true),
+        ("/containers/0/resources/requests/cpu", false),
+        ("/containers/0/resources/requests/memory", true),
+        ("/initContainers/0/resources/requests/cpu", true),
+    ] {
+        assert_eq!(pod.pointer(path).is_some(), is_there, "{path}");
+    }
+    let idle = json!({"podTemplate": {"spec": {"nodeSelector": null}}});
+    assert_eq!(set_of(idle), set_of(json!({})));
+}
+
+#[test]
+fn pods_and_claims_inherit_what_they_lack_and_selectors_nothing() {
+    let default_container = "kubectl.kubernetes.io/default-container";
+    let set = set_of(json!({
+        "inheritedMetadata": {"labels": {"a": "all", "b": "all"}, "annotations": {default_container: "x"}},
+        "podTemplate": {"metadata": {"labels": {"a": "pod"}}},
+        "storage": {"labels": {"b": "claim"}},
+    }));
+    let pod = &set["template"]["metadata"];
+    let claim = &set["volumeClaimTemplates"][0]["metadata"];
+    let labels = |of: &Value| json!([of["labels"]["a"], of["labels"]["b"]]);
+    assert_eq!(labels(pod), json!(["pod", "all"]));
+    assert_eq!(labels(claim), json!(["all", "claim"]));
+    assert_eq!(pod["annotations"][default_container], "broker");
+    let options = &claim["annotations"]["argocd.argoproj.io/sync-options"];
+    assert_eq!(options, "Prune=false,Delete=false");
+    let plain = set_of(json!({}));
+    assert_eq!(set["selector"], plain["selector"]);
+    assert_eq!(set["template"]["spec"], plain["template"]["spec"]);
+}
+
 #[test]
 fn a_pod_template_is_merged_by_name() {
     let cluster = cluster(json!({

@@ -9,6 +9,7 @@ mod backup;
 mod declared;
 mod files;
 mod group;
+mod inherited;
 mod listener;
 mod mode;
 mod network;
@@ -33,6 +34,7 @@ pub use self::files::definitions;
 pub use self::group::{
     ExponentialRetryPolicy, GROUP_NAME_LENGTH_MAX, GroupRetryPolicy, RaftGroup, RaftGroupSpec,
 };
+pub use self::inherited::InheritedMetadata;
 pub use self::listener::{
     GrpcListener, LISTENER_NAME_LENGTH_MAX, LISTENERS_MAX, Listener, ListenerKind,
 };
@@ -253,6 +255,21 @@ pub struct RaftClusterSpec {
     #[serde(default = "enabled")]
     pub port_keeper: bool,
 
+    /// A PodDisruptionBudget for each group, so that the drain of a node takes one broker at a time. Set it to false
+    /// where budgets are forbidden; drains may then stop several brokers at once.
+    #[serde(default = "enabled")]
+    pub pod_disruption_budget: bool,
+
+    /// Before it stops a broker or changes the template of its pod, the operator checks that Kubernetes will admit the
+    /// new pod. Set it to false only where a rule refuses the operator's dry run, but not the pods of StatefulSets.
+    #[serde(default = "enabled")]
+    pub admission_check: bool,
+
+    /// Labels and annotations of every object of this cluster, including pods, volume claims and Secrets. A change
+    /// restarts the brokers, one after the other.
+    #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
+    pub inherited_metadata: InheritedMetadata,
+
     /// Limits who may reach the brokers, by a NetworkPolicy for each group. `{}` leaves the ports for clients open and
     /// closes the others. The network plugin of the Kubernetes cluster must enforce such policies. When absent, there
     /// are none.
@@ -289,7 +306,7 @@ pub struct RaftClusterSpec {
     pub service_account_annotations: BTreeMap<String, String>,
 
     /// Merged into the pods that the operator builds, as a strategic merge patch: containers, volumes and environment
-    /// variables by name. The container of the broker is called `broker`.
+    /// variables by name, and `null` removes a field. The container of the broker is called `broker`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_template: Option<PodTemplate>,
 }

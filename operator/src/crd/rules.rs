@@ -396,9 +396,10 @@ pub(super) fn balancers_have_names() -> Rule {
 
 pub(super) fn labels_not_owned() -> Rule {
     rule(
-        "self.all(key, !key.startsWith('raftmq.io/') && !key.startsWith('app.kubernetes.io/'))",
-        "labels and annotations that begin with raftmq.io/ or app.kubernetes.io/ belong to the \
-         operator",
+        "self.all(key, !key.startsWith('raftmq.io/') && !(key in ['app.kubernetes.io/name', \
+         'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))",
+        "app.kubernetes.io/name, instance, component and managed-by, and all keys that begin with \
+         raftmq.io/, belong to the operator",
     )
 }
 

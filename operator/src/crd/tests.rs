@@ -105,6 +105,8 @@ fn defaults_stand_in_the_definition_so_that_they_are_seen() {
         ("/deletionProtection", json!(false)),
         ("/storage/properties/whenDeleted", json!("Retain")),
         ("/balanceLeaders", json!(true)),
+        ("/podDisruptionBudget", json!(true)),
+        ("/admissionCheck", json!(true)),
         ("/nameServer", json!({"mode": "Embedded"})),
         ("/listeners/items/properties/port", json!(10_921)),
         (
@@ -146,7 +148,7 @@ fn collect_rules<'a>(schema: &'a Value, rules: &mut Vec<&'a Value>) {
 fn every_rule_has_a_message() {
     for (crd, count) in [
         (RaftBackup::crd(), 2),
-        (RaftCluster::crd(), 46),
+        (RaftCluster::crd(), 48),
         (RaftTopic::crd(), 8),
         (RaftGroup::crd(), 5),
         (RaftUser::crd(), 9),

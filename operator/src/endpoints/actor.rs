@@ -452,6 +452,7 @@ impl Actor {
             .as_ref()
             .and_then(|known| known.resource_version.clone());
         let mut body = slice::build(&self.group, owner, publish, pod.ip, &target, version);
+        self.feed.borrow().inherited.add_to(&mut body.metadata);
         if let Some(known) = &self.known {
             slice::keep_former(&mut body, &known.slice.0, live);
         }

@@ -12,8 +12,10 @@ use kube::{Api, Client, Resource as _, ResourceExt as _};
 
 use super::due::Due;
 use super::outside::{follows, number};
+use super::relabel::Relabel;
 use super::slice::is_owned_by;
 use super::write::{WriteError, answered, write};
+use crate::crd::InheritedMetadata;
 use crate::names::{ANNOTATION_FOLLOWS, LABEL_LISTENER};
 use crate::streams::label;
 
@@ -36,7 +38,7 @@ pub(super) fn wanted(service: &Service, slices: &[Arc<EndpointSlice>]) -> Option
         .max()?;
     let mut labels = service.labels().clone();
     labels.insert(LABEL_SKIP_MIRROR.to_owned(), "true".to_owned());
-    Some(Endpoints {
+    let mut endpoints = Endpoints {
         metadata: ObjectMeta {
             name: service.metadata.name.clone(),
             labels: Some(labels),
@@ -45,7 +47,9 @@ pub(super) fn wanted(service: &Service, slices: &[Arc<EndpointSlice>]) -> Option
             ..ObjectMeta::default()
         },
         subsets: Some(own.iter().filter_map(|slice| subset(slice)).collect()),
-    })
+    };
+    InheritedMetadata::of(&service.metadata).add_to(&mut endpoints.metadata);
+    Some(endpoints)
 }
 
 /// Leaves out former leaders: those controllers also use addresses that are not ready, if their pods are healthy.
@@ -77,7 +81,10 @@ impl Due for Endpoints {
     async fn write(&self, client: Client, namespace: &str) -> Result<bool, WriteError> {
         let api: Api<Self> = Api::namespaced(client, namespace);
         let mut wanted = self.clone();
-        if let Some(found) = answered(api.get_opt(&self.name_any())).await? {
+        if let Some(mut found) = answered(api.get_opt(&self.name_any())).await? {
+            if let Some(relabel) = Relabel::of(&found, &InheritedMetadata::of(&self.metadata)) {
+                found = relabel.send(&api).await?;
+            }
             if found.owner_references() == self.owner_references()
                 && follows(&found) >= follows(self)
             {

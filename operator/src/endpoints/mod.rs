@@ -11,6 +11,7 @@ mod due;
 mod hosts;
 mod legacy;
 mod outside;
+mod relabel;
 mod seen;
 mod silent;
 mod slice;
@@ -29,6 +30,7 @@ use tokio::sync::{broadcast, watch};
 use tokio::task::JoinHandle;
 
 use crate::brokers::{Diagnosis, Keyring, NodeView, Role};
+use crate::crd::InheritedMetadata;
 use crate::metrics::Metrics;
 use crate::names::{ANNOTATION_LEADER_PORT, GroupId, LABEL_CLUSTER, LABEL_GROUP, LABEL_LISTENER};
 use crate::streams::{Caches, Signal, Signals, Source, label};
@@ -57,6 +59,8 @@ struct Feed {
     is_slice_known: bool,
     /// The owning resource. While it is `None`, nothing is written.
     owner: Option<OwnerReference>,
+    /// What the slice inherits from its Service.
+    inherited: InheritedMetadata,
 }
 
 /// The state of a broker, as reported by its stream.
@@ -246,6 +250,7 @@ pub struct Supervisor {
     groups: BTreeMap<GroupId, Running<Feed>>,
     outside: Writers<EndpointSlice>,
     legacy: Writers<Endpoints>,
+    labels: Writers<relabel::Relabel>,
     /// By the first group of each cluster.
     hosts: Writers<hosts::Hosts>,
 }
@@ -278,6 +283,7 @@ impl Supervisor {
             groups: BTreeMap::new(),
             outside: Writers::new(),
             legacy: Writers::new(),
+            labels: Writers::new(),
             hosts: Writers::new(),
         }
     }
@@ -380,6 +386,7 @@ impl Supervisor {
         if services.is_empty() || !caches.slices.is_listed(&group.namespace) {
             self.outside.set(&self.shared, group, None);
             self.legacy.set(&self.shared, group, None);
+            self.labels.set(&self.shared, group, None);
             return;
         }
         let pods = caches.pods.of_cluster(&group.namespace, &group.cluster);
@@ -392,6 +399,8 @@ impl Supervisor {
             .iter()
             .filter_map(|service| legacy::wanted(service, &slices));
         self.legacy.set(&self.shared, group, Some(legacy.collect()));
+        let patches = relabel::due(&services, &slices);
+        self.labels.set(&self.shared, group, Some(patches));
     }
 
     /// Updates the hosts files in the cluster of a group.
@@ -439,7 +448,11 @@ impl Supervisor {
             let name = slice::name(group, pod.ip);
             self.caches.slices.get(&group.namespace, &name)
         });
+        let service = self.caches.services.get(&group.namespace, &group.leader());
+        let of_service = service.map(|service| InheritedMetadata::of(&service.metadata));
+        let of_slice = || Some(InheritedMetadata::of(&slice.as_ref()?.metadata));
         Feed {
+            inherited: of_service.or_else(of_slice).unwrap_or_default(),
             pods,
             slice,
             is_slice_known,

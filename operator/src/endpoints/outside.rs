@@ -17,6 +17,7 @@ use super::due::Due;
 use super::pod_info;
 use super::slice::{Target, endpoint, family, is_owned_by, leader_port};
 use super::write::{WriteError, write};
+use crate::crd::InheritedMetadata;
 use crate::names::{
     ANNOTATION_FOLLOWS, GroupId, LABEL_SERVICE_NAME, LABEL_SLICE_MANAGED_BY, LEADER_PORT,
     LEADER_PORT_DISTANCE, OPERATOR, member_port,
@@ -117,6 +118,7 @@ pub(super) fn due(
                 .as_ref()
                 .is_none_or(|found| is_due(found, &wanted, &owner))
             {
+                InheritedMetadata::of(&service.metadata).add_to(&mut wanted.metadata);
                 wanted.metadata.resource_version =
                     found.and_then(|found| found.metadata.resource_version.clone());
                 due.push(wanted);

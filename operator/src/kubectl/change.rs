@@ -10,6 +10,7 @@ use super::args::{PauseArgs, ReplaceArgs};
 use super::choice::Part;
 use super::wait::{Goal, wait};
 use super::{KubectlError, confirm, print};
+use crate::admission::{Admission, Replaced};
 use crate::crd::RaftCluster;
 use crate::names::{ANNOTATION_REPLACE, GroupId};
 
@@ -80,6 +81,7 @@ pub(super) async fn replace(access: &Access, args: &ReplaceArgs) -> Result<(), K
         )));
     };
     let former = may_replace(&choice.cluster, &group, &pod).map_err(KubectlError::NotNow)?;
+    will_return(access, &choice.cluster, &group, &pod, Replaced::PodAndClaim).await?;
     if !args.change.yes && !args.change.dry_run {
         confirm(&format!(
             "Delete the volume of {pod}, and let a new member copy all messages from the others?"
@@ -101,6 +103,28 @@ pub(super) async fn replace(access: &Access, args: &ReplaceArgs) -> Result<(), K
         former,
     };
     wait(access, &choice.cluster, &goal, args.change.wait).await
+}
+
+/// Checks that Kubernetes will admit what takes the place of a pod, as the operator does before its own steps.
+///
+/// # Errors
+/// Fails unless that is known.
+pub(super) async fn will_return(
+    access: &Access,
+    cluster: &RaftCluster,
+    group: &GroupId,
+    pod: &str,
+    replaced: Replaced,
+) -> Result<(), KubectlError> {
+    if !cluster.spec.admission_check {
+        return Ok(());
+    }
+    let admission = Admission {
+        client: &access.client,
+        namespace: &group.namespace,
+    };
+    let checked = admission.of_successor(group, pod, replaced).await;
+    checked.map_err(|why| KubectlError::NotNow(format!("{pod} is not stopped, because {why}")))
 }
 
 /// Returns the node id of the member in `pod`. Pure. The operator checks again before each step; this check spares the

@@ -13,10 +13,11 @@ use tokio::time::{Instant, sleep};
 
 use super::access::{Access, answer};
 use super::args::{ChangeArgs, RestartArgs};
-use super::change::{dry, specify};
+use super::change::{dry, specify, will_return};
 use super::choice::Part;
 use super::wait::{Goal, STUCK_AFTER, wait};
 use super::{KubectlError, confirm, print, remark};
+use crate::admission::Replaced;
 use crate::apply::ApplyError;
 use crate::crd::RaftCluster;
 use crate::names::{GroupId, LABEL_CLUSTER, LABEL_GROUP};
@@ -180,7 +181,7 @@ async fn one(
     match next(&pods, &cluster, group, &old) {
         Next::Done => print(format!("{name} has already been restarted\n")),
         Next::Wait(reason) | Next::Stuck(reason) => Err(not_now(&reason)),
-        Next::End(pod) => match end(access, group, pod).await {
+        Next::End(pod) => match end(access, &cluster, group, pod).await? {
             Ok(()) => print(format!("{name} is being restarted\n")),
             Err(ApplyError::Conflict) => Err(not_now(BUDGET)),
             Err(error) => Err(KubectlError::Refused("restart", error.to_string())),
@@ -212,7 +213,7 @@ async fn bring_up(
                     is_stuck = true;
                     reason
                 }
-                Next::End(pod) => match end(access, group, pod).await {
+                Next::End(pod) => match end(access, &cluster, group, pod).await? {
                     Ok(()) => format!("{} to be restarted", pod.name_any()),
                     Err(ApplyError::Conflict) => BUDGET.to_owned(),
                     Err(error) if is_refusal(&error) => {
@@ -262,13 +263,22 @@ async fn look(access: &Access, group: &GroupId) -> Result<(Vec<Pod>, RaftCluster
 }
 
 /// Ends a pod so that its StatefulSet recreates it. Ready pods are evicted under the disruption budget. Others are
-/// deleted, because the budget would block them as long as too few pods are ready.
-async fn end(access: &Access, group: &GroupId, pod: &Pod) -> Result<(), ApplyError> {
+/// deleted, because the budget would block them as long as too few pods are ready. Returns the API server's answer.
+///
+/// # Errors
+/// Fails unless the successor is known to be admitted.
+async fn end(
+    access: &Access,
+    cluster: &RaftCluster,
+    group: &GroupId,
+    pod: &Pod,
+) -> Result<Result<(), ApplyError>, KubectlError> {
     let (name, uid) = (pod.name_any(), pod.uid().unwrap_or_default());
+    will_return(access, cluster, group, &name, Replaced::Pod).await?;
     if is_ready(pod) {
-        return evict(&access.client, group, &name, &uid).await;
+        return Ok(evict(&access.client, group, &name, &uid).await);
     }
-    delete::<Pod>(&access.client, group, &name, &of_uid(&uid)).await
+    Ok(delete::<Pod>(&access.client, group, &name, &of_uid(&uid)).await)
 }
 
 #[cfg(test)]

@@ -169,6 +169,9 @@ fn plan_with(
     let further = further(cluster, before, world, &mut groups);
     let mut objects = objects::desired(cluster, before, world, &groups)?;
     objects.extend_from_slice(&security.objects);
+    for object in &mut objects {
+        object.inherit(&cluster.spec.inherited_metadata)?;
+    }
     objects
         .retain(|one| security.allows_object(one, world) && diagnostics.knows(&one.resource.kind));
     let mut behind = live::look(cluster, &objects, world);
@@ -310,6 +313,7 @@ fn further(
     }
     steps.extend(listeners::close(cluster, world));
     steps.extend(grpc::close(cluster, world));
+    steps.extend(objects::unwanted_budget(cluster, world));
     steps.extend(claims::label(cluster, world));
     steps.extend(claims::look(cluster, world));
     steps.extend(terms::look(cluster, world, groups));

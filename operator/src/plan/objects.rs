@@ -12,7 +12,7 @@ use crate::observe::{SetFacts, World};
 use crate::validate::ValidCluster;
 
 use super::group::Assessment;
-use super::{listeners, lookups};
+use super::{Leftover, LeftoverKind, Step, listeners, lookups};
 
 /// A needed name that belongs to another owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -165,6 +165,26 @@ pub(super) fn unwanted_policies(cluster: &ValidCluster, world: &World) -> Vec<(G
         is_ours.then(|| (group.clone(), uid.to_owned()))
     });
     policies.collect()
+}
+
+/// Returns the step that deletes a disruption budget of a cluster that has turned them off.
+pub(super) fn unwanted_budget(cluster: &ValidCluster, world: &World) -> Option<Step> {
+    let groups = cluster.groups.iter();
+    let mut groups = groups.filter(|_| !cluster.spec.pod_disruption_budget);
+    groups.find_map(|group| {
+        let key = ("PodDisruptionBudget".to_owned(), group.base());
+        let found = world.children.get(&key)?;
+        let budget = Leftover {
+            kind: LeftoverKind::PodDisruptionBudget,
+            name: group.base(),
+            uid: found["metadata"]["uid"].as_str()?.to_owned(),
+        };
+        let is_ours = other_owner(cluster, found).is_none();
+        is_ours.then(|| Step::DeleteObjects {
+            group: group.clone(),
+            objects: vec![budget],
+        })
+    })
 }
 
 /// Returns the objects that are missing or differ, and the names that belong to others.

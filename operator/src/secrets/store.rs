@@ -163,8 +163,13 @@ impl SecretStore {
         };
         let api: Api<Secret> = Api::namespaced(self.client.clone(), &cluster.namespace);
         let parameters = PostParams::default();
-        let written = if let Some(Ok(before)) = world.secrets.found.get(name) {
+        let before = world.secrets.found.get(name);
+        if let Some(Ok(before)) = before {
             secret.metadata = before.metadata.clone();
+        }
+        let inherited = cluster.spec.inherited_metadata.for_data();
+        inherited.update(&mut secret.metadata);
+        let written = if let Some(Ok(_)) = before {
             answered("Secret", name, api.replace(name, &parameters, &secret)).await
         } else {
             answered("Secret", name, api.create(&parameters, &secret)).await

@@ -12,9 +12,9 @@ use kube::{Api, Resource as _, ResourceExt as _};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::apply::{ApplyError, answered};
-use crate::crd::RaftUser;
+use crate::crd::{InheritedMetadata, RaftUser};
 use crate::metrics::Metrics;
-use crate::names::{PORT_NAMESRV, cluster_labels, grpc_endpoint, server_name};
+use crate::names::{PORT_NAMESRV, cluster_labels, grpc_endpoint, namesrv, server_name};
 use crate::plan::declared::Problem;
 use crate::plan::user_keys::{Key, UserKeys};
 use crate::reconcile::Context;
@@ -39,6 +39,8 @@ pub(super) struct Secrets<'a> {
     api: Api<Secret>,
     user: &'a RaftUser,
     metrics: &'a Metrics,
+    /// What Secrets inherit from the cluster; `None` while that is not known.
+    inherited: Option<InheritedMetadata>,
     /// The keyring's Secret as last read or written. A write fails if another operator has changed it since.
     stored: Secret,
 }
@@ -50,7 +52,11 @@ impl<'a> Secrets<'a> {
         user: &'a RaftUser,
     ) -> Result<(Self, UserKeys), Problem> {
         let namespace = user.namespace().unwrap_or_default();
+        // Unlike the specification, a Service has only what the API server accepts.
+        let service = namesrv(&user.spec.cluster_ref.name);
+        let service = context.caches.services.get(&namespace, &service);
         let mut secrets = Self {
+            inherited: service.map(|service| InheritedMetadata::of(&service.metadata).for_data()),
             api: Api::namespaced(context.topics.client.clone(), &namespace),
             user,
             metrics: &context.metrics,
@@ -115,7 +121,10 @@ impl<'a> Secrets<'a> {
     async fn read(&self, name: &str) -> Result<Secret, Problem> {
         let found = answered("Secret", name, self.api.get_opt(name)).await;
         let found = found.map_err(refused)?;
-        let secret = own(self.user, name, found.clone())?;
+        let mut secret = own(self.user, name, found.clone())?;
+        if let Some(inherited) = &self.inherited {
+            inherited.update(&mut secret.metadata);
+        }
         if found.is_some_and(|found| found != secret) {
             return self.save(secret).await;
         }

@@ -23,7 +23,7 @@ use super::notices::{Notice, warning};
 use super::{Input, Step};
 use crate::build::{Desired, hash_of};
 use crate::crd::{AuthMode, SecurityStatus, TlsMode};
-use crate::names::LABEL_GROUP;
+use crate::names::{self, LABEL_GROUP};
 use crate::observe::World;
 use crate::secrets::{Data, Generate, SecretWrite, Stored, is_intact, mounted};
 use crate::validate::ValidCluster;
@@ -169,6 +169,7 @@ pub(super) fn look(input: Input<'_>) -> Result<Security, serde_json::Error> {
         !spec.paused && input.invalid.is_none(),
         was_changing,
     );
+    pass.relabel(wanted);
     if spec.paused {
         pass.plan.writes.clear();
         pass.plan.notices.clear();
@@ -230,6 +231,21 @@ impl<'a> Pass<'a> {
             }
         }
         self.plan.problems.is_empty() && self.plan.writes.is_empty()
+    }
+
+    /// Writes Secrets again whose inherited labels or annotations are outdated. Every write updates those.
+    fn relabel(&mut self, mounted: Vec<String>) {
+        let cluster = self.cluster;
+        let inherited = cluster.spec.inherited_metadata.for_data();
+        for name in mounted.into_iter().chain([names::ca(&cluster.name)]) {
+            if let Ok(Some(stored)) = self.stored(&name)
+                && stored.belongs_to(&cluster.name, &cluster.owner.uid)
+                && inherited.patch(&stored.metadata).is_some()
+                && self.plan.writes.iter().all(|write| write.name != name)
+            {
+                self.write(name, stored.data.clone(), None);
+            }
+        }
     }
 
     fn note_revision(&mut self, names: &[String]) {
