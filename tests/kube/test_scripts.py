@@ -24,6 +24,7 @@ BED = [
     "moves.py class slaves full killed",
     "dead_node.py",
     "recipes.py",
+    "platform_rules.py",
     "truth.py",
     "causes.py",
     "tenants.py",
