@@ -6,7 +6,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "raftmq-operator.fullname" $ }}-dashboard-{{ base $path | trimSuffix ".json" }}
-  namespace: {{ default $.Release.Namespace $dashboards.namespace }}
+  namespace: {{ default $.Release.Namespace $dashboards.namespace | quote }}
   labels:
     {{- toYaml (merge (dict) $dashboards.labels (include "raftmq-operator.labels" $ | fromYaml)) | nindent 4 }}
   {{- with $dashboards.annotations }}
