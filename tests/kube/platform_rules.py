@@ -164,28 +164,9 @@ def without_dry_runs(client: mq.api.Api) -> Iterator[None]:
 
 
 def admission(checks: e2e.Checks, cluster: mq.RaftCluster) -> None:
-    set_quota(cluster, {"requests.memory": "3Gi"})
     client, group = cluster.client, cluster.make(spec=CALM).await_ready().group()
-    # Each pod fits by itself.
-    stays(
-        checks,
-        cluster,
-        "a request above the quota",
-        of_broker(resources={"requests": {"memory": "1Gi"}}),
-        "need 3120Mi",
-    )
-    name = min(group.pods())
-    for what, ended in (("a pod that ends", [name]), ("all pods that end", list(group.pods()))):
-        before = group.pods()
-        for one in ended:
-            group.delete_pod(one)
-        for one in ended:
-            group.await_replaced(one, before[one]["metadata"]["uid"])
-        templates = [one["spec"]["template"] for one in listed(cluster, "statefulsets")]
-        brokers = [one["spec"]["containers"][0] for one in [*templates, *group.pods().values()]]
-        found = {broker["resources"]["requests"]["memory"] for broker in brokers}
-        checks.check(found == {"256Mi"}, f"the old template holds for {what} meanwhile", found)
-
+    # Until it counts again, a quota includes pods that a StatefulSet has tried to create twice.
+    set_quota(cluster, {"requests.memory": "3Gi"})
     stays(
         checks,
         cluster,
@@ -209,6 +190,26 @@ def admission(checks: e2e.Checks, cluster: mq.RaftCluster) -> None:
         of_broker(resources={"requests": {"$patch": "delete"}}),
         "need 6192Mi",
     )
+
+    # Each pod fits by itself.
+    stays(
+        checks,
+        cluster,
+        "a request above the quota",
+        of_broker(resources={"requests": {"memory": "1Gi"}}),
+        "need 3120Mi",
+    )
+    name = min(group.pods())
+    for what, ended in (("a pod that ends", [name]), ("all pods that end", list(group.pods()))):
+        before = group.pods()
+        for one in ended:
+            group.delete_pod(one)
+        for one in ended:
+            group.await_replaced(one, before[one]["metadata"]["uid"])
+        templates = [one["spec"]["template"] for one in listed(cluster, "statefulsets")]
+        brokers = [one["spec"]["containers"][0] for one in [*templates, *group.pods().values()]]
+        found = {broker["resources"]["requests"]["memory"] for broker in brokers}
+        checks.check(found == {"256Mi"}, f"the old template holds for {what} meanwhile", found)
     patch(cluster, {"podTemplate": None})
     cluster.await_ready()
 
