@@ -76,8 +76,6 @@ pub struct Metrics {
     reconcile_failures_total: IntCounterVec,
     writes_total: IntCounterVec,
     steps_total: IntCounterVec,
-    watch_events_total: IntCounterVec,
-    watch_failures_total: IntCounterVec,
     process: ProcessMetrics,
     clusters: IntGaugeVec,
     conditions: IntGaugeVec,
@@ -173,12 +171,6 @@ impl Metrics {
                 "kind",
             ),
             steps_total: counters("steps_total", "Steps taken on Raft groups.", "step"),
-            watch_events_total: counters("watch_events_total", "Changes seen by kind.", "kind"),
-            watch_failures_total: counters(
-                "watch_failures_total",
-                "Failed watches by kind; each is retried.",
-                "kind",
-            ),
             clusters: gauges(
                 &registry,
                 "clusters",
@@ -300,16 +292,6 @@ impl Metrics {
     /// Counts a step.
     pub fn step(&self, step: &str) {
         self.steps_total.with_label_values(&[step]).inc();
-    }
-
-    /// Counts a change seen by a watch.
-    pub fn watch_event(&self, kind: &str) {
-        self.watch_events_total.with_label_values(&[kind]).inc();
-    }
-
-    /// Counts a failure of a watch.
-    pub fn watch_failed(&self, kind: &str) {
-        self.watch_failures_total.with_label_values(&[kind]).inc();
     }
 
     /// Updates the conditions of a cluster; `None` if it was deleted.

@@ -1,12 +1,14 @@
 //! Metrics of what keeps the operator itself from working: its watches and its log.
 
-use prometheus::{IntCounter, IntGaugeVec, Registry};
+use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Registry};
 
-use super::{Metrics, gauges, options, register};
+use super::{Metrics, counters, gauges, options, register};
 use crate::logging;
 
 #[derive(Debug)]
 pub(super) struct ProcessMetrics {
+    watch_events_total: IntCounterVec,
+    watch_failures_total: IntCounterVec,
     watch_failing: IntGaugeVec,
     log_lines_dropped_total: IntCounter,
 }
@@ -17,7 +19,13 @@ impl ProcessMetrics {
             "1 while a watch cannot be listed or followed; namespace is empty for a watch of all.";
         let dropped = "Log lines dropped because standard error did not take them in time.";
         let dropped = options("log_lines_dropped_total", dropped);
+        let counters = |name, help| counters(registry, name, help, "kind");
         Self {
+            watch_events_total: counters("watch_events_total", "Changes seen by kind."),
+            watch_failures_total: counters(
+                "watch_failures_total",
+                "Failed watches by kind; each is retried.",
+            ),
             watch_failing: gauges(
                 registry,
                 "watch_failing",
@@ -36,6 +44,22 @@ impl ProcessMetrics {
 }
 
 impl Metrics {
+    /// Counts a change seen by a watch.
+    pub fn watch_event(&self, kind: &str) {
+        self.process
+            .watch_events_total
+            .with_label_values(&[kind])
+            .inc();
+    }
+
+    /// Counts a failure of a watch.
+    pub fn watch_failed(&self, kind: &str) {
+        self.process
+            .watch_failures_total
+            .with_label_values(&[kind])
+            .inc();
+    }
+
     /// Shows whether a watch fails; `None` once it has ended.
     pub(crate) fn watch_failing(&self, namespace: &str, resource: &str, is_failing: Option<bool>) {
         let (gauges, labels) = (&self.process.watch_failing, [namespace, resource]);
