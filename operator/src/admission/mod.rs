@@ -124,6 +124,16 @@ impl Admission<'_> {
         pod: &str,
         replaced: Replaced,
     ) -> Result<(), Obstacle> {
+        // It holds several pods, which would make the future of every caller large.
+        Box::pin(self.successor_fits(group, pod, replaced)).await
+    }
+
+    async fn successor_fits(
+        &self,
+        group: &GroupId,
+        pod: &str,
+        replaced: Replaced,
+    ) -> Result<(), Obstacle> {
         let Some(old) = self.named::<Pod>(pod).await?.filter(has_broker) else {
             return Ok(());
         };
