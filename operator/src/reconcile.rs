@@ -280,7 +280,7 @@ fn reconcile(
     async move {
         let started = Instant::now();
         let result = match &cluster.0 {
-            Ok(resource) => pass(&cluster, resource, &context).await,
+            Ok(resource) => Box::pin(pass(&cluster, resource, &context)).await,
             Err(invalid) => {
                 // The definition is newer or older than this operator, or the resource is malformed; only its author
                 // can help.
