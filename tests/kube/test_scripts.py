@@ -103,5 +103,10 @@ def test_upgrade(variable, kube_bed, monkeypatch):
 
 
 @pytest.mark.upgrade
+def test_a_cluster_of_the_released_operator_is_taken_over(kube_bed):
+    run_script(HERE, "operator_upgrade.py", TIMEOUT, kube_bed)
+
+
+@pytest.mark.upgrade
 def test_a_released_cluster_is_secured(kube_bed):
     run_script(HERE, "secure.py --java", TIMEOUT, kube_bed)
