@@ -103,28 +103,14 @@ impl GroupTime {
         majority.filter(|majority| *majority != own)
     }
 
-    /// Returns what a restart must know of the steps forward within the last `span_ms`, the oldest first.
+    /// Returns what a restart must know of the steps forward within the last `span_ms`.
     pub(crate) fn steps(&self, span_ms: u64) -> Vec<ClockStep> {
-        let (judge, uptime_ms) = (self.judge(), self.uptime_ms(Instant::now()));
-        let stamping = judge.stamping(uptime_ms);
-        let step = |(until_ms, offset): (i64, Offset)| {
-            let until_ms = u64::try_from(until_ms.saturating_add(stamping)).ok()?;
-            let behind_ms = u64::try_from(stamping.saturating_sub(offset)).ok()?;
-            Some(ClockStep::new(until_ms, behind_ms))
-        };
-        let mut steps: Vec<_> = judge
-            .possible(uptime_ms, span_ms)
-            .filter_map(step)
-            .collect();
-        steps.sort_by_key(|step| step.until_ms);
-        steps
+        self.judge().steps(self.uptime_ms(Instant::now()), span_ms)
     }
 
     /// Takes a step from before the start into account.
     pub(crate) fn recall(&self, step: ClockStep) {
-        let mut judge = self.judge();
-        let started_ms = judge.offset().max(0).cast_unsigned();
-        judge.recall(started_ms.saturating_sub(step.until_ms), step.behind_ms);
+        self.judge().recall(step);
     }
 
     pub(crate) fn set_checked(&self) {

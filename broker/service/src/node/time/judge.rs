@@ -1,6 +1,8 @@
 //! Decides which clock to believe. It reads none itself.
 
-use std::collections::VecDeque;
+use std::{cmp::Reverse, collections::VecDeque};
+
+use raftmq_store::ClockStep;
 
 /// What a clock shows, less the uptime of this process. It stays the same until that clock is set. Unit: ms.
 pub(crate) type Offset = i64;
@@ -45,6 +47,8 @@ pub(super) struct Judge {
     without_downtime: Option<Offset>,
     /// Offsets by which messages may have been stamped, each with the uptime at which that ended. Oldest first.
     former: VecDeque<(i64, Offset)>,
+    /// The steps of earlier runs.
+    recalled: Vec<ClockStep>,
 }
 
 impl Judge {
@@ -58,6 +62,7 @@ impl Judge {
             before_start,
             without_downtime: before_start,
             former: VecDeque::new(),
+            recalled: Vec::new(),
         }
     }
 
@@ -145,6 +150,11 @@ impl Judge {
         if is_step || stamping == offset || stamping < self.stamped {
             self.stamped = stamping;
         }
+        // A clock that was ahead must not hold up retention until its time has come.
+        let now_ms = uptime_ms.saturating_add_signed(stamping);
+        for step in self.recalled.iter_mut().filter(|_| stamping == offset) {
+            step.until_ms = step.until_ms.min(now_ms);
+        }
     }
 
     /// The time goes on as before, unless a jump has lasted and nobody shows the old time.
@@ -183,17 +193,14 @@ impl Judge {
         own
     }
 
-    /// Records that messages may have been stamped `behind_ms` too early until `ago_ms` before the start.
-    pub(super) fn recall(&mut self, ago_ms: u64, behind_ms: u64) {
-        let ran = self.offset.saturating_sub_unsigned(ago_ms);
+    /// Takes a step of an earlier run into account.
+    pub(super) fn recall(&mut self, step: ClockStep) {
+        let ran = step.until_ms.cast_signed().min(self.offset);
         self.without_downtime = self.without_downtime.map(|newest| newest.max(ran));
-        self.remember(
-            ran - self.offset,
-            self.offset.saturating_sub_unsigned(behind_ms),
-        );
+        self.recalled.push(step);
     }
 
-    /// Records that messages may have been stamped by an offset until an uptime, which may lie before the start.
+    /// Records that messages may have been stamped by an offset until an uptime.
     fn remember(&mut self, until_ms: i64, offset: Offset) {
         let same = self.former.pop_back_if(|(_, last)| agree(*last, offset));
         self.former
@@ -207,17 +214,13 @@ impl Judge {
     }
 
     /// Returns the offset by which messages are stamped.
-    pub(super) fn stamping(&self, uptime_ms: u64) -> Offset {
+    fn stamping(&self, uptime_ms: u64) -> Offset {
         self.later(uptime_ms).unwrap_or(self.offset)
     }
 
     /// Returns the offsets that may have been right within the last `span_ms`, each with the uptime at which that ended.
     /// Without a majority, downtime may be a step of the clock too.
-    pub(super) fn possible(
-        &self,
-        uptime_ms: u64,
-        span_ms: u64,
-    ) -> impl Iterator<Item = (i64, Offset)> {
+    fn possible(&self, uptime_ms: u64, span_ms: u64) -> impl Iterator<Item = (i64, Offset)> {
         let now_ms = uptime_ms.cast_signed();
         let since_ms = now_ms.saturating_sub_unsigned(span_ms);
         let before_start = self.without_downtime.filter(|_| !self.is_agreed);
@@ -231,6 +234,39 @@ impl Judge {
             .chain([(now_ms, self.stamped)])
     }
 
+    fn lowest_possible(&self, uptime_ms: u64, span_ms: u64) -> Offset {
+        let possible = self.possible(uptime_ms, span_ms);
+        possible.fold(self.stamped, |lowest, (_, offset)| lowest.min(offset))
+    }
+
+    /// Returns the steps of earlier runs that may lie within the last `span_ms`.
+    fn recalled(&self, uptime_ms: u64, span_ms: u64) -> impl Iterator<Item = ClockStep> {
+        let now_ms = uptime_ms.saturating_add_signed(self.lowest_possible(uptime_ms, span_ms));
+        let recalled = self.recalled.iter().copied();
+        recalled.filter(move |step| step.until_ms.saturating_add(span_ms) > now_ms)
+    }
+
+    /// Returns the steps forward within the last `span_ms`, the newest first. One that is no larger than a later one is
+    /// left out.
+    pub(super) fn steps(&self, uptime_ms: u64, span_ms: u64) -> Vec<ClockStep> {
+        let stamping = self.stamping(uptime_ms);
+        let step = |(until_ms, offset): (i64, Offset)| {
+            let until_ms = u64::try_from(until_ms.saturating_add(stamping)).ok()?;
+            let behind_ms = u64::try_from(stamping.saturating_sub(offset)).ok()?;
+            Some(ClockStep::new(until_ms, behind_ms))
+        };
+        let own = self.possible(uptime_ms, span_ms).filter_map(step);
+        let mut steps: Vec<_> = own.chain(self.recalled(uptime_ms, span_ms)).collect();
+        steps.sort_by_key(|step| Reverse(step.until_ms));
+        let mut largest_ms = 0;
+        steps.retain(|step| {
+            let is_larger = step.behind_ms > largest_ms;
+            largest_ms = largest_ms.max(step.behind_ms);
+            is_larger
+        });
+        steps
+    }
+
     /// Whether ages of `span_ms` may be judged yet. The newest message may itself stem from a wrong clock.
     pub(super) fn is_proven(&self, uptime_ms: u64, span_ms: u64) -> bool {
         self.is_agreed || uptime_ms >= span_ms.min(PROBATION_MS)
@@ -242,11 +278,14 @@ impl Judge {
         let on_probation = self
             .before_start
             .filter(|_| uptime_ms < span_ms.min(PROBATION_MS));
-        let possible = self.possible(uptime_ms, span_ms).map(|(_, offset)| offset);
-        possible
-            .chain(on_probation)
-            .min()
-            .filter(|_| !self.is_skewed)
+        let behind_ms = self
+            .recalled(uptime_ms, span_ms)
+            .map(|step| step.behind_ms)
+            .max();
+        let lowest = self
+            .lowest_possible(uptime_ms, span_ms)
+            .saturating_sub_unsigned(behind_ms.unwrap_or(0));
+        (!self.is_skewed).then(|| on_probation.map_or(lowest, |newest| newest.min(lowest)))
     }
 }
 
@@ -357,10 +396,23 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_run_is_no_downtime() {
-        let mut judge = Judge::new(NOW, Some(NOW - 10 * DAY));
-        judge.recall(KEPT, 7 * DAY as u64);
-        assert_eq!(judge.lowest_offset(PROBATION_MS, KEPT), Some(NOW - 3 * DAY));
+    fn doubts_do_not_add_up_over_restarts() {
+        // An idle broker, and one whose clock is behind at each boot.
+        for (boots_behind, is_idle) in [(0, true), (100 * DAY, false)] {
+            let mut saved = Vec::new();
+            for day in 1..20 {
+                let now = NOW + day * DAY;
+                let newest = if is_idle { NOW } else { now - DAY };
+                let mut judge = Judge::new(now - boots_behind, Some(newest));
+                saved.into_iter().for_each(|step| judge.recall(step));
+                for uptime_ms in [10, 10 + JUMP_HELD_MS] {
+                    judge.compare(uptime_ms, now, &[]);
+                }
+                let lowest = judge.lowest_offset(PROBATION_MS, KEPT).unwrap();
+                assert!((now - 2 * DAY..=now - DAY).contains(&lowest), "day {day}");
+                saved = judge.steps(PROBATION_MS, KEPT);
+            }
+        }
     }
 
     #[test]
