@@ -13,7 +13,9 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::{Eviction, PodDisruptionBudget};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, ObjectMeta};
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy};
+use kube::api::{
+    DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy,
+};
 use kube::core::NamespaceResourceScope;
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
@@ -26,7 +28,7 @@ use crate::metrics::Metrics;
 use crate::names::{
     ANNOTATION_FILES, ANNOTATION_LEADER, ANNOTATION_PROMOTE, ANNOTATION_REPLACE,
     ANNOTATION_RESOURCES, ANNOTATION_REVISION, ANNOTATION_TERM, DATA_VOLUME, GroupId,
-    LABEL_LOOKUPS, LABEL_SPARE, MANAGER_ENDPOINTS,
+    LABEL_LOOKUPS, LABEL_SPARE, MANAGER_ENDPOINTS, cluster_selector,
 };
 use crate::plan::{Leftover, LeftoverKind, Step};
 
@@ -185,7 +187,7 @@ async fn resize_pod(
     annotate(client, group, pod, &notes).await
 }
 
-/// Deletes a StatefulSet without its pods, provided that the API server would accept the new one.
+/// Deletes a StatefulSet without its pods, provided that the API server would let them go, and accept the new one.
 async fn orphan_pods(
     client: &Client,
     group: &GroupId,
@@ -194,6 +196,7 @@ async fn orphan_pods(
     settings: Option<&ClaimSettings>,
 ) -> Result<(), ApplyError> {
     can_be_made_again(client, group, size, settings).await?;
+    can_be_released(client, group).await?;
     let parameters = DeleteParams {
         propagation_policy: Some(PropagationPolicy::Orphan),
         ..of_uid(uid)
@@ -452,6 +455,25 @@ async fn can_be_made_again(
         Err(ApplyError::Api { source, .. }) if code(&source) == Some(409) => Ok(()),
         created => created.map(drop),
     }
+}
+
+/// Asks whether the pods of a group may be updated. The garbage collector must take their owner away; until a policy lets
+/// it, the StatefulSet stays half deleted and replaces no pod.
+async fn can_be_released(client: &Client, group: &GroupId) -> Result<(), ApplyError> {
+    let pods: Api<Pod> = Api::namespaced(client.clone(), &group.namespace);
+    let of_cluster = ListParams::default().labels(&cluster_selector(&group.cluster));
+    let listed = answered("pods of", &group.base(), pods.list_metadata(&of_cluster)).await?;
+    let names = listed.into_iter().filter_map(|pod| pod.metadata.name);
+    let (parameters, nothing) = (PatchParams::default().dry_run(), Patch::Merge(json!({})));
+    for name in names.filter(|name| group.ordinal(name).is_some()) {
+        answered(
+            "Pod",
+            &name,
+            pods.patch_metadata(&name, &parameters, &nothing),
+        )
+        .await?;
+    }
+    Ok(())
 }
 
 /// Deletes an object of a group. Succeeds if it is already gone.

@@ -14,7 +14,7 @@ use kube::Resource as _;
 use serde_json::Value;
 use thiserror::Error;
 
-pub(crate) use self::nulls::is_null;
+pub(crate) use self::nulls::{is_null, without_needed_nulls};
 pub use self::security::Requests;
 
 use crate::crd::{

@@ -97,15 +97,16 @@ fn a_field_that_no_pod_has_is_named() {
 }
 
 #[test]
-fn null_is_invalid_for_a_field_that_is_needed_or_misspelt() {
+fn a_field_that_is_needed_or_misspelt_cannot_be_removed() {
+    let delete = json!({"$patch": "delete"});
     for (container, expected) in [
         (
-            json!({"env": null}),
-            "containers[broker].env: must not be null",
+            json!({"env": delete}),
+            "containers[broker].env: cannot be deleted",
         ),
         (
-            json!({"readinessProbe": null}),
-            "readinessProbe: must not be null",
+            json!({"readinessProbe": delete}),
+            "readinessProbe: cannot be deleted",
         ),
         (
             json!({"livenesProbe": null}),
@@ -119,8 +120,8 @@ fn null_is_invalid_for_a_field_that_is_needed_or_misspelt() {
         let problem = problem(&with_broker(container));
         assert!(problem.contains(expected), "{problem}");
     }
-    let spec = json!({"storage": {"size": "1Gi"}, "podTemplate": {"spec": {"volumes": null}}});
-    assert!(problem(&resource(spec)).starts_with("spec.podTemplate.spec.volumes: must not"));
+    let spec = json!({"storage": {"size": "1Gi"}, "podTemplate": {"spec": {"volumes": delete}}});
+    assert!(problem(&resource(spec)).starts_with("spec.podTemplate.spec.volumes: cannot"));
     let requests = json!({"resources": {"requests": {"example.com/a": null}}});
     assert!(validate(&with_broker(requests), &defaults()).is_ok());
 }

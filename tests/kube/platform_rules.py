@@ -4,6 +4,7 @@
 chart      the API server accepts the chart as Flux packages it, and refuses to delete the definitions
 admission  no broker is stopped whose replacement a quota, a LimitRange or Pod Security would refuse
 tenant     required labels, forbidden disruption budgets, `null` in podTemplate, and another DNS domain
+later      edits that take room in a quota in other ways, and a label that is required only after the cluster was made
 """
 
 import base64
@@ -42,7 +43,7 @@ KINDS = (
 
 
 def run(checks: e2e.Checks) -> None:
-    cases = {"chart": chart, "admission": admission, "tenant": tenant}
+    cases = {"chart": chart, "admission": admission, "later": later, "tenant": tenant}
     os.environ["RAFTMQ_CLUSTER_DOMAIN"] = DOMAIN
     with operators.running():
         for name in sys.argv[1:] or cases:
@@ -277,6 +278,38 @@ def inherits(checks: e2e.Checks, cluster: mq.RaftCluster, what: str, labels: Obj
     checks.check(not (left := differing(cluster, labels, annotations)), what, left)
 
 
+def await_label_policy(cluster: mq.RaftCluster) -> None:
+    probe = {"metadata": {"name": "probe", "labels": {"raftmq.io/cluster": "orders"}}}
+    request = ("POST", f"/api/v1/namespaces/{cluster.namespace}/configmaps?dryRun=All", probe)
+    e2e.await_that("the policy to hold", SAID, lambda: refusal(cluster.client, *request))
+
+
+def later(checks: e2e.Checks, cluster: mq.RaftCluster) -> None:
+    priority = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"}, "value": 9}
+    urgent = {"podTemplate": {"spec": {"priorityClassName": "high"}}}
+    with applied(json.dumps(priority)):
+        group = cluster.make(spec={**CALM, **urgent}).await_ready().group()
+        others = {"matchExpressions": [{"scopeName": "PriorityClass", "operator": "NotIn", "values": ["high"]}]}
+        path = group.core("resourcequotas", "others")
+        cluster.client.apply(path, named("ResourceQuota", "others", {"hard": {"pods": "0"}, "scopeSelector": others}))
+        e2e.await_that("the quota to be counted", SAID, lambda: cluster.client.get(path).get("status", {}).get("used"))
+        stays(checks, cluster, "leaving a priority class for a full quota", {"podTemplate": None}, "others")
+        patch(cluster, urgent)
+        cluster.await_ready()
+
+        with applied(label_policy(cluster.namespace)):
+            await_label_policy(cluster)
+            labels = {"cost-center": "shop"}
+            patch(cluster, {"inheritedMetadata": {"labels": labels}})
+            cluster.await_ready(2 * mq.READY_TIMEOUT)
+            inherits(checks, cluster, "a label that is required later reaches every object", labels, {})
+
+        set_quota(cluster, {"requests.memory": "1700Mi"})
+        groups = [{"name": "broker-a"}, {"name": "broker-b"}]
+        larger = {"groups": groups, **of_broker(resources={"requests": {"memory": "400Mi"}})}
+        stays(checks, cluster, "an edit that also adds a group, which takes the room,", larger, "team")
+
+
 def tenant(checks: e2e.Checks, cluster: mq.RaftCluster) -> None:
     client, namespace = cluster.client, cluster.namespace
     labels, annotations = {"cost-center": "shop", "app.kubernetes.io/part-of": "shop"}, {"owner": "me@shop.example"}
@@ -284,9 +317,7 @@ def tenant(checks: e2e.Checks, cluster: mq.RaftCluster) -> None:
     spec |= {"inheritedMetadata": {"labels": labels, "annotations": annotations}, **of_broker(livenessProbe=None)}
     set_quota(cluster, {"count/poddisruptionbudgets.policy": "0"})
     with applied(label_policy(namespace)):
-        probe = {"metadata": {"name": "probe", "labels": {"raftmq.io/cluster": "orders"}}}
-        request = ("POST", f"/api/v1/namespaces/{namespace}/configmaps?dryRun=All", probe)
-        e2e.await_that("the policy to hold", SAID, lambda: refusal(client, *request))
+        await_label_policy(cluster)
         group = cluster.make(spec=spec).group()
         ok, shown = await_said(cluster, "Ready", "False", "WriteRefused", "set spec.podDisruptionBudget to false")
         checks.check(ok, "a forbidden budget names the field that turns it off", shown)

@@ -145,6 +145,13 @@ impl Admission<'_> {
             return Ok(());
         }
         let set = answer(self.api::<StatefulSet>().get(&group.base())).await?;
+        if set.metadata.deletion_timestamp.is_some() {
+            let words = format!(
+                "StatefulSet {} is being deleted, and creates no pods",
+                group.base()
+            );
+            return Err(Obstacle::Refused(words));
+        }
         let ordinal = group.ordinal(pod).filter(|at| *at < replicas(&set));
         let Some(ordinal) = ordinal else {
             return Ok(());
@@ -192,19 +199,23 @@ impl Admission<'_> {
         let ranges = self.list::<LimitRange>(&ListParams::default()).await?;
         let of_cluster = ListParams::default().labels(&cluster_selector(&cluster.name));
         let pods = self.list::<Pod>(&of_cluster).await?;
-        let mut swaps = Vec::new();
+        let (mut swaps, mut to_come, mut typical) = (Vec::new(), 0, None);
         for group in &cluster.groups {
+            let old = pods.iter();
+            let old = old.filter_map(|pod| Some((group.ordinal(&pod.name_any())?, pod)));
+            let old: BTreeMap<u32, &Pod> = old.collect();
             let desired = sets.iter().find(|set| set.name == group.base());
             let key = ("StatefulSet".to_owned(), group.base());
             let Some((desired, present)) = desired.zip(world.children.get(&key)) else {
+                // Such as a group that the same edit adds. Its pods may take their room first.
+                let ordinals = 0..cluster.spec.replicas;
+                to_come += ordinals.filter(|at| !old.contains_key(at)).count();
                 continue;
             };
             let (mut desired, present) = (parsed(&desired.body)?, parsed(present)?);
             desired.metadata.uid.clone_from(&present.metadata.uid);
-            let old = pods.iter();
-            let old = old.filter_map(|pod| Some((group.ordinal(&pod.name_any())?, pod)));
-            let old: BTreeMap<u32, &Pod> = old.collect();
             let like = old.values().next().copied().cloned().unwrap_or_default();
+            let like = successor::additions(like, &present);
             let next = successor::pod(&desired, 0);
             let exceeded = self.dry_run(&next).await?;
             let usage = |pod| Usage::of_pod(&successor::as_admitted(pod, &like, &ranges));
@@ -223,7 +234,13 @@ impl Admission<'_> {
                     is_counted: pod.is_some_and(is_settled),
                 }
             }));
+            typical = Some(new);
         }
+        swaps.extend((0..to_come).map(|_| Swap {
+            old: None,
+            new: typical.clone(),
+            is_counted: false,
+        }));
         quota::allow_all(&quotas, &swaps).map_err(Obstacle::Refused)
     }
 

@@ -48,7 +48,8 @@ impl Quota {
                 }
         };
         let amount = usage.amounts.get(resource).copied();
-        let amount = amount.filter(|_| self.scopes.iter().all(is_in));
+        let is_named = usage.covered_by.as_ref() == Some(&self.name);
+        let amount = amount.filter(|_| is_named || self.scopes.iter().all(is_in));
         amount.unwrap_or_default()
     }
 }
@@ -89,6 +90,7 @@ impl Exceeded {
     /// none of the namespace, as OpenShift's ClusterResourceQuotas are not.
     pub(super) fn correct(&self, new: &mut Usage, quotas: &mut Vec<Quota>) {
         new.amounts.extend(self.requested.clone());
+        new.covered_by = Some(self.quota.name.clone());
         if quotas.iter().all(|quota| quota.name != self.quota.name) {
             quotas.push(self.quota.clone());
         }

@@ -56,6 +56,18 @@ pub(super) fn claim(set: &StatefulSet, pod: &str) -> Option<PersistentVolumeClai
     Some(claim)
 }
 
+/// Takes from a pod what [`as_admitted`] would mistake for additions of the namespace, although its template has it.
+pub(super) fn additions(mut pod: Pod, set: &StatefulSet) -> Pod {
+    if let (Some(spec), Some(template)) = (&mut pod.spec, &set.spec.template.spec) {
+        let own = || template.init_containers.iter().flatten();
+        let init = spec.init_containers.get_or_insert_default();
+        init.retain(|container| own().all(|own| own.name != container.name));
+        spec.priority_class_name
+            .take_if(|_| template.priority_class_name.is_some());
+    }
+    pod
+}
+
 /// Adds what counts for quotas. A refused dry run does not return the pod, so the defaults are repeated here, and the
 /// `old` pod shows what else the namespace adds: the containers of a service mesh, an overhead, a priority.
 pub(super) fn as_admitted(mut new: Pod, old: &Pod, ranges: &[LimitRange]) -> Pod {

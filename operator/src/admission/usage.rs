@@ -25,6 +25,8 @@ pub(super) struct Usage {
     /// The scopes of quotas that it is in, each with its value. Only classes have one.
     pub(super) scopes: BTreeMap<&'static str, String>,
     pub(super) is_claim: bool,
+    /// A quota that covers it by the word of the API server, whatever the scopes say.
+    pub(super) covered_by: Option<String>,
 }
 
 pub(super) fn amounts(quantities: &Quantities) -> Amounts {
@@ -76,6 +78,7 @@ impl Usage {
                 .chain(class.map(|class| ("PriorityClass", class)))
                 .collect(),
             is_claim: false,
+            covered_by: None,
         }
     }
 
@@ -98,6 +101,7 @@ impl Usage {
             amounts: all,
             scopes: class.map(|one| ("VolumeAttributesClass", one)).collect(),
             is_claim: true,
+            covered_by: None,
         }
     }
 }

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::PodSpec;
 use serde_json::{Value, json};
 
-use crate::validate::is_null;
+use crate::validate::{is_null, without_needed_nulls};
 
 /// The keys by which the items of the lists in a pod are merged. A mount and a port have a name too.
 const MERGE_KEYS: [&str; 4] = ["mountPath", "containerPort", "topologyKey", "name"];
@@ -11,7 +11,7 @@ const MERGE_KEYS: [&str; 4] = ["mountPath", "containerPort", "topologyKey", "nam
 /// Removes the fields that are `null` in `patch`.
 pub(super) fn remove(spec: &mut PodSpec, patch: &Value) {
     let mut fields = json!(spec);
-    remove_below(&mut fields, patch);
+    remove_below(&mut fields, &without_needed_nulls(patch));
     // Every field of a pod may be missing when it is parsed.
     if let Ok(rest) = serde_json::from_value(fields) {
         *spec = rest;

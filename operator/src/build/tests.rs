@@ -368,6 +368,16 @@ fn set_of(mut spec: Value) -> Value {
 }
 
 #[test]
+fn null_for_what_brokers_need_adds_nothing() {
+    let spec = json!({"volumes": null, "containers": [{"name": "broker", "env": null}]});
+    let with_nulls = set_of(json!({"podTemplate": {"spec": spec}}));
+    assert_eq!(
+        with_nulls["template"]["spec"],
+        set_of(json!({}))["template"]["spec"]
+    );
+}
+
+#[test]
 fn null_in_a_pod_template_removes_a_field() {
     let broker = json!({
         "name": "broker",

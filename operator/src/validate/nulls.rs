@@ -7,6 +7,11 @@ use serde_json::{Value, json};
 use super::{Invalid, invalid};
 use crate::names::{CONTAINER, KEEPER_CONTAINER};
 
+/// The operator's containers, each with the list that it is in.
+const OWN_CONTAINERS: [(&str, &str); 2] = [
+    ("containers", CONTAINER),
+    ("initContainers", KEEPER_CONTAINER),
+];
 /// Fields without which no broker runs.
 const OF_POD: [&str; 3] = ["containers", "initContainers", "volumes"];
 /// The same in the operator's containers. Evictions and rolls depend on the readiness probe.
@@ -31,8 +36,8 @@ pub(crate) fn is_null(value: &Value) -> bool {
 /// # Errors
 /// Fails when one is for a field that is needed, or that pods do not have.
 pub(super) fn check(spec: &Value) -> Result<Value, Invalid> {
-    if let Some(path) = needed(spec) {
-        let message = "must not be null, which would remove what the brokers need; leave it out";
+    if let Some(path) = needed(&without_needed_nulls(spec)) {
+        let message = "cannot be deleted, because the brokers need it";
         return Err(invalid(&format!("spec.podTemplate.spec.{path}"), message));
     }
     let (mut rest, mut nulls) = (spec.clone(), Vec::new());
@@ -50,16 +55,32 @@ pub(super) fn check(spec: &Value) -> Result<Value, Invalid> {
     Ok(rest)
 }
 
+/// Drops the plain `null`s for what brokers need. They mean that nothing is added: templates write them for empty lists.
+pub(crate) fn without_needed_nulls(spec: &Value) -> Value {
+    let drop_nulls = |object: &mut Value, keys: &[&str]| {
+        if let Some(fields) = object.as_object_mut() {
+            fields.retain(|key, value| !(value.is_null() && keys.contains(&key.as_str())));
+        }
+    };
+    let mut spec = spec.clone();
+    drop_nulls(&mut spec, &OF_POD);
+    for (list, name) in OWN_CONTAINERS {
+        let containers = spec.get_mut(list).and_then(Value::as_array_mut);
+        let own = containers
+            .into_iter()
+            .flatten()
+            .filter(|one| one["name"] == name);
+        own.for_each(|container| drop_nulls(container, &OF_CONTAINER));
+    }
+    spec
+}
+
 fn needed(spec: &Value) -> Option<String> {
     let null_in = |object: &Value, keys: &[&'static str]| {
         let mut keys = keys.iter().copied();
         keys.find(|key| object.get(key).is_some_and(is_null))
     };
-    let own = [
-        ("containers", CONTAINER),
-        ("initContainers", KEEPER_CONTAINER),
-    ];
-    let of_container = own.into_iter().find_map(|(list, name)| {
+    let of_container = OWN_CONTAINERS.into_iter().find_map(|(list, name)| {
         let mut own = spec[list]
             .as_array()?
             .iter()
