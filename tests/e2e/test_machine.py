@@ -115,12 +115,15 @@ def test_a_broker_goes_on_without_its_oldest_segments(is_running):
         assert verified.returncode != 0 and "there is no checkpoint" in verified.stdout
 
 
-def test_deleted_checkpoints_and_open_segments_are_written_again():
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_deleted_checkpoints_and_open_segments_are_written_again(is_replaced):
     with configured.running_brokers(SETTINGS, count=1) as group:
         assert set(send(group, 30)) == {0}
         log = log_of(group, "n1")
         deleted, checkpoints = log.path(log.segments()[-2]), log.folder.parent / "checkpoint"
         deleted.unlink()
+        if is_replaced:
+            deleted.touch()
         shutil.rmtree(checkpoints)
         await_problem(group, "n1", "FilesRemoved")
         assert "another program has deleted" in doctor_problems(group, "n1")

@@ -265,16 +265,13 @@ mod tests {
     }
 
     #[test]
-    fn a_sealed_segment_that_is_cut_short_or_replaced_is_noticed() {
+    fn a_sealed_segment_that_is_cut_short_is_noticed() {
         let (disk, log, _) = delete(&[]);
         let segments = log.state().segments.clone();
         disk.edit(segments[4].path(), |bytes| bytes.truncate(1500));
-        disk.remove(segments[6].path()).unwrap();
-        disk.create(segments[6].path()).unwrap();
         let mut watch = SegmentWatch::default();
         let mut look = || watch.look(&log, &[]).unwrap().unwrap();
         assert_eq!(look(), [(segments[4].name(), Removal::Damaged)]);
-        assert_eq!(look(), [(segments[6].name(), Removal::Rewritten)]);
         assert_eq!(look(), []);
     }
 
