@@ -31,7 +31,8 @@ def run(checks):
         cluster = mq.RaftCluster(NAMESPACE, "orders").make(["a"], 1, {"auth": {}}).await_ready()
         topic = Resource(cluster, "RaftTopic", TOPIC).await_reason()
         metrics = e2e.http_get(f"127.0.0.1:{operators.PORT}", "/metrics").decode()
-        failing = [line for line in metrics.splitlines() if line.startswith("raftmq_operator_watch_failing") and line.endswith(" 1")]
+        watches = [line for line in metrics.splitlines() if line.startswith("raftmq_operator_watch_failing")]
+        failing = [line for line in watches if line.endswith(" 1")]
         is_named = len(failing) == 1 and "raftuser" in failing[0].lower()
         checks.check(is_named, "without the definition all else works, and only its watch is reported", failing)
         operators.define()
