@@ -374,8 +374,16 @@ async fn pass(
         restores.note(keyring, &valid, before, &mut world).await;
     }
     let invalid = invalid.as_ref();
-    let (mut plan, refused) =
-        plan_and_apply(&valid, invalid, before, world, &diagnostics, now, context).await?;
+    let (mut plan, refused) = Box::pin(plan_and_apply(
+        &valid,
+        invalid,
+        before,
+        world,
+        &diagnostics,
+        now,
+        context,
+    ))
+    .await?;
     plan.status.operator = Some(context.owner.me().to_owned());
     report(guarded, cluster, before, &plan, context).await?;
     context.take(&valid, &plan, &key(guarded)).await?;
