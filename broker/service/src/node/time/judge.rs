@@ -96,7 +96,10 @@ impl Judge {
     pub(super) fn follow(&mut self, own: Offset) -> bool {
         let follows = !self.is_skewed && agree(own, self.offset);
         if follows {
-            (self.offset, self.stamped) = (own, own);
+            self.offset = own;
+        }
+        if follows && agree(own, self.stamped) {
+            self.stamped = own;
         }
         follows
     }
@@ -405,6 +408,7 @@ mod tests {
                 let newest = if is_idle { NOW } else { now - DAY };
                 let mut judge = Judge::new(now - boots_behind, Some(newest));
                 saved.into_iter().for_each(|step| judge.recall(step));
+                judge.follow(now - boots_behind);
                 for uptime_ms in [10, 10 + JUMP_HELD_MS] {
                     judge.compare(uptime_ms, now, &[]);
                 }
