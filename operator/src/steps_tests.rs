@@ -53,6 +53,9 @@ async fn carry_out(
             let body = to_bytes(body, usize::MAX).await.unwrap();
             let (method, query) = (head.method.to_string(), head.uri.query());
             let answer = match method.as_str() {
+                "GET" if head.uri.path().ends_with("/pods") => {
+                    (StatusCode::OK, r#"{"metadata":{},"items":[]}"#.to_owned())
+                }
                 "GET" => (StatusCode::OK, there),
                 "POST" => (answer_to_make, "the server's reason".to_owned()),
                 "PATCH" => (StatusCode::CONFLICT, "there is a newer one".to_owned()),
@@ -74,7 +77,7 @@ async fn a_stateful_set_goes_only_if_the_next_one_would_be_taken() {
     // The dry run fails only for the name, which is free once the old StatefulSet is gone.
     let (done, asked) = remake(StatusCode::CONFLICT).await;
     done.unwrap();
-    let [_, (_, query, next), (method, _, options)] = &asked[..] else {
+    let [_, (_, query, next), _, (method, _, options)] = &asked[..] else {
         panic!("{asked:?}");
     };
     assert!(query.contains("dryRun=All"), "{query}");
