@@ -133,7 +133,9 @@ def examine(group, name):
         findings = json.loads(output)
     except ValueError as error:
         raise e2e.Broken(f"raftmq doctor: {output}{errors}") from error
-    bad = {one["check"]: one for one in findings if one["level"] != "ok" and one["check"] not in OF_THE_MACHINE}
+    # The folders of tests are temporary, which the doctor rightly warns of.
+    others = [one for one in findings if "is in a temporary directory" not in one["finding"]]
+    bad = {one["check"]: one for one in others if one["level"] != "ok" and one["check"] not in OF_THE_MACHINE}
     return code, bad, findings
 
 
