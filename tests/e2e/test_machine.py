@@ -153,7 +153,7 @@ def test_a_gap_that_nobody_can_fill_is_reported_and_given_up_by_one_command():
         asked = raftmq("log", "skip-gap", log.folder)
         assert asked.returncode != 0 and f"lost: physical offsets {second} to" in asked.stdout
         assert log.path(first).exists()
-        vote, linked = log.folder.parent / "vote", group.folder / "vote-of-a-linked-copy"
+        vote, linked = log.folder / "vote", group.folder / "vote-of-a-linked-copy"
         os.link(vote, linked)
         before = linked.read_bytes()
         assert raftmq("log", "skip-gap", "--accept-loss", log.folder).returncode == 0
