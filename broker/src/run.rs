@@ -320,6 +320,7 @@ async fn serve_until(
     // A snapshot is enough: no key that is used below can change.
     let config = Arc::clone(&broker.config());
     broker.services.offsets.restore_held(&disk).await;
+    broker.services.membership.recall_clock_steps(&disk).await;
     let client_listener = client_ports.open(&config, &net).await?;
     let (leave_clients, clients_leaving) = watch::channel(false);
     // It serves the calls that other brokers relay, also without a port.

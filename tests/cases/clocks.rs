@@ -164,6 +164,25 @@ impl Bed {
         self.wait(CLEANED_MS);
     }
 
+    /// Returns the right time, if the clock of the first node is off by this much.
+    fn now_ms(&mut self, clock_ms: i64) -> u64 {
+        self.wait(1_000);
+        let now_ms = self.cluster.nodes[0].wall_clock_ms();
+        self.wait(1_000);
+        now_ms.strict_add_signed(-clock_ms)
+    }
+
+    /// Resets a group to a time, and returns its offset in queue 0; `None` if the reset is refused.
+    fn reset(&mut self, time_ms: u64) -> Option<u64> {
+        self.at_leader(|mut client, broker| async move {
+            // Creates the group.
+            client.end_of_own(&broker, (0, 0)).await.unwrap();
+            let is_reset = client.reset(&broker, 0, time_ms).await;
+            let offset = client.committed(&broker, (0, 0)).await.unwrap();
+            is_reset.then(|| offset.unwrap())
+        })
+    }
+
     fn has_purged(&self) -> bool {
         let purged = |node: &Node| node.status().unwrap().purged_index.is_some();
         self.cluster.nodes.iter().any(purged)
@@ -287,4 +306,44 @@ fn a_single_broker_remembers_that_its_downtime_may_have_been_a_step() {
     bed.restart([0], 5 * DAY_MS);
     bed.delete_expired();
     assert!(bed.has_purged(), "three days have passed since");
+}
+
+#[test]
+fn a_reset_finds_what_was_stamped_while_all_clocks_were_behind() {
+    for nodes in [1, 3] {
+        let mut bed = Bed::new(nodes, 7, -5 * DAY_MS, "");
+        bed.send(10);
+        let during_ms = bed.now_ms(-5 * DAY_MS);
+        bed.send(20);
+        bed.cluster.nodes.iter().for_each(|node| node.set_clock(0));
+        bed.wait(3_000);
+        bed.send(5);
+        assert_eq!(bed.reset(during_ms), Some(10), "of {nodes}");
+        bed.wait(DOUBTED_MS + 3_000);
+        let after_ms = bed.now_ms(0);
+        bed.send(5);
+        bed.restart(0..usize::from(nodes), DAY_MS);
+        bed.send(5);
+        assert_eq!(bed.reset(during_ms), Some(10), "of {nodes}");
+        assert_eq!(bed.reset(after_ms), Some(35), "of {nodes}");
+        assert_eq!(bed.reset(after_ms + 3_600_000), Some(40), "in the downtime");
+    }
+}
+
+#[test]
+fn a_single_broker_whose_clock_went_back_refuses_a_reset_to_its_future() {
+    let mut bed = Bed::new(1, 8, 0, "");
+    bed.send(10);
+    let now_ms = bed.now_ms(0);
+    assert_eq!(bed.reset(now_ms + 60_000), Some(10));
+    bed.cluster.nodes[0].set_clock(-5 * DAY_MS);
+    bed.wait(DOUBTED_MS + 3_000);
+    let during_ms = bed.now_ms(-5 * DAY_MS);
+    bed.send(20);
+    assert_eq!(bed.reset(during_ms), None);
+    bed.cluster.nodes[0].set_clock(0);
+    bed.wait(3_000);
+    assert!(bed.reset(during_ms).is_none_or(|offset| offset <= 10));
+    bed.wait(DOUBTED_MS);
+    assert!(bed.reset(during_ms).is_some_and(|offset| offset <= 10));
 }

@@ -386,6 +386,16 @@ impl Client {
         let _ = self.call(broker, request).await;
     }
 
+    /// Resets a group to a time. Returns whether that is confirmed.
+    pub async fn reset(&mut self, broker: &str, group: u32, time_ms: u64) -> bool {
+        let request = RemotingCommand::request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET)
+            .with_ext("topic", TOPIC)
+            .with_ext("group", group_name(group))
+            .with_ext("timestamp", time_ms)
+            .with_ext("isForce", true);
+        matches!(self.change(broker, request).await, Outcome::Done(()))
+    }
+
     /// Commits the offset of a group in a queue.
     pub async fn commit(
         &mut self,

@@ -95,6 +95,11 @@ pub trait Access: Send + Sync {
     /// Returns the wall clock time. Unit: ms since 1970.
     fn now_ms(&self) -> u64;
 
+    /// Returns the store time at which a reset to `time_ms` begins. Unit: ms since 1970.
+    fn earliest_store_time_ms(&self, time_ms: u64) -> u64 {
+        time_ms
+    }
+
     /// Returns the timer messages that are due next. May block on the disk.
     ///
     /// # Errors

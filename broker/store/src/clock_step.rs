@@ -19,6 +19,9 @@ pub struct ClockStep {
     /// Unit: ms since 1970.
     pub until_ms: u64,
     pub behind_ms: u64,
+    /// The earliest of those times, if the running broker saw the step. Otherwise it may have been downtime.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
 }
 
 impl ClockStep {
@@ -26,7 +29,18 @@ impl ClockStep {
         Self {
             until_ms,
             behind_ms,
+            since_ms: None,
         }
+    }
+
+    /// Returns the earliest store time of a message that was really stored at `time_ms` or later.
+    #[must_use]
+    pub fn earliest_stamp(&self, time_ms: u64) -> u64 {
+        let since_ms = self.since_ms.filter(|_| time_ms <= self.until_ms);
+        since_ms.map_or(time_ms, |since_ms| {
+            let shown_ms = time_ms.saturating_sub(self.behind_ms);
+            shown_ms.max(since_ms).min(time_ms)
+        })
     }
 
     /// Reads the file of a data folder, if there is one.

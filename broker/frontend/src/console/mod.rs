@@ -126,6 +126,10 @@ impl Access for ConsoleAccess {
         self.broker.node.clock.now_ms()
     }
 
+    fn earliest_store_time_ms(&self, time_ms: u64) -> u64 {
+        self.broker.node.earliest_store_time_ms(time_ms)
+    }
+
     fn next_timers(&self, most: usize) -> Result<Vec<TimerUnit>, StoreError> {
         self.broker.services.timers.upcoming().first(most)
     }

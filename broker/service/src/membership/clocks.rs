@@ -53,6 +53,18 @@ impl Operation for ReadClock {
 }
 
 impl MembershipService {
+    /// Reads how the clock was set before the start. Searches by time need that, so it comes before the first client.
+    pub async fn recall_clock_steps(&self, disk: &Arc<dyn Disk>) {
+        let (disk, root) = (Arc::clone(disk), self.node.config().store_root.clone());
+        let read = blocking(move || ClockStep::read_all(&*disk, &root)).await;
+        match read.unwrap_or(Ok(Vec::new())) {
+            Ok(steps) => steps
+                .into_iter()
+                .for_each(|step| self.node.time.recall(step)),
+            Err(error) => tracing::warn!(%error, "failed to read how the clock was set"),
+        }
+    }
+
     pub fn read_clock(&self, _: Authorized<'_, ReadClock>) -> ClockReading {
         let time = &self.node.time;
         ClockReading {
@@ -64,7 +76,10 @@ impl MembershipService {
 
 /// Watches the clock for as long as the process runs.
 pub(super) async fn run(node: Arc<Node>, peers: Arc<dyn MemberPeers>, disk: Arc<dyn Disk>) {
-    let mut saved = SavedSteps::recall(&node, disk).await;
+    let mut saved = SavedSteps {
+        disk,
+        steps: Vec::new(),
+    };
     let (time, mut role) = (&node.time, node.consensus.role());
     let (mut compare_at, mut leave_at) = (Instant::now(), Instant::now());
     let mut serving_since = None;
@@ -101,7 +116,7 @@ pub(super) async fn run(node: Arc<Node>, peers: Arc<dyn MemberPeers>, disk: Arc<
     }
 }
 
-/// The steps forward that the data folder tells of.
+/// The steps forward that this run has written to the data folder.
 struct SavedSteps {
     disk: Arc<dyn Disk>,
     steps: Vec<ClockStep>,
@@ -111,23 +126,15 @@ impl SavedSteps {
     /// Differences that are not worth a write. Unit: ms.
     const SLACK_MS: u64 = 60_000;
 
-    async fn recall(node: &Node, disk: Arc<dyn Disk>) -> Self {
-        let (reader, root) = (Arc::clone(&disk), node.config().store_root.clone());
-        let read = blocking(move || ClockStep::read_all(&*reader, &root)).await;
-        let steps = read.unwrap_or(Ok(Vec::new())).unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to read how the clock was set");
-            Vec::new()
-        });
-        steps.iter().for_each(|step| node.time.recall(*step));
-        Self { disk, steps }
-    }
-
     async fn update(&mut self, node: &Node) {
         let mut steps = node.time.steps(node.config().retention.reserved_ms());
-        steps.retain(|step| step.behind_ms > Self::SLACK_MS);
+        steps.retain(|step| step.behind_ms > Self::SLACK_MS || step.since_ms.is_some());
         let is_saved = |(step, saved): (&ClockStep, &ClockStep)| {
             let moved_ms = step.until_ms.abs_diff(saved.until_ms);
-            moved_ms.max(step.behind_ms.abs_diff(saved.behind_ms)) <= Self::SLACK_MS
+            let differs_ms = moved_ms.max(step.behind_ms.abs_diff(saved.behind_ms));
+            // A search relies on a step that was seen, so its end must not be too early.
+            let is_enough = step.since_ms.is_none() || step.until_ms <= saved.until_ms;
+            differs_ms <= Self::SLACK_MS && is_enough
         };
         if steps.len() == self.steps.len() && steps.iter().zip(&self.steps).all(is_saved) {
             return;

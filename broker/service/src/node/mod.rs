@@ -109,6 +109,12 @@ impl Node {
         self.live_config.current()
     }
 
+    /// Returns the store time at which a search for the messages since `time_ms` must begin. It is earlier if the clock
+    /// was behind then. Unit: ms since 1970.
+    pub fn earliest_store_time_ms(&self, time_ms: u64) -> u64 {
+        self.time.earliest_stamp(time_ms)
+    }
+
     /// Returns the time since this node started. Unit: ms.
     pub fn uptime_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)

@@ -108,6 +108,20 @@ impl GroupTime {
         self.judge().steps(self.uptime_ms(Instant::now()), span_ms)
     }
 
+    /// Returns the earliest store time of a message that was stored at `time_ms` or later: the clock may have been
+    /// behind then. Unit: ms since 1970.
+    pub(crate) fn earliest_stamp(&self, time_ms: u64) -> u64 {
+        let steps = self.steps(u64::MAX).into_iter();
+        let stamps = steps.map(|step| step.earliest_stamp(time_ms));
+        stamps.fold(time_ms, u64::min)
+    }
+
+    /// Whether a time lies ahead only by the word of a clock that has gone back.
+    pub(crate) fn may_have_passed(&self, time_ms: i64) -> bool {
+        let now_ms = self.now_ms().cast_signed();
+        time_ms > now_ms && !agree(time_ms, now_ms) && self.judge().has_gone_back()
+    }
+
     /// Takes a step from before the start into account.
     pub(crate) fn recall(&self, step: ClockStep) {
         self.judge().recall(step);

@@ -249,14 +249,18 @@ impl Judge {
         recalled.filter(move |step| step.until_ms.saturating_add(span_ms) > now_ms)
     }
 
-    /// Returns the steps forward within the last `span_ms`, the newest first. One that is no larger than a later one is
-    /// left out.
+    /// Returns the steps forward within the last `span_ms`, the newest first. Downtime that is no longer than a later
+    /// step is left out.
     pub(super) fn steps(&self, uptime_ms: u64, span_ms: u64) -> Vec<ClockStep> {
         let stamping = self.stamping(uptime_ms);
-        let step = |(until_ms, offset): (i64, Offset)| {
-            let until_ms = u64::try_from(until_ms.saturating_add(stamping)).ok()?;
+        let step = |(ended_ms, offset): (i64, Offset)| {
+            let until_ms = u64::try_from(ended_ms.saturating_add(stamping)).ok()?;
             let behind_ms = u64::try_from(stamping.saturating_sub(offset)).ok()?;
-            Some(ClockStep::new(until_ms, behind_ms))
+            let mut step = ClockStep::new(until_ms, behind_ms);
+            // That clock showed `offset` at the start, and has stamped only after it.
+            let was_seen = ended_ms > 0 && !agree(offset, stamping);
+            step.since_ms = was_seen.then(|| u64::try_from(offset).map_or(0, |start| start + 1));
+            Some(step)
         };
         let own = self.possible(uptime_ms, span_ms).filter_map(step);
         let mut steps: Vec<_> = own.chain(self.recalled(uptime_ms, span_ms)).collect();
@@ -265,9 +269,16 @@ impl Judge {
         steps.retain(|step| {
             let is_larger = step.behind_ms > largest_ms;
             largest_ms = largest_ms.max(step.behind_ms);
-            is_larger
+            is_larger || step.since_ms.is_some()
         });
         steps
+    }
+
+    /// Whether the time has gone back, and no majority has confirmed that.
+    pub(super) fn has_gone_back(&self) -> bool {
+        let former = self.former.iter().map(|(_, offset)| *offset);
+        let mut earlier = former.chain(self.before_start);
+        !self.is_agreed && earlier.any(|offset| offset > self.offset && !agree(offset, self.offset))
     }
 
     /// Whether ages of `span_ms` may be judged yet. The newest message may itself stem from a wrong clock.
@@ -466,6 +477,31 @@ mod tests {
         assert!(judge.is_proven(0, KEPT));
         assert_eq!(judge.lowest_offset(PROBATION_MS - 1, KEPT), Some(newest));
         assert_eq!(judge.lowest_offset(PROBATION_MS, KEPT), Some(NOW));
+    }
+
+    #[test]
+    fn searches_allow_for_a_step_that_was_seen_but_not_for_downtime() {
+        let earliest = |judge: &Judge, time: Offset| {
+            let steps = judge.steps(KEPT, u64::MAX).into_iter();
+            let time_ms = time.cast_unsigned();
+            let stamps = steps.map(|step| step.earliest_stamp(time_ms));
+            stamps.fold(time_ms, u64::min).cast_signed()
+        };
+        let (behind, corrected_ms) = (NOW - 5 * DAY, 60_000);
+        let mut judge = Judge::new(behind, Some(NOW - 9 * DAY));
+        for uptime_ms in [corrected_ms, corrected_ms + JUMP_HELD_MS] {
+            judge.compare(uptime_ms, NOW, &[]);
+        }
+        let mut restarted = Judge::new(NOW + 7 * DAY, Some(NOW + DAY));
+        let saved = judge.steps(KEPT - 1, KEPT);
+        saved.into_iter().for_each(|step| restarted.recall(step));
+        for judge in [judge, restarted] {
+            assert_eq!(earliest(&judge, NOW + 30_000), behind + 30_000);
+            assert_eq!(earliest(&judge, NOW - DAY), behind + 1);
+            for right in [NOW - 10 * DAY, NOW - 6 * DAY, NOW + DAY, NOW + 3 * DAY] {
+                assert_eq!(earliest(&judge, right), right);
+            }
+        }
     }
 
     #[test]
