@@ -13,7 +13,7 @@ use raftmq_remoting::{
     compression::plain_body,
     message::{MessageView, patch_physical_offset, patch_queue_offset},
     name::is_send_forbidden,
-    properties::{PROPERTY_UNIQ_KEY, iter_properties},
+    properties::{PROPERTY_REAL_TOPIC, PROPERTY_UNIQ_KEY, iter_properties},
 };
 use raftmq_store::ReadOn;
 use serde::Serialize;
@@ -28,9 +28,6 @@ use crate::progress::Progress;
 
 /// Largest decompressed body: a small message may expand without end.
 const BODY_BYTES_MAX: usize = 64 << 20;
-/// Largest clock difference between brokers. Leaders stamp messages by their own clocks, so
-/// messages within the time range may follow one that is too late. Unit: ms.
-const CLOCKS_APART_MS: u64 = 3_600_000;
 
 /// `raftmq log export`.
 #[derive(Debug, Args)]
@@ -60,28 +57,32 @@ enum ExportForm {
     Rocketmq,
 }
 
+/// Numbers of wanted messages that were stored in a topic where messages wait for delivery, by that topic.
+type Waited = BTreeMap<String, u64>;
+
 pub(super) fn run(args: &ExportArgs) -> Result<(), LogError> {
     if args.output == ExportForm::Rocketmq && io::stdout().is_terminal() {
         return Err(LogError::Terminal);
     }
     let folder = DataFolder::find(&args.folder.folder)?;
     let mut log = folder.open()?;
-    let mut replay = Replay::begin(&folder, &mut log, args.from.0)?;
+    // Store times need not rise along the log, so no part of it can be passed over.
+    let mut replay = Replay::begin(&folder, &log)?;
     // Messages printed on a terminal show the progress by themselves.
     let mut progress = Progress::new(log.physical()..log.files_end(), !io::stdout().is_terminal());
     let mut out = BufWriter::new(io::stdout().lock());
     let mut damaged = 0;
-    let mut is_over = false;
-    while !is_over {
+    let mut waited = Waited::new();
+    loop {
         let (mut written, mut applied) = (Ok(()), Ok(()));
         let read = log.read_on(STEP_BYTES, |entry| {
             applied = replay.apply(&entry, |stored| {
                 if written.is_ok() {
-                    written = args.write(&mut out, stored, &mut is_over);
+                    written = args.write(&mut out, stored, &mut waited);
                 }
             });
             match (&applied, &written) {
-                (Ok(()), Ok(())) if !is_over => ControlFlow::Continue(()),
+                (Ok(()), Ok(())) => ControlFlow::Continue(()),
                 _ => ControlFlow::Break(()),
             }
         })?;
@@ -98,6 +99,12 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), LogError> {
         progress.show(log.physical());
     }
     out.flush()?;
+    for (topic, count) in waited {
+        eprintln!(
+            "note: {count} messages were stored to wait in {topic}, and only those that were delivered are printed; \
+             `--topic {topic}` prints them all"
+        );
+    }
     match damaged {
         0 => Ok(()),
         _ => Err(LogError::Incomplete(damaged)),
@@ -105,30 +112,31 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), LogError> {
 }
 
 impl ExportArgs {
-    /// Writes a message if it matches the arguments. Sets `is_over` if it is so late that no later one can match.
+    /// Writes a message if it matches the arguments.
     fn write(
         &self,
         out: &mut impl Write,
         stored: Stored<'_>,
-        is_over: &mut bool,
+        waited: &mut Waited,
     ) -> io::Result<()> {
         // The state machine refuses malformed records.
         let Ok(message) = MessageView::new(stored.record) else {
             return Ok(());
         };
         let stored_at = Moment(message.store_timestamp_ms());
-        if let Some(to) = self.to
-            && stored_at >= to
-        {
-            *is_over = stored_at.0 - to.0 > CLOCKS_APART_MS;
+        if stored_at < self.from || self.to.is_some_and(|to| stored_at >= to) {
             return Ok(());
         }
-        let topic = message.topic();
-        let is_wanted = match &self.topic {
+        let is_wanted = |topic| match &self.topic {
             Some(wanted) => wanted == topic,
             None => !is_send_forbidden(topic),
         };
-        if !is_wanted || stored_at < self.from {
+        let topic = message.topic();
+        if !is_wanted(topic) {
+            let real_topic = message.property(PROPERTY_REAL_TOPIC);
+            if is_send_forbidden(topic) && real_topic.is_some_and(is_wanted) {
+                *waited.entry(topic.to_owned()).or_default() += 1;
+            }
             return Ok(());
         }
         match self.output {
@@ -207,25 +215,28 @@ impl<'a> Exported<'a> {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use raftmq_remoting::message::MessageRecord;
+    use raftmq_remoting::{message::MessageRecord, name::TIMER_TOPIC};
 
     use super::*;
 
     #[test]
-    fn messages_of_a_leader_whose_clock_is_behind_are_not_left_out() {
-        let to_ms = 1_700_000_000_000;
+    fn messages_that_wait_for_the_wanted_topic_are_counted() {
         let args = ExportArgs {
             folder: FolderArgs { folder: "x".into() },
-            topic: None,
+            topic: Some("orders".to_owned()),
             from: Moment(0),
-            to: Some(Moment(to_ms)),
+            to: None,
             output: ExportForm::Json,
         };
-        let (mut out, mut is_over) = (Vec::new(), false);
-        let mut write = |store_timestamp_ms| {
+        let (mut out, mut waited) = (Vec::new(), Waited::new());
+        for (topic, real_topic) in [
+            (TIMER_TOPIC, "orders"),
+            (TIMER_TOPIC, "bills"),
+            ("bills", "orders"),
+        ] {
             let message = MessageRecord {
-                topic: "orders".to_owned(),
-                store_timestamp_ms,
+                topic: topic.to_owned(),
+                properties: [(PROPERTY_REAL_TOPIC, real_topic)].into_iter().collect(),
                 ..MessageRecord::default()
             };
             let mut record = BytesMut::new();
@@ -235,14 +246,9 @@ mod tests {
                 physical_offset: 0,
                 record: &record,
             };
-            let before = out.len();
-            args.write(&mut out, stored, &mut is_over).unwrap();
-            (out.len() > before, is_over)
-        };
-        assert_eq!(write(to_ms - 2), (true, false));
-        assert_eq!(write(to_ms + 5), (false, false));
-        // Another broker leads now, whose clock is behind.
-        assert_eq!(write(to_ms - 1), (true, false));
-        assert_eq!(write(to_ms + CLOCKS_APART_MS + 1), (false, true));
+            args.write(&mut out, stored, &mut waited).unwrap();
+        }
+        assert_eq!(out, b"");
+        assert_eq!(waited, [(TIMER_TOPIC.to_owned(), 1)].into());
     }
 }

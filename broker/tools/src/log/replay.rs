@@ -2,7 +2,6 @@
 //! applies an entry. So the state is loaded from a checkpoint and the log replayed on top of it.
 
 use bytes::Bytes;
-use raftmq_replica::checkpoint::Restored;
 use raftmq_state::{EntryPosition, Output, State, visit_records};
 use raftmq_store::{EntryKind, EntryView, HEADER_BYTES, OfflineLog, StoreError};
 
@@ -39,23 +38,11 @@ pub(super) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// Moves `log` to where messages stored at `from_ms` or later may begin. Unit: ms since 1970.
-    pub(super) fn begin(
-        folder: &'a DataFolder,
-        log: &mut OfflineLog,
-        from_ms: u64,
-    ) -> Result<Self, StoreError> {
-        let (first, end) = (log.physical(), log.files_end());
-        let is_earlier = |restored: &Restored| restored.last_store_timestamp_ms < from_ms;
-        let (earlier, _) = around(folder, is_earlier)?;
-        let in_log = |restored: &Restored| (first..=end).contains(&restored.position.end_physical);
-        let known = match earlier.filter(in_log) {
-            Some(restored) => {
-                log.go_to(&restored.position);
-                Known::Now(Box::new(restored.state))
-            }
-            None if log.purged().is_none() => Known::Now(Box::new(State::new())),
-            None => known_from(folder, first)?,
+    /// Prepares the replay of a log from its beginning.
+    pub(super) fn begin(folder: &'a DataFolder, log: &OfflineLog) -> Result<Self, StoreError> {
+        let known = match log.purged() {
+            None => Known::Now(Box::new(State::new())),
+            Some(_) => known_from(folder, log.physical())?,
         };
         Ok(Self {
             folder,
@@ -144,33 +131,18 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Finds the next checkpoint after damage that ends at this physical offset.
+/// Finds the first checkpoint at or after this physical offset. Uses binary search, since there may be as many
+/// checkpoints as segments, each of them large.
 fn known_from(folder: &DataFolder, physical: u64) -> Result<Known, StoreError> {
-    let is_before = |restored: &Restored| restored.position.end_physical < physical;
-    let (_, next) = around(folder, is_before)?;
-    Ok(next.map_or(Known::Nothing, |restored| {
-        Known::From(restored.position.end_physical, Box::new(restored.state))
-    }))
-}
-
-/// Returns the last checkpoint for which `is_before` is true and the first for which it is false.
-/// Uses binary search, since there may be as many checkpoints as segments, each of them large.
-fn around(
-    folder: &DataFolder,
-    is_before: impl Fn(&Restored) -> bool,
-) -> Result<(Option<Restored>, Option<Restored>), StoreError> {
     let mut indexes = folder.checkpoints()?;
-    let (mut before, mut after) = (None, None);
+    let mut known = Known::Nothing;
     let (mut low, mut high) = (0, indexes.len());
     while low < high {
         let middle = low + (high - low) / 2;
         match folder.checkpoint(indexes[middle]) {
-            Ok(restored) if is_before(&restored) => {
-                before = Some(restored);
-                low = middle + 1;
-            }
+            Ok(restored) if restored.position.end_physical < physical => low = middle + 1,
             Ok(restored) => {
-                after = Some(restored);
+                known = Known::From(restored.position.end_physical, Box::new(restored.state));
                 high = middle;
             }
             Err(error @ StoreError::Io { .. }) => return Err(error),
@@ -181,5 +153,5 @@ fn around(
             }
         }
     }
-    Ok((before, after))
+    Ok(known)
 }

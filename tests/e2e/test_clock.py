@@ -1,0 +1,111 @@
+"""A single broker whose machine's clock is set while it runs. The simulation has the groups, and the long waits."""
+
+import contextlib
+import json
+import os
+import subprocess
+import time
+
+import pytest
+
+import cluster as e2e
+import configured
+import remoting
+
+pytestmark = pytest.mark.e2e
+
+TOPIC = "Orders"
+TIMEOUT = 60
+SEARCH_OFFSET_BY_TIMESTAMP = 29
+DAY_MS = 86_400_000
+
+
+class Machine:
+    """A broker, and the file from which libfaketime reads the offset of its clock."""
+
+    def __init__(self, clock_file):
+        self.clock_file = clock_file
+        self.sent = 0
+
+    def prepare(self, group):
+        self.group = group
+        library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
+        clock = {"FAKETIME_TIMESTAMP_FILE": str(self.clock_file), "FAKETIME_NO_CACHE": "1"}
+        environment = {**os.environ, **clock, "LD_PRELOAD": library, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+        group.launch = lambda _: {"env": environment}
+        return contextlib.nullcontext()
+
+    @property
+    def address(self):
+        return self.group.addresses()[0]
+
+    def set_clock(self, days):
+        new = self.clock_file.with_suffix(".new")
+        new.write_text(f"{days:+}d")
+        new.replace(self.clock_file)
+
+    def await_skew(self, is_skewed):
+        def is_reported():
+            return "ClockSkew" in [problem["reason"] for problem in self.group.status("n1").get("problems", [])]
+
+        e2e.await_that("the broker to notice", TIMEOUT, lambda: is_reported() == is_skewed)
+
+    def send(self, count):
+        client = remoting.Client([self.address])
+        for _ in range(count):
+            assert client.try_send(TOPIC, 0, f"{self.sent:032X}", b"paid")["code"] == 0
+            self.sent += 1
+
+    def search(self, time_ms):
+        with remoting.Connection(self.address) as connection:
+            header, _ = connection.call(SEARCH_OFFSET_BY_TIMESTAMP, {"topic": TOPIC, "queueId": 0, "timestamp": time_ms})
+        return int(header["extFields"]["offset"])
+
+    def export(self, *arguments):
+        folder = os.path.join(self.group.all_nodes["n1"]["dataDir"], "store")
+        output = subprocess.check_output([e2e.binary(), "log", "export", folder, *map(str, arguments)], timeout=TIMEOUT)
+        return [json.loads(line)["queueOffset"] for line in output.splitlines()]
+
+
+@contextlib.contextmanager
+def started(tmp_path, days):
+    machine = Machine(tmp_path / "clock")
+    machine.set_clock(days)
+    with configured.running_brokers({}, machine.prepare, count=1):
+        remoting.create_topic(machine.address, TOPIC, 1)
+        yield machine
+
+
+def now_ms():
+    """Returns a time that no message has."""
+    time.sleep(0.01)
+    now = int(time.time() * 1000)
+    time.sleep(0.01)
+    return now
+
+
+def test_a_search_finds_what_was_stored_before_the_clock_was_corrected(tmp_path):
+    with started(tmp_path, days=-5) as machine:
+        machine.send(3)
+        during = now_ms()
+        machine.send(4)
+        machine.set_clock(0)
+        machine.await_skew(True)
+        machine.send(2)
+        assert machine.search(during) == 3
+        machine.group.stop()
+        machine.group.start()
+        assert machine.search(during) == 3
+
+
+def test_an_export_by_time_reads_past_messages_of_another_time(tmp_path):
+    with started(tmp_path, days=0) as machine:
+        for days in (5, 0):
+            machine.send(2)
+            machine.set_clock(days)
+            machine.await_skew(days != 0)
+        machine.send(2)
+        machine.group.stop()
+        tomorrow = now_ms() + DAY_MS
+        assert machine.export("--to", tomorrow) == [0, 1, 4, 5]
+        assert machine.export("--from", tomorrow) == [2, 3]
