@@ -49,7 +49,7 @@ struct Inner {
     /// woke and parked again, the cost would otherwise be quadratic.
     queues: HashMap<u32, BTreeMap<u64, Parked>>,
     /// Groups whose pops wait for a queue; each is notified of every message there.
-    watches: HashMap<u32, Vec<(u64, Arc<Notify>)>>,
+    watches: HashMap<u32, BTreeMap<u64, Arc<Notify>>>,
     next_id: u64,
     /// Set when the process stops: no pull may wait any more.
     closed: bool,
@@ -141,7 +141,7 @@ impl LongPoll {
         inner.next_id += 1;
         for queue in &queues {
             let watches = inner.watches.entry(*queue).or_default();
-            watches.push((id, Arc::clone(wake)));
+            watches.insert(id, Arc::clone(wake));
         }
         self.watch_count.fetch_add(1, Ordering::SeqCst);
         Watch {
@@ -155,7 +155,7 @@ impl LongPoll {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         for queue in queues {
             if let Some(watches) = inner.watches.get_mut(queue) {
-                watches.retain(|(other, _)| *other != id);
+                watches.remove(&id);
                 if watches.is_empty() {
                     inner.watches.remove(queue);
                 }
@@ -170,7 +170,7 @@ impl LongPoll {
         inner.closed = true;
         // Dropping the senders reads as a wake.
         inner.queues.clear();
-        for (_, wake) in inner.watches.values().flatten() {
+        for wake in inner.watches.values().flat_map(BTreeMap::values) {
             wake.notify_waiters();
         }
         self.count.store(0, Ordering::SeqCst);
@@ -238,7 +238,7 @@ impl LongPoll {
         let watches = signals
             .iter()
             .filter_map(|signal| inner.watches.get(signal));
-        for (_, wake) in watches.flatten() {
+        for wake in watches.flat_map(BTreeMap::values) {
             wake.notify_one();
         }
     }

@@ -38,6 +38,8 @@ pub struct Resets {
     inner: Mutex<BTreeMap<Key, Reset>>,
     /// Number of resets, so that a pull takes no lock when there are none.
     count: AtomicUsize,
+    /// Number of resets that the last sweep for expired ones has left.
+    swept: AtomicUsize,
 }
 
 impl Resets {
@@ -45,10 +47,15 @@ impl Resets {
     pub fn put(&self, group: &str, topic: &str, offsets: &[(u32, u64)], term: u64) {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         // All resets are of one term: those of an earlier one are never asked for again.
-        if inner.values().any(|reset| reset.term > term) {
+        let kept_term = inner.values().next().map_or(term, |reset| reset.term);
+        if kept_term > term {
             return;
         }
-        inner.retain(|_, reset| reset.term == term && reset.since.elapsed() < LIFE);
+        // Sweeping whenever the number has doubled costs each reset the same, however many wait.
+        if kept_term < term || inner.len() >= 2 * self.swept.load(Ordering::Relaxed) {
+            inner.retain(|_, reset| reset.term == term && reset.since.elapsed() < LIFE);
+            self.swept.store(inner.len(), Ordering::Relaxed);
+        }
         let since = Instant::now();
         for &(queue_id, offset) in offsets {
             let key = (group.to_owned(), topic.to_owned(), queue_id);
