@@ -181,9 +181,10 @@ impl Advisor<'_> {
         }
     }
 
-    /// A leader that is not published to clients.
+    /// A leader that is not published to clients, unless a refused write explains that.
     fn publish(&self) -> Option<String> {
-        if !self.report.is_unpublished() {
+        let mut conditions = self.report.conditions.iter();
+        if !self.report.is_unpublished() || conditions.any(|one| one.reason == "WriteRefused") {
             return None;
         }
         let (namespace, _) = self.report.lease.as_deref()?.split_once('/')?;

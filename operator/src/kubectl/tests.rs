@@ -418,6 +418,18 @@ fn a_leader_that_clients_may_not_reach_is_not_praised() {
     assert!(text.contains("mq may or may not take messages"), "{text}");
     let advice = "raftmq-operator --tail 100 --namespace raftmq-system` says why\n";
     assert!(text.ends_with(advice), "{text}");
+    condition(
+        &mut seen.cluster,
+        "Degraded",
+        "True",
+        "WriteRefused",
+        "denied",
+    );
+    let text = shown(&seen);
+    assert!(
+        text.ends_with("do what WriteRefused above says\n"),
+        "{text}"
+    );
 }
 
 #[test]

@@ -148,6 +148,13 @@ pub(super) fn trouble(
     let mut findings = Vec::new();
     let copied = recovery::volumes_copied(group, seats).filter(|_| status.leader.is_none());
     findings.extend(copied.or_else(|| strangers(group, seats)));
+    findings.extend(world.view.refusal.as_ref().map(|refusal| Finding {
+        reason: "WriteRefused",
+        message: format!(
+            "Service {} cannot follow the leader: {refusal}",
+            group.leader()
+        ),
+    }));
     let Some(bootstrap) = &status.bootstrap else {
         return findings;
     };

@@ -201,6 +201,9 @@ fn a_leader_that_cannot_be_published_is_said_with_the_refusal() {
     let (_, reason, message) = condition(&status, "Available");
     assert_eq!(reason, "LeaderNotPublished");
     assert!(message.ends_with(": denied by a policy"), "{message}");
+    let (_, reason, message) = condition(&status, "Degraded");
+    assert_eq!(reason, "WriteRefused");
+    assert!(message.ends_with(": denied by a policy"), "{message}");
 }
 
 #[test]
