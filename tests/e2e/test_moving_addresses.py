@@ -2,6 +2,7 @@
 
 import json
 import os
+import select
 import signal
 
 import pytest
@@ -124,6 +125,26 @@ def test_a_leader_without_a_quorum_sends_its_clients_away(group):
             for process in others:
                 process.send_signal(signal.SIGSTOP)
             assert client.socket.recv(1) == b""
+        finally:
+            for process in others:
+                process.send_signal(signal.SIGCONT)
+
+
+def test_a_leader_without_a_quorum_sends_away_an_old_client_that_keeps_sending(group):
+    leader = group.await_leader()
+    others = [process for name, process in group.processes.items() if name != leader]
+    remoting.create_topic(group.all_nodes[leader]["address"], "Orders", 1)
+    with remoting.Connection(f"127.0.0.1:{group.all_nodes[leader]['leaderPort']}", TIMEOUT) as client:
+
+        def is_closed():
+            client.write(remoting.SEND_MESSAGE, remoting.send_fields("Orders", ""), b"paid")
+            return bool(select.select([client.socket], [], [], 0.2)[0]) and client.socket.recv(1 << 16) == b""
+
+        assert not is_closed()
+        try:
+            for process in others:
+                process.send_signal(signal.SIGSTOP)
+            e2e.await_that("the end of the connection", TIMEOUT, is_closed)
         finally:
             for process in others:
                 process.send_signal(signal.SIGCONT)

@@ -161,12 +161,17 @@ impl Farewell {
 
 /// Waits for a moment when no request on the connection is pending. All requests that have arrived by then
 /// were read. The caller must end the connection before it polls the reader again.
-pub(super) async fn quiet_moment(connection: &Connection) {
+///
+/// A broker that `is_cut_off` has no such moment, because requests wait there until they fail. It does not wait for one.
+pub(super) async fn quiet_moment(connection: &Connection, is_cut_off: impl Fn() -> bool) {
     let farewell = &connection.farewell;
     loop {
         if farewell.understands.load(Ordering::Relaxed) {
             farewell.begin(true);
             return gone(connection).await;
+        }
+        if is_cut_off() {
+            return farewell.begin(true);
         }
         if let Some(left) = farewell.until_heartbeat() {
             sleep(left).await;

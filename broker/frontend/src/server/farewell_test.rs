@@ -47,7 +47,7 @@ fn connect() -> (Stream, JoinHandle<bool>) {
     };
     let parting = |connection: Arc<Connection>| async move {
         sleep(SERVED).await;
-        quiet_moment(&connection).await;
+        quiet_moment(&connection, || false).await;
     };
     let served = tokio::spawn(async move {
         let (_stop, stopping) = watch::channel(false);

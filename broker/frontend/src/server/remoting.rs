@@ -144,7 +144,7 @@ async fn serve_client(
         }
         let misplaced = async {
             misplaced::until_misplaced(broker, &connection, elsewhere).await;
-            farewell::quiet_moment(&connection).await;
+            farewell::quiet_moment(&connection, || misplaced::is_cut_off(broker)).await;
         };
         tokio::select! {
             biased;
