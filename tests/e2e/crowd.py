@@ -74,14 +74,14 @@ def heartbeat(client_id: str, groups: Sequence[str], topics: Sequence[str], prod
     return json.dumps(data).encode()
 
 
-def store_halves(connection: Any, groups: Sequence[str]) -> None:
+def store_halves(connection: Any, groups: Sequence[str], body: bytes = b"half") -> None:
     """Begins a transaction in each of these producer groups."""
     for begin in range(0, len(groups), WINDOW):
         some = groups[begin : begin + WINDOW]
         for group in some:
             properties = f"TRAN_MSG\1true\2PGROUP\1{group}\2UNIQ_KEY\1{uuid.uuid4().hex}\2"
             fields = remoting.send_fields(TOPIC, properties, sysFlag=HALF_MESSAGE)
-            connection.write(remoting.SEND_MESSAGE, fields, b"half")
+            connection.write(remoting.SEND_MESSAGE, fields, body)
         for _ in some:
             if (header := connection.read()[0])["code"] != remoting.SUCCESS:
                 raise e2e.Broken(f"answer to a half message: {header}")

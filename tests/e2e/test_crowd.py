@@ -5,6 +5,7 @@ import time
 import pytest
 
 import cluster as e2e
+import configured
 import crowd
 import remoting
 
@@ -30,6 +31,25 @@ def test_abandoned_transactions_are_given_up_together():
         e2e.await_that("all to be given up", 60, lambda: brokers.metric("n1", ended) == count)
         assert entries(brokers) - before <= count // 10
         assert 0 < brokers.log_of("n1").read_text().count("gave up on half messages") <= count // 100
+
+
+def test_a_slow_producer_at_a_follower_is_asked_about_every_transaction():
+    count, body = 300, b"x" * (128 << 10)
+    with configured.running_brokers({**crowd.SETTINGS, "transactionCheckMax": 1}) as brokers:
+        leader = brokers.await_leader()
+        follower = next(node["address"] for name, node in brokers.all_nodes.items() if name != leader)
+        address = brokers.all_nodes[leader]["address"]
+        remoting.create_topic(address, crowd.TOPIC, 4)
+        with remoting.Connection(address, 30) as admin, remoting.Connection(follower, 30) as producer:
+            crowd.store_halves(admin, ["slow"] * count, body)
+            crowd.succeed(producer, remoting.HEART_BEAT, {}, crowd.heartbeat("p", [], [], ["slow"]))
+            crowd.set_transaction_timeout(admin, 1)
+            ended = "raftmq_transactions_ended_total"
+            e2e.await_that("all to be given up", 60, lambda: brokers.metric(leader, ended) == count)
+            # Time for a member that drops checks to do so.
+            time.sleep(3)
+            asked = {producer.read()[0]["extFields"]["tranStateTableOffset"] for _ in range(count)}
+        assert len(asked) == count
 
 
 def test_the_groups_of_a_heartbeat_are_created_together():

@@ -64,6 +64,12 @@ impl HalfMessages {
         self.pending.len()
     }
 
+    /// Whether a half message can still be ended: it is pending, or was given up.
+    pub fn is_open(&self, queue_offset: u64, physical_offset: u64) -> bool {
+        self.is_pending(queue_offset, physical_offset)
+            || self.is_given_up(queue_offset, physical_offset)
+    }
+
     fn is_pending(&self, queue_offset: u64, physical_offset: u64) -> bool {
         let pending = self.pending.get(&queue_offset);
         pending.is_some_and(|half| half.physical_offset == physical_offset)

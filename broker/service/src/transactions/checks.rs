@@ -3,9 +3,8 @@
 //!
 //! The leader scans all pending half messages every `transactionCheckInterval`. For each one that is old
 //! enough it first counts the check in the replicated state and then asks the producer, so that a new leader
-//! continues where the old one stopped. Producers stay
-//! connected where they are when the leadership moves. So if the leader has no producer of the group, every
-//! member asks those connected to it. After `transactionCheckMax` checks without an answer, the half message
+//! continues where the old one stopped. If the leader has no producer of the group, the members ask theirs
+//! (`for_leader.rs`). After `transactionCheckMax` checks without an answer, the half message
 //! moves to `TRANS_CHECK_MAX_TIME_TOPIC`; its producer can still end the transaction.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -23,10 +22,7 @@ use raftmq_remoting::{
 };
 use raftmq_state::{Command, HalfMessage, Reply, Waiting};
 use raftmq_store::StoreError;
-use tokio::{
-    sync::broadcast::error::RecvError,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 use super::{
     TransactionService,
@@ -53,11 +49,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const AHEAD_MAX_MS: u64 = 60_000;
 
 /// A pending half message and its offset in the half queue.
-type Pending = (u64, HalfMessage);
+pub(super) type Pending = (u64, HalfMessage);
 
 /// Whom to ask about a half message.
 #[derive(Debug)]
-enum Addressee {
+pub(super) enum Addressee {
     Producer(Arc<dyn ClientChannel>),
     /// All producers still have earlier checks to read. The next round asks them.
     Busy,
@@ -66,10 +62,10 @@ enum Addressee {
 }
 
 #[derive(Debug)]
-struct Check {
-    pending: Pending,
-    record: MessageRecord,
-    producer: Arc<dyn ClientChannel>,
+pub(super) struct Check {
+    pub pending: Pending,
+    pub record: MessageRecord,
+    pub producer: Arc<dyn ClientChannel>,
 }
 
 impl TransactionService {
@@ -81,40 +77,6 @@ impl TransactionService {
             let interval = node.config().transactions.check_interval_ms;
             sleep(Duration::from_millis(interval)).await;
             round(node, sessions).await;
-        }
-    }
-
-    /// Sends checks to the producers connected here, for half messages of which the leader has no producer.
-    pub async fn run_for_leader(self: Arc<Self>) {
-        let Self { node, sessions, .. } = &*self;
-        let mut asked = node.machine.subscribe_checks();
-        loop {
-            match asked.recv().await {
-                Ok(half_offsets) => {
-                    let pending: Vec<Pending> = {
-                        let state = node.machine.state();
-                        let half = |at: &u64| state.half_messages.get(*at).map(|half| (*at, *half));
-                        half_offsets.iter().filter_map(half).collect()
-                    };
-                    let mut known = Vec::new();
-                    for (pending, found) in read(node, pending).await {
-                        if let Ok(Some(record)) = found
-                            && let Addressee::Producer(producer) =
-                                addressee(sessions, &record.properties)
-                        {
-                            known.push(Check {
-                                pending,
-                                record,
-                                producer,
-                            });
-                        }
-                    }
-                    ask_all(node, known).await;
-                }
-                // The next round repeats the missed checks.
-                Err(RecvError::Lagged(_)) => {}
-                Err(RecvError::Closed) => return,
-            }
         }
     }
 }
@@ -175,7 +137,7 @@ fn due_from(node: &Node, at: u64, began_ms: u64) -> (Vec<Pending>, Option<u64>) 
     first_due(state.half_messages.iter_from(at), timeout_ms, began_ms)
 }
 
-fn first_due<'a>(
+pub(super) fn first_due<'a>(
     halves: impl Iterator<Item = (u64, &'a HalfMessage)>,
     timeout_ms: u64,
     now_ms: u64,
@@ -213,7 +175,7 @@ fn is_over(node: &Node, half: &HalfMessage) -> bool {
 }
 
 /// Reads the records of half messages; `None` for a record that the log no longer has.
-async fn read(
+pub(super) async fn read(
     node: &Arc<Node>,
     pending: Vec<Pending>,
 ) -> Vec<(Pending, Result<Option<MessageRecord>, StoreError>)> {
@@ -320,7 +282,7 @@ async fn give_up(
 }
 
 /// Chooses among the connected producers of the group that sent the half message, in turn.
-fn addressee(sessions: &Sessions, half: &Properties) -> Addressee {
+pub(super) fn addressee(sessions: &Sessions, half: &Properties) -> Addressee {
     let property = |name| half.get(name).unwrap_or_default();
     // Any client can join a producer group, and a check contains the message.
     let to_publish = Permission::topic(Action::Publish, property(PROPERTY_REAL_TOPIC));
@@ -343,7 +305,7 @@ fn reads(producer: &dyn ClientChannel) -> bool {
 }
 
 /// Sends the checks, and gives their producers time to read them.
-async fn ask_all(node: &Node, checks: Vec<Check>) {
+pub(super) async fn ask_all(node: &Node, checks: Vec<Check>) {
     let asked = Vec::from_iter(checks.into_iter().filter_map(|check| ask(node, check)));
     let read = async {
         for producer in &asked {

@@ -6,6 +6,7 @@
 
 mod checks;
 mod end;
+mod for_leader;
 mod records;
 mod resume;
 
