@@ -331,19 +331,32 @@ fn a_reset_finds_what_was_stamped_while_all_clocks_were_behind() {
 }
 
 #[test]
-fn a_single_broker_whose_clock_went_back_refuses_a_reset_to_its_future() {
+fn a_member_that_was_down_hears_of_a_correction() {
+    let mut bed = Bed::new(3, 9, -DAY_MS, "");
+    bed.send(10);
+    let during_ms = bed.now_ms(-DAY_MS);
+    bed.send(20);
+    bed.cluster.nodes[2].kill(End::Killed);
+    bed.cluster.nodes.iter().for_each(|node| node.set_clock(0));
+    bed.wait(5_000);
+    bed.cluster.restart_at(2, 0);
+    bed.wait(5_000);
+    bed.make_leader(2);
+    assert_eq!(bed.reset(during_ms), Some(10));
+    assert_eq!(bed.leader(), 2);
+}
+
+#[test]
+fn a_reset_finds_what_a_single_broker_stamped_after_its_clock_went_back() {
     let mut bed = Bed::new(1, 8, 0, "");
     bed.send(10);
-    let now_ms = bed.now_ms(0);
-    assert_eq!(bed.reset(now_ms + 60_000), Some(10));
-    bed.cluster.nodes[0].set_clock(-5 * DAY_MS);
+    bed.cluster.nodes[0].set_clock(-DAY_MS);
     bed.wait(DOUBTED_MS + 3_000);
-    let during_ms = bed.now_ms(-5 * DAY_MS);
+    let during_ms = bed.now_ms(-DAY_MS);
     bed.send(20);
-    assert_eq!(bed.reset(during_ms), None);
-    bed.cluster.nodes[0].set_clock(0);
-    bed.wait(3_000);
-    assert!(bed.reset(during_ms).is_none_or(|offset| offset <= 10));
-    bed.wait(DOUBTED_MS);
-    assert!(bed.reset(during_ms).is_some_and(|offset| offset <= 10));
+    assert_eq!(bed.reset(during_ms), Some(0));
+    for clock_ms in [-DAY_MS, 0] {
+        bed.restart([0], clock_ms);
+        assert_eq!(bed.reset(during_ms), Some(0), "after a restart");
+    }
 }

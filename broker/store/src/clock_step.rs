@@ -1,7 +1,7 @@
 //! The file `clock-steps`: how far the broker's time may have been set forward lately. After a restart, the store times alone would
 //! show that as time that has passed.
 
-use std::path::Path;
+use std::{ops::Range, path::Path};
 
 use serde::{Deserialize, Serialize};
 
@@ -19,9 +19,10 @@ pub struct ClockStep {
     /// Unit: ms since 1970.
     pub until_ms: u64,
     pub behind_ms: u64,
-    /// The earliest of those times, if the running broker saw the step. Otherwise it may have been downtime.
+    /// The real times at which the clock may have been behind, as beginning and end, if the running broker saw the step.
+    /// Otherwise it may have been downtime. Unit: ms since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since_ms: Option<u64>,
+    seen_ms: Option<(u64, u64)>,
 }
 
 impl ClockStep {
@@ -29,18 +30,34 @@ impl ClockStep {
         Self {
             until_ms,
             behind_ms,
-            since_ms: None,
+            seen_ms: None,
         }
+    }
+
+    /// Adds that the clock may have been behind at these real times.
+    #[must_use]
+    pub fn seen(self, times_ms: Range<u64>) -> Self {
+        Self {
+            seen_ms: Some((times_ms.start, times_ms.end)),
+            ..self
+        }
+    }
+
+    #[must_use]
+    pub fn is_seen(&self) -> bool {
+        self.seen_ms.is_some()
     }
 
     /// Returns the earliest store time of a message that was really stored at `time_ms` or later.
     #[must_use]
     pub fn earliest_stamp(&self, time_ms: u64) -> u64 {
-        let since_ms = self.since_ms.filter(|_| time_ms <= self.until_ms);
-        since_ms.map_or(time_ms, |since_ms| {
-            let shown_ms = time_ms.saturating_sub(self.behind_ms);
-            shown_ms.max(since_ms).min(time_ms)
-        })
+        match self.seen_ms {
+            Some((begin_ms, end_ms)) if time_ms < end_ms => {
+                let first_ms = time_ms.max(begin_ms);
+                time_ms.min(first_ms.saturating_sub(self.behind_ms))
+            }
+            _ => time_ms,
+        }
     }
 
     /// Reads the file of a data folder, if there is one.

@@ -32,13 +32,16 @@ const FIRST_INTERVAL: Duration = Duration::from_millis(100);
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(30);
 
 /// The time at a member. Unit: ms since 1970.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClockReading {
     /// What its machine's clock shows.
     wall_ms: u64,
     /// The time that it goes by, if that goes back to a majority of clocks.
     agreed_ms: Option<u64>,
+    /// The steps of its time that searches must allow for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    steps: Vec<ClockStep>,
 }
 
 /// Another member's question for the time.
@@ -67,7 +70,10 @@ impl MembershipService {
 
     pub fn read_clock(&self, _: Authorized<'_, ReadClock>) -> ClockReading {
         let time = &self.node.time;
+        let mut steps = time.steps(self.node.message_life_ms());
+        steps.retain(ClockStep::is_seen);
         ClockReading {
+            steps,
             wall_ms: time.wall_ms(),
             agreed_ms: time.agreed_ms(),
         }
@@ -116,7 +122,7 @@ pub(super) async fn run(node: Arc<Node>, peers: Arc<dyn MemberPeers>, disk: Arc<
     }
 }
 
-/// The steps forward that this run has written to the data folder.
+/// The steps that this run has written to the data folder.
 struct SavedSteps {
     disk: Arc<dyn Disk>,
     steps: Vec<ClockStep>,
@@ -127,13 +133,13 @@ impl SavedSteps {
     const SLACK_MS: u64 = 60_000;
 
     async fn update(&mut self, node: &Node) {
-        let mut steps = node.time.steps(node.config().retention.reserved_ms());
-        steps.retain(|step| step.behind_ms > Self::SLACK_MS || step.since_ms.is_some());
+        let mut steps = node.time.steps(node.message_life_ms());
+        steps.retain(|step| step.behind_ms > Self::SLACK_MS || step.is_seen());
         let is_saved = |(step, saved): (&ClockStep, &ClockStep)| {
             let moved_ms = step.until_ms.abs_diff(saved.until_ms);
             let differs_ms = moved_ms.max(step.behind_ms.abs_diff(saved.behind_ms));
             // A search relies on a step that was seen, so its end must not be too early.
-            let is_enough = step.since_ms.is_none() || step.until_ms <= saved.until_ms;
+            let is_enough = !step.is_seen() || (saved.is_seen() && step.until_ms <= saved.until_ms);
             differs_ms <= Self::SLACK_MS && is_enough
         };
         if steps.len() == self.steps.len() && steps.iter().zip(&self.steps).all(is_saved) {
@@ -175,6 +181,7 @@ async fn compare(node: &Node, peers: &dyn MemberPeers, members: &[u64]) -> Vec<u
 async fn ask(node: &Node, peers: &dyn MemberPeers, member: u64) -> Option<Witness> {
     let asked = Instant::now();
     let reading = peers.clock(member, asked + ANSWER_TIMEOUT).await?;
+    node.time.hear(member, reading.steps);
     // This process may have been paused.
     let took = Some(asked.elapsed()).filter(|took| *took <= ANSWER_TIMEOUT)?;
     let offset = |time_ms| node.time.offset_of(time_ms, asked + took / 2);

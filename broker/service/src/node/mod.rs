@@ -112,7 +112,14 @@ impl Node {
     /// Returns the store time at which a search for the messages since `time_ms` must begin. It is earlier if the clock
     /// was behind then. Unit: ms since 1970.
     pub fn earliest_store_time_ms(&self, time_ms: u64) -> u64 {
-        self.time.earliest_stamp(time_ms)
+        self.time.earliest_stamp(time_ms, self.message_life_ms())
+    }
+
+    /// Returns how long messages usually last: they expire, and go at the next `deleteWhen`. Unit: ms.
+    pub(crate) fn message_life_ms(&self) -> u64 {
+        const DAY_AND_HOUR_MS: u64 = 25 * 3_600_000;
+        let reserved_ms = self.config().retention.reserved_ms();
+        reserved_ms.saturating_add(DAY_AND_HOUR_MS)
     }
 
     /// Returns the time since this node started. Unit: ms.

@@ -4,9 +4,12 @@
 
 mod judge;
 
-use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
-    atomic::{AtomicBool, AtomicI64, Ordering},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicI64, Ordering},
+    },
 };
 
 use raftmq_host::clock::Clock;
@@ -29,6 +32,8 @@ pub(crate) struct GroupTime {
     later: AtomicI64,
     /// Whether the other members have had their say since the start.
     is_checked: watch::Sender<bool>,
+    /// The steps that other members have seen, by member.
+    heard: Mutex<BTreeMap<u64, Vec<ClockStep>>>,
 }
 
 impl GroupTime {
@@ -45,6 +50,7 @@ impl GroupTime {
             offset: offset.into(),
             follows_wall: true.into(),
             is_checked: watch::Sender::new(false),
+            heard: Mutex::default(),
         }
     }
 
@@ -94,6 +100,9 @@ impl GroupTime {
         let now = Instant::now();
         let own = self.offset_of(self.wall_ms(), now);
         let mut judge = self.judge();
+        if !self.is_checked() {
+            judge.still_unchecked(self.uptime_ms(now));
+        }
         let majority = judge.compare(self.uptime_ms(now), own, others);
         self.offset.store(judge.offset(), Ordering::Relaxed);
         self.follows_wall
@@ -103,23 +112,27 @@ impl GroupTime {
         majority.filter(|majority| *majority != own)
     }
 
-    /// Returns what a restart must know of the steps forward within the last `span_ms`.
+    /// Returns what a restart must know of the steps within the last `span_ms`.
     pub(crate) fn steps(&self, span_ms: u64) -> Vec<ClockStep> {
         self.judge().steps(self.uptime_ms(Instant::now()), span_ms)
     }
 
-    /// Returns the earliest store time of a message that was stored at `time_ms` or later: the clock may have been
-    /// behind then. Unit: ms since 1970.
-    pub(crate) fn earliest_stamp(&self, time_ms: u64) -> u64 {
-        let steps = self.steps(u64::MAX).into_iter();
-        let stamps = steps.map(|step| step.earliest_stamp(time_ms));
+    /// Returns the earliest store time of a message that was stored at `time_ms` or later: a clock may have been behind
+    /// then, within the last `span_ms`. Unit: ms since 1970.
+    pub(crate) fn earliest_stamp(&self, time_ms: u64, span_ms: u64) -> u64 {
+        let mut steps = self.steps(span_ms);
+        steps.extend(self.heard().values().flatten());
+        let stamps = steps.iter().map(|step| step.earliest_stamp(time_ms));
         stamps.fold(time_ms, u64::min)
     }
 
-    /// Whether a time lies ahead only by the word of a clock that has gone back.
-    pub(crate) fn may_have_passed(&self, time_ms: i64) -> bool {
-        let now_ms = self.now_ms().cast_signed();
-        time_ms > now_ms && !agree(time_ms, now_ms) && self.judge().has_gone_back()
+    /// Takes note of the steps that another member knows. This one may have been down then.
+    pub(crate) fn hear(&self, member: u64, steps: Vec<ClockStep>) {
+        self.heard().insert(member, steps);
+    }
+
+    fn heard(&self) -> MutexGuard<'_, BTreeMap<u64, Vec<ClockStep>>> {
+        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes a step from before the start into account.

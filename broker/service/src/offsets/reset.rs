@@ -140,11 +140,6 @@ impl OffsetService {
             (Some(_), Some(offset)) => Target::Offset(offset),
             _ => reset.timestamp_ms.map_or(Target::End, Target::Time),
         };
-        if matches!(target, Target::Time(time_ms) if self.node.time.may_have_passed(time_ms)) {
-            let text = "That time is ahead of the broker's clock, which has been set back, so the reset could skip \
-                        messages that were stored after it. Correct the clock, or reset to an offset or to the end";
-            return Err(Error::new(Cause::InvalidArgument, text));
-        }
         let (node, is_force) = (Arc::clone(&self.node), reset.is_force);
         let read = move || {
             let to =

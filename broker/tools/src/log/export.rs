@@ -64,6 +64,9 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), LogError> {
     if args.output == ExportForm::Rocketmq && io::stdout().is_terminal() {
         return Err(LogError::Terminal);
     }
+    if args.to.is_some_and(|to| to < args.from) {
+        return Err(LogError::EmptyRange);
+    }
     let folder = DataFolder::find(&args.folder.folder)?;
     let mut log = folder.open()?;
     // Store times need not rise along the log, so no part of it can be passed over.

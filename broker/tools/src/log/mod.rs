@@ -57,6 +57,8 @@ pub(crate) enum LogError {
     Store(#[from] StoreError),
     #[error("write to standard output: {0}")]
     Output(#[from] io::Error),
+    #[error("--from is later than --to")]
+    EmptyRange,
     #[error("this format is binary and not for terminals; redirect the output to a file")]
     Terminal,
     #[error("damaged places: {0}; `raftmq log verify` says what to do")]

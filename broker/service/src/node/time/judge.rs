@@ -49,6 +49,8 @@ pub(super) struct Judge {
     former: VecDeque<(i64, Offset)>,
     /// The steps of earlier runs.
     recalled: Vec<ClockStep>,
+    /// The uptime until which the clock of the start was not relied on, so that a step is no correction.
+    unchecked_until_ms: i64,
 }
 
 impl Judge {
@@ -63,6 +65,7 @@ impl Judge {
             without_downtime: before_start,
             former: VecDeque::new(),
             recalled: Vec::new(),
+            unchecked_until_ms: 0,
         }
     }
 
@@ -196,6 +199,10 @@ impl Judge {
         own
     }
 
+    pub(super) fn still_unchecked(&mut self, uptime_ms: u64) {
+        self.unchecked_until_ms = uptime_ms.cast_signed();
+    }
+
     /// Takes a step of an earlier run into account.
     pub(super) fn recall(&mut self, step: ClockStep) {
         let ran = step.until_ms.cast_signed().min(self.offset);
@@ -249,18 +256,24 @@ impl Judge {
         recalled.filter(move |step| step.until_ms.saturating_add(span_ms) > now_ms)
     }
 
-    /// Returns the steps forward within the last `span_ms`, the newest first. Downtime that is no longer than a later
-    /// step is left out.
+    /// Returns the steps within the last `span_ms` after which store times may be too early, the newest first: those
+    /// forward, and those back that no majority has confirmed. Downtime that is no longer than a later step is left out.
     pub(super) fn steps(&self, uptime_ms: u64, span_ms: u64) -> Vec<ClockStep> {
         let stamping = self.stamping(uptime_ms);
         let step = |(ended_ms, offset): (i64, Offset)| {
-            let until_ms = u64::try_from(ended_ms.saturating_add(stamping)).ok()?;
-            let behind_ms = u64::try_from(stamping.saturating_sub(offset)).ok()?;
-            let mut step = ClockStep::new(until_ms, behind_ms);
-            // That clock showed `offset` at the start, and has stamped only after it.
-            let was_seen = ended_ms > 0 && !agree(offset, stamping);
-            step.since_ms = was_seen.then(|| u64::try_from(offset).map_or(0, |start| start + 1));
-            Some(step)
+            let shown_ms = |offset| u64::try_from(ended_ms.saturating_add(offset)).ok();
+            let step = ClockStep::new(shown_ms(stamping)?, stamping.abs_diff(offset));
+            let is_step = !agree(offset, stamping);
+            if offset > stamping {
+                return (is_step && !self.is_agreed)
+                    .then_some(step.seen(shown_ms(offset)?..u64::MAX));
+            }
+            let is_seen = is_step && ended_ms > self.unchecked_until_ms;
+            Some(if is_seen {
+                step.seen(0..step.until_ms)
+            } else {
+                step
+            })
         };
         let own = self.possible(uptime_ms, span_ms).filter_map(step);
         let mut steps: Vec<_> = own.chain(self.recalled(uptime_ms, span_ms)).collect();
@@ -269,16 +282,9 @@ impl Judge {
         steps.retain(|step| {
             let is_larger = step.behind_ms > largest_ms;
             largest_ms = largest_ms.max(step.behind_ms);
-            is_larger || step.since_ms.is_some()
+            is_larger || step.is_seen()
         });
         steps
-    }
-
-    /// Whether the time has gone back, and no majority has confirmed that.
-    pub(super) fn has_gone_back(&self) -> bool {
-        let former = self.former.iter().map(|(_, offset)| *offset);
-        let mut earlier = former.chain(self.before_start);
-        !self.is_agreed && earlier.any(|offset| offset > self.offset && !agree(offset, self.offset))
     }
 
     /// Whether ages of `span_ms` may be judged yet. The newest message may itself stem from a wrong clock.
@@ -479,27 +485,66 @@ mod tests {
         assert_eq!(judge.lowest_offset(PROBATION_MS, KEPT), Some(NOW));
     }
 
-    #[test]
-    fn searches_allow_for_a_step_that_was_seen_but_not_for_downtime() {
-        let earliest = |judge: &Judge, time: Offset| {
-            let steps = judge.steps(KEPT, u64::MAX).into_iter();
-            let time_ms = time.cast_unsigned();
-            let stamps = steps.map(|step| step.earliest_stamp(time_ms));
-            stamps.fold(time_ms, u64::min).cast_signed()
-        };
-        let (behind, corrected_ms) = (NOW - 5 * DAY, 60_000);
-        let mut judge = Judge::new(behind, Some(NOW - 9 * DAY));
-        for uptime_ms in [corrected_ms, corrected_ms + JUMP_HELD_MS] {
-            judge.compare(uptime_ms, NOW, &[]);
+    /// Returns the store time at which a search begins.
+    fn earliest(judge: &Judge, uptime_ms: u64, time: Offset) -> Offset {
+        let (steps, time_ms) = (judge.steps(uptime_ms, KEPT), time.cast_unsigned());
+        let stamps = steps.iter().map(|step| step.earliest_stamp(time_ms));
+        stamps.fold(time_ms, u64::min).cast_signed()
+    }
+
+    /// Returns the judge of the next run, once it believes its clock.
+    fn restarted(judge: &Judge, own: Offset, newest: Offset) -> Judge {
+        let mut next = Judge::new(own, Some(newest));
+        let saved = judge.steps(PROBATION_MS, KEPT);
+        saved.into_iter().for_each(|step| next.recall(step));
+        next.compare(JUMP_HELD_MS, own, &[]);
+        next
+    }
+
+    /// Sets a lone clock a minute after the start, for long enough that it is followed.
+    fn set(judge: &mut Judge, own: Offset) {
+        for uptime_ms in [60_000, 60_000 + JUMP_HELD_MS] {
+            judge.compare(uptime_ms, own, &[]);
         }
-        let mut restarted = Judge::new(NOW + 7 * DAY, Some(NOW + DAY));
-        let saved = judge.steps(KEPT - 1, KEPT);
-        saved.into_iter().for_each(|step| restarted.recall(step));
-        for judge in [judge, restarted] {
-            assert_eq!(earliest(&judge, NOW + 30_000), behind + 30_000);
-            assert_eq!(earliest(&judge, NOW - DAY), behind + 1);
-            for right in [NOW - 10 * DAY, NOW - 6 * DAY, NOW + DAY, NOW + 3 * DAY] {
-                assert_eq!(earliest(&judge, right), right);
+    }
+
+    #[test]
+    fn searches_allow_for_a_correction_but_not_for_downtime() {
+        let (behind, hour) = (NOW - DAY, DAY / 24);
+        let mut judge = Judge::new(behind, Some(behind - hour));
+        set(&mut judge, NOW);
+        let after_downtime = restarted(&judge, NOW + DAY, NOW + hour);
+        let behind_again = restarted(&judge, behind + hour, behind);
+        for judge in [judge, after_downtime, behind_again] {
+            for (time, stamp) in [(NOW, behind), (NOW - hour, behind - hour)] {
+                assert_eq!(earliest(&judge, PROBATION_MS, time), stamp);
+            }
+            let later = NOW + 2 * hour;
+            assert_eq!(earliest(&judge, PROBATION_MS, later), later);
+        }
+    }
+
+    #[test]
+    fn searches_allow_for_a_lone_clock_that_went_back() {
+        let (behind, hour) = (NOW - DAY, DAY / 24);
+        let mut judge = Judge::new(NOW, Some(NOW));
+        set(&mut judge, behind);
+        let still_behind = restarted(&judge, behind + 2 * hour, behind + hour);
+        let corrected = restarted(&judge, NOW + 2 * hour, behind + hour);
+        for judge in [judge, still_behind, corrected] {
+            assert_eq!(earliest(&judge, PROBATION_MS, NOW + hour), behind + hour);
+            assert_eq!(earliest(&judge, PROBATION_MS, behind), behind);
+        }
+    }
+
+    #[test]
+    fn a_clock_that_is_overruled_at_the_start_changes_no_search() {
+        for wrong in [NOW - DAY, NOW + DAY] {
+            let mut judge = Judge::new(wrong, Some(NOW - 2 * DAY));
+            judge.still_unchecked(20);
+            judge.compare(20, wrong, &showing(&[NOW, NOW]));
+            for time in [NOW - 60_000, NOW + 2 * DAY] {
+                assert_eq!(earliest(&judge, 20, time), time);
             }
         }
     }
