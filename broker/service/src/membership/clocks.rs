@@ -93,8 +93,7 @@ pub(super) async fn run(node: Arc<Node>, peers: Arc<dyn MemberPeers>, disk: Arc<
         let is_serving = role.borrow_and_update().serving;
         serving_since = is_serving.then(|| serving_since.unwrap_or_else(Instant::now));
         if !time.follow() || compare_at <= Instant::now() {
-            let mut members = node.other_members();
-            members.retain(|_| node.machine.level() >= LEVEL_CLOCKS);
+            let members = witnesses(&node);
             let successors = compare(&node, &*peers, &members).await;
             let is_agreed = time.agreed_ms().is_some();
             if is_agreed {
@@ -151,6 +150,21 @@ impl SavedSteps {
         {
             tracing::warn!(%error, "failed to save how the clock was set");
         }
+    }
+}
+
+/// Returns the members whose clocks can be asked. While a new member of a restored group catches up, its log names the
+/// members of the original, which must be left alone.
+fn witnesses(node: &Node) -> Vec<u64> {
+    let status = Arc::clone(&node.consensus.status().borrow());
+    let mut members = status.voters.iter().chain(&status.learners);
+    let is_member = members.any(|member| {
+        let has_folder = member.incarnation.is_empty() || member.incarnation == status.incarnation;
+        member.id == status.node_id && has_folder
+    });
+    match is_member && node.machine.level() >= LEVEL_CLOCKS {
+        true => node.other_members(),
+        false => Vec::new(),
     }
 }
 
