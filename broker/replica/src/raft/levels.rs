@@ -32,7 +32,10 @@ impl Levels {
         let connection = self.next_connection.fetch_add(1, Ordering::Relaxed);
         let key = (node, connection);
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.insert(key, level.max(LEVEL_MIN));
+        let level = level.max(LEVEL_MIN);
+        // The node has been upgraded. An idle connection does not notice that its former process has ended.
+        told.retain(|(other, _), former| *other != node || *former >= level);
+        told.insert(key, level);
         Told {
             levels: Arc::clone(self),
             key,
@@ -81,11 +84,11 @@ mod tests {
         assert_eq!(common(&[2, 3, 4]), None);
         drop(three);
         assert_eq!(common(&[2, 3]), None, "it may come back as another one");
-        // Upgraded while an old connection is still open.
+        // Upgraded while an old connection is still open, and then set back.
         let _old = levels.connected(3, 1);
-        let new = levels.connected(3, 2);
-        assert_eq!(common(&[2, 3]), Some(1));
-        drop(new);
+        let _new = levels.connected(3, 2);
+        assert_eq!(common(&[2, 3]), Some(2));
+        let _old_again = levels.connected(3, 1);
         assert_eq!(common(&[2, 3]), Some(1));
     }
 }
