@@ -307,6 +307,12 @@ fn start_node(
     node
 }
 
+/// Reads what the last run has left in the data folder for the first clients.
+async fn recall(broker: &Broker, disk: &Arc<dyn Disk>) {
+    broker.services.offsets.restore_held(disk).await;
+    broker.services.membership.recall_clock_steps(disk).await;
+}
+
 /// Starts the ports and background tasks of a broker that has joined its group, and stops them at `shutdown`.
 async fn serve_until(
     broker: Arc<Broker>,
@@ -319,8 +325,7 @@ async fn serve_until(
 ) -> Result<(), RunError> {
     // A snapshot is enough: no key that is used below can change.
     let config = Arc::clone(&broker.config());
-    broker.services.offsets.restore_held(&disk).await;
-    broker.services.membership.recall_clock_steps(&disk).await;
+    recall(&broker, &disk).await;
     let client_listener = client_ports.open(&config, &net).await?;
     let (leave_clients, clients_leaving) = watch::channel(false);
     // It serves the calls that other brokers relay, also without a port.
