@@ -57,8 +57,9 @@ class Machine:
             self.sent += 1
 
     def search(self, time_ms):
+        fields = {"topic": TOPIC, "queueId": 0, "timestamp": time_ms}
         with remoting.Connection(self.address) as connection:
-            header, _ = connection.call(SEARCH_OFFSET_BY_TIMESTAMP, {"topic": TOPIC, "queueId": 0, "timestamp": time_ms})
+            header, _ = connection.call(SEARCH_OFFSET_BY_TIMESTAMP, fields)
         return int(header["extFields"]["offset"])
 
     def export(self, *arguments):
