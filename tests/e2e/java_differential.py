@@ -255,7 +255,7 @@ class Side:
 
 
 # Matches values that differ between any two runs.
-VOLATILE = re.compile(r"127\.0\.0\.1:\d+|\b1[6-9]\d{11}\b|\b[0-9A-F]{32}(?:[0-9A-F]{24})?(?:,[0-9A-F]{32})*\b|\bd\d+[TGPC]\b")
+VOLATILE = re.compile(r"127\.0\.0\.1:\d+|(?<!\d\.)\b1[6-9]\d{11}\b|\b[0-9A-F]{32}(?:[0-9A-F]{24})?(?:,[0-9A-F]{32})*\b|\bd\d+[TGPC]\b")
 
 
 # Fields of bodies whose values are log offsets or rates.

@@ -20,6 +20,7 @@ import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
+import org.apache.rocketmq.remoting.protocol.admin.ConsumeStats;
 import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
 /**
@@ -138,7 +139,10 @@ public final class AdminCalls {
 
     private boolean hasAll() {
         try {
-            return admin.examineConsumeStats(GROUP).computeTotalDiff() == 0;
+            // The retry topic is listed only from its first commit on.
+            ConsumeStats stats = admin.examineConsumeStats(GROUP);
+            boolean hasRetries = stats.getOffsetTable().keySet().stream().anyMatch(queue -> !TOPIC.equals(queue.getTopic()));
+            return hasRetries && stats.computeTotalDiff() == 0;
         } catch (Exception e) {
             // No offsets have been committed yet.
             return false;
