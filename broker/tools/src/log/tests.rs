@@ -95,7 +95,7 @@ fn damage(root: &Path, index: u64) {
 fn offsets(root: &Path) -> (Vec<Option<u64>>, usize) {
     let folder = DataFolder::find(root).unwrap();
     let mut log = folder.open().unwrap();
-    let mut replay = Replay::begin(&folder, &mut log, 0).unwrap();
+    let mut replay = Replay::begin(&folder, &log).unwrap();
     let (mut offsets, mut damaged) = (Vec::new(), 0);
     loop {
         let read = log.read_on(u64::MAX, |entry| {
