@@ -16,7 +16,7 @@ use raftmq_host::clock::Clock;
 use raftmq_store::ClockStep;
 use tokio::{sync::watch, time::Instant};
 
-use self::judge::Judge;
+use self::judge::{Judge, before_steps};
 pub(crate) use self::judge::{Offset, Witness, agree};
 
 /// A wall clock that one wrong machine does not mislead.
@@ -120,10 +120,11 @@ impl GroupTime {
     /// Returns the earliest store time of a message that was stored at `time_ms` or later: a clock may have been behind
     /// then, within the last `span_ms`. Unit: ms since 1970.
     pub(crate) fn earliest_stamp(&self, time_ms: u64, span_ms: u64) -> u64 {
-        let mut steps = self.steps(span_ms);
-        steps.extend(self.heard().values().flatten());
-        let stamps = steps.iter().map(|step| step.earliest_stamp(time_ms));
-        stamps.fold(time_ms, u64::min)
+        let uptime_ms = self.uptime_ms(Instant::now());
+        let own_ms = self.judge().earliest_stamp(uptime_ms, span_ms, time_ms);
+        let heard = self.heard();
+        let of_others = heard.values().map(|steps| before_steps(time_ms, steps));
+        of_others.fold(own_ms, u64::min)
     }
 
     /// Takes note of the steps that another member knows. This one may have been down then.

@@ -21,6 +21,17 @@ pub(crate) fn agree(one: Offset, other: Offset) -> bool {
     one.abs_diff(other) <= TOLERANCE_MS
 }
 
+/// Returns the earliest store time of a message that was stored at `time_ms` or later, if one clock has taken these
+/// steps, the newest first.
+pub(super) fn before_steps(time_ms: u64, steps: &[ClockStep]) -> u64 {
+    steps.iter().fold(time_ms, |earliest_ms, step| {
+        // Steps that came after a message add up.
+        let is_later = earliest_ms < step.until_ms;
+        let from_ms = if is_later { earliest_ms } else { time_ms };
+        earliest_ms.min(step.earliest_stamp(from_ms))
+    })
+}
+
 /// What another member has told.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Witness {
@@ -51,6 +62,8 @@ pub(super) struct Judge {
     recalled: Vec<ClockStep>,
     /// The uptime until which the clock of the start was not relied on, so that a step is no correction.
     unchecked_until_ms: i64,
+    /// The latest clock that another member showed at the last comparison.
+    latest_other: Option<Offset>,
 }
 
 impl Judge {
@@ -66,6 +79,7 @@ impl Judge {
             former: VecDeque::new(),
             recalled: Vec::new(),
             unchecked_until_ms: 0,
+            latest_other: None,
         }
     }
 
@@ -130,6 +144,7 @@ impl Judge {
         };
         let believed = if agree(own, believed) { own } else { believed };
         self.believe(uptime_ms, believed);
+        self.latest_other = others.iter().map(|other| other.wall).max();
         // The times by which other members stamp, as far as nobody can tell whether they or this one are right.
         let rivals = others.iter().filter(|_| majority.is_none());
         let rivals =
@@ -285,6 +300,19 @@ impl Judge {
             is_larger || step.is_seen()
         });
         steps
+    }
+
+    /// Returns the earliest store time of a message that was stored at `time_ms` or later. Without a majority the clock may
+    /// be behind even now: by as much as another one is ahead, or by the downtime while the log speaks against it.
+    pub(super) fn earliest_stamp(&self, uptime_ms: u64, span_ms: u64, time_ms: u64) -> u64 {
+        let is_ahead =
+            |clock: &Offset| !self.is_agreed && *clock > self.offset && !agree(*clock, self.offset);
+        let other = self.latest_other.filter(is_ahead);
+        let by_other = other.map(|other| time_ms.saturating_sub(other.abs_diff(self.offset)));
+        let newest = self.unconfirmed_start(uptime_ms).filter(is_ahead);
+        let by_log = newest.map(|newest| newest.cast_unsigned() + 1);
+        let by_steps = before_steps(time_ms, &self.steps(uptime_ms, span_ms));
+        by_other.into_iter().chain(by_log).fold(by_steps, u64::min)
     }
 
     /// Whether ages of `span_ms` may be judged yet. The newest message may itself stem from a wrong clock.
@@ -487,9 +515,8 @@ mod tests {
 
     /// Returns the store time at which a search begins.
     fn earliest(judge: &Judge, uptime_ms: u64, time: Offset) -> Offset {
-        let (steps, time_ms) = (judge.steps(uptime_ms, KEPT), time.cast_unsigned());
-        let stamps = steps.iter().map(|step| step.earliest_stamp(time_ms));
-        stamps.fold(time_ms, u64::min).cast_signed()
+        let earliest_ms = judge.earliest_stamp(uptime_ms, KEPT, time.cast_unsigned());
+        earliest_ms.cast_signed()
     }
 
     /// Returns the judge of the next run, once it believes its clock.
@@ -535,6 +562,29 @@ mod tests {
             assert_eq!(earliest(&judge, PROBATION_MS, NOW + hour), behind + hour);
             assert_eq!(earliest(&judge, PROBATION_MS, behind), behind);
         }
+    }
+
+    #[test]
+    fn corrections_in_several_runs_add_up() {
+        let mut first = Judge::new(NOW - 2 * DAY, None);
+        set(&mut first, NOW - DAY);
+        let mut second = restarted(&first, NOW - DAY + DAY / 24, NOW - DAY + 600_000);
+        for uptime_ms in [JUMP_HELD_MS, 2 * JUMP_HELD_MS] {
+            second.compare(uptime_ms, NOW + DAY / 24, &[]);
+        }
+        assert_eq!(earliest(&second, PROBATION_MS, NOW), NOW - 2 * DAY);
+    }
+
+    #[test]
+    fn searches_allow_for_a_clock_that_may_still_be_behind() {
+        let (behind, soon) = (NOW - DAY, NOW + 60_000);
+        let mut master = Judge::new(behind, None);
+        master.compare(PROBATION_MS, behind, &showing(&[NOW]));
+        assert_eq!(earliest(&master, PROBATION_MS, soon), behind + 60_000);
+        let newest = NOW - DAY / 2;
+        let mut single = Judge::new(behind, Some(newest));
+        single.compare(0, behind, &[]);
+        assert_eq!(earliest(&single, 0, soon), newest + 1);
     }
 
     #[test]
