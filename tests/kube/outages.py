@@ -14,6 +14,9 @@ NOT_READY = Bounds(goal=5, limit=30)
 # A client has the timeout of its request, and 30 s until it asks for routes. It must not need to ask twice.
 CLIENTS = {"producer": Bounds(goal=3, limit=25).plus(30), "consumer": Bounds(goal=30, limit=50).plus(30)}
 
+# Outside, the name server of a client may be the broker on the dead node. That costs one more request for routes.
+OUTSIDE = {"producer": Bounds(goal=33, limit=40).plus(30), "consumer": CLIENTS["consumer"]}
+
 # Messages that begin this soon after a cut may still have passed. Unit: seconds.
 CUTTING = 0.5
 
@@ -70,7 +73,7 @@ def lose_leader(scene, what, fault):
     scene.timed(f"{what}: the endpoint moves", moved, ENDPOINT)
     for name, times in resumed.items():
         checks.check(None not in times, f"{what}: {name} resumes without that node", times)
-        for (role, bounds), seconds in zip(CLIENTS.items(), times, strict=True):
+        for (role, bounds), seconds in zip((OUTSIDE if scene.options.outside else CLIENTS).items(), times, strict=True):
             if seconds is not None:
                 scene.timed(f"{what}: the {role} of {name} resumes", seconds + CUTTING, bounds)
     scene.settle()

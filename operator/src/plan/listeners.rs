@@ -137,7 +137,8 @@ pub(super) fn note_nodes(
 }
 
 /// Returns what clients of each listener set as `namesrvAddr`: the name servers are in the first group, at the ports of
-/// its brokers.
+/// its brokers. The address of a node leads to the broker on that node. If all led to the leader, the loss of its node
+/// would break every client's connection, and the next address might be that node's too.
 pub(super) fn statuses(
     cluster: &ValidCluster,
     world: &World,
@@ -147,9 +148,13 @@ pub(super) fn statuses(
     let status = |listener: &Listener| {
         let addresses = first.map(|(group, status)| {
             let entrance = Entrance::of(group, listener, world);
-            let nodes = status.members.iter();
-            let nodes = nodes.map(|member| member.node_address.as_deref());
-            let addresses = nodes.filter_map(|node| entrance.address(LEADER_PORT, node));
+            let addresses = status.members.iter().filter_map(|member| {
+                let port = match entrance.host {
+                    Some(_) => LEADER_PORT.to_owned(),
+                    None => member_port(group.ordinal(&member.pod)?),
+                };
+                entrance.address(&port, member.node_address.as_deref())
+            });
             addresses.collect::<BTreeSet<String>>()
         });
         let addresses = addresses.filter(|addresses| !addresses.is_empty());

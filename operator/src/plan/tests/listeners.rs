@@ -80,7 +80,7 @@ fn clients_come_in_by_the_nodes_of_the_brokers() {
         told(&world, 1).as_deref(),
         Some("outside:10921=192.0.2.1:30923,192.0.2.1:30921")
     );
-    let nodes = "192.0.2.0:30921;192.0.2.1:30921;192.0.2.2:30921";
+    let nodes = "192.0.2.0:30922;192.0.2.1:30923;192.0.2.2:30924";
     assert_eq!(bootstrap(&status), Some(nodes));
     assert_eq!(condition(&status, "Ready").0, "True");
 
