@@ -99,6 +99,21 @@ def test_a_search_finds_what_was_stored_before_the_clock_was_corrected(tmp_path)
         assert machine.search(during) == 3
 
 
+def test_a_search_believes_producers_if_no_broker_has_seen_the_clock_corrected(tmp_path):
+    with started(tmp_path, days=-5) as machine:
+        machine.send(3)
+        time.sleep(6)
+        during = now_ms()
+        machine.send(4)
+        assert machine.search(during) == 3
+        machine.group.stop()
+        machine.set_clock(0)
+        machine.group.start()
+        after = now_ms()
+        machine.send(2)
+        assert (machine.search(during), machine.search(after)) == (3, 7)
+
+
 def test_an_export_by_time_reads_past_messages_of_another_time(tmp_path):
     with started(tmp_path, days=0) as machine:
         for days in (5, 0):

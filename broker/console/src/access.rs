@@ -95,9 +95,12 @@ pub trait Access: Send + Sync {
     /// Returns the wall clock time. Unit: ms since 1970.
     fn now_ms(&self) -> u64;
 
-    /// Returns the store time at which a reset to `time_ms` begins. Unit: ms since 1970.
-    fn earliest_store_time_ms(&self, time_ms: u64) -> u64 {
-        time_ms
+    /// Returns the offset to which a reset to `time_ms` moves a group in a queue. May block on the disk.
+    ///
+    /// # Errors
+    /// When the index of this broker cannot be read.
+    fn offset_since(&self, queue: u32, time_ms: u64) -> Result<u64, StoreError> {
+        self.machine().index().offset_by_time(queue, time_ms)
     }
 
     /// Returns the timer messages that are due next. May block on the disk.

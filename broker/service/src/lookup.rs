@@ -66,7 +66,7 @@ pub fn offset_at(
     let index = node.machine.index();
     let timestamp_ms = u64::try_from(timestamp_ms).unwrap_or(0);
     if !is_upper {
-        return index.offset_by_time(queue, node.earliest_store_time_ms(timestamp_ms));
+        return node.offset_since(queue, timestamp_ms);
     }
     let min = index.bounds(queue).0;
     let after = index.end_by_time(queue, timestamp_ms)?;

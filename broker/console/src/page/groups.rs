@@ -383,13 +383,9 @@ pub(super) async fn preview(
 ) -> Result<Response, Problem> {
     console.require(Permission::group(Action::Get, &reset.group))?;
     console.require(Permission::topic(Action::Get, &reset.topic))?;
-    let target = match reset.target()? {
-        Target::Time(time_ms) => Target::Time(console.access().earliest_store_time_ms(time_ms)),
-        other => other,
-    };
+    let target = reset.target()?;
     let (group, topic) = (reset.group.clone(), reset.topic.clone());
-    let read =
-        console.read(move |access| groups::preview(access.machine(), &group, &topic, target));
+    let read = console.read(move |access| groups::preview(access, &group, &topic, target));
     let moves = read.await??;
     if moves.is_empty() {
         return Err(Problem::not_found("topic", &reset.topic));

@@ -275,18 +275,19 @@ impl Move {
 
 /// Previews a reset, by the rules of request 222.
 pub(crate) fn preview(
-    machine: &Machine,
+    access: &dyn Access,
     group: &str,
     topic: &str,
     target: Target,
 ) -> Result<Vec<Move>, StoreError> {
+    let machine = access.machine();
     let numbers = topics::numbers(machine, topic);
     let moved = |now: Progress| {
         let number = numbers.get(&now.queue_id).copied().unwrap_or(u32::MAX);
         let then = match target {
             Target::Earliest => now.min,
             Target::Latest => now.end,
-            Target::Time(time_ms) => machine.index().offset_by_time(number, time_ms)?,
+            Target::Time(time_ms) => access.offset_since(number, time_ms)?,
         };
         Ok(Move { now, then })
     };

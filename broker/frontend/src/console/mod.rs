@@ -126,8 +126,8 @@ impl Access for ConsoleAccess {
         self.broker.node.clock.now_ms()
     }
 
-    fn earliest_store_time_ms(&self, time_ms: u64) -> u64 {
-        self.broker.node.earliest_store_time_ms(time_ms)
+    fn offset_since(&self, queue: u32, time_ms: u64) -> Result<u64, StoreError> {
+        self.broker.node.offset_since(queue, time_ms)
     }
 
     fn next_timers(&self, most: usize) -> Result<Vec<TimerUnit>, StoreError> {

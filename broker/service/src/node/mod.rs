@@ -6,6 +6,7 @@ pub mod live_config;
 mod peer_logs;
 mod problems;
 pub mod purged;
+mod search;
 pub(crate) mod time;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -109,12 +110,6 @@ impl Node {
         self.live_config.current()
     }
 
-    /// Returns the store time at which a search for the messages since `time_ms` must begin. It is earlier if the clock
-    /// was behind then. Unit: ms since 1970.
-    pub fn earliest_store_time_ms(&self, time_ms: u64) -> u64 {
-        self.time.earliest_stamp(time_ms, self.message_life_ms())
-    }
-
     /// Returns how long messages usually last: they expire, and go at the next `deleteWhen`. Unit: ms.
     pub(crate) fn message_life_ms(&self) -> u64 {
         const DAY_AND_HOUR_MS: u64 = 25 * 3_600_000;
@@ -137,6 +132,11 @@ impl Node {
     /// Whether this node leads and has applied everything that was acknowledged before.
     pub fn is_serving(&self) -> bool {
         self.consensus.role_now().serving
+    }
+
+    /// Whether this node serves without a quorum. Another one may lead by now.
+    pub fn is_cut_off(&self) -> bool {
+        self.is_serving() && !self.consensus.status().borrow().has_quorum
     }
 
     /// Returns the term in which this node serves, or `None` if it does not.

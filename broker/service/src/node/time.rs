@@ -17,7 +17,7 @@ use raftmq_store::ClockStep;
 use tokio::{sync::watch, time::Instant};
 
 use self::judge::{Judge, before_steps};
-pub(crate) use self::judge::{Offset, Witness, agree};
+pub(crate) use self::judge::{Offset, TOLERANCE_MS, Witness, agree};
 
 /// A wall clock that one wrong machine does not mislead.
 #[derive(Debug)]
@@ -122,7 +122,12 @@ impl GroupTime {
     pub(crate) fn earliest_stamp(&self, time_ms: u64, span_ms: u64) -> u64 {
         let uptime_ms = self.uptime_ms(Instant::now());
         let own_ms = self.judge().earliest_stamp(uptime_ms, span_ms, time_ms);
-        let heard = self.heard();
+        let mut heard = self.heard();
+        // A member that is gone no longer takes its steps back.
+        let expired_ms = self.expired_on_request_ms(span_ms);
+        for steps in heard.values_mut() {
+            steps.retain(|step| step.until_ms > expired_ms);
+        }
         let of_others = heard.values().map(|steps| before_steps(time_ms, steps));
         of_others.fold(own_ms, u64::min)
     }

@@ -8,7 +8,7 @@ use raftmq_store::ClockStep;
 pub(crate) type Offset = i64;
 
 /// Clocks that differ by no more agree, and a smaller step is a correction. Unit: ms.
-const TOLERANCE_MS: u64 = 5_000;
+pub(crate) const TOLERANCE_MS: u64 = 5_000;
 /// How long a jump that no other clock confirms or contradicts must last before the time follows it. Unit: ms.
 const JUMP_HELD_MS: u64 = 300_000;
 /// How long a clock must run after a start before its word counts for the time in which the broker was down: that of
