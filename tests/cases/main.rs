@@ -12,4 +12,5 @@ mod hand_over;
 mod leaders;
 mod lost_ends;
 mod master_slave;
+mod repeats;
 mod waiting;

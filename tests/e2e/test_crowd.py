@@ -1,5 +1,6 @@
 """What many groups and transactions cost a broker, counted in log entries and refusals."""
 
+import signal
 import time
 
 import pytest
@@ -33,23 +34,40 @@ def test_abandoned_transactions_are_given_up_together():
         assert 0 < brokers.log_of("n1").read_text().count("gave up on half messages") <= count // 100
 
 
-def test_a_slow_producer_at_a_follower_is_asked_about_every_transaction():
+@pytest.mark.parametrize("hindrance", ["it reads nothing", "its member is paused"])
+def test_no_transaction_is_given_up_before_its_producer_at_a_follower_is_asked(hindrance):
     count, body = 300, b"x" * (128 << 10)
     with configured.running_brokers({**crowd.SETTINGS, "transactionCheckMax": 1}) as brokers:
         leader = brokers.await_leader()
-        follower = next(node["address"] for name, node in brokers.all_nodes.items() if name != leader)
-        address = brokers.all_nodes[leader]["address"]
+        follower = next(name for name in brokers.all_nodes if name != leader)
+        address, beside = (brokers.all_nodes[name]["address"] for name in (leader, follower))
         remoting.create_topic(address, crowd.TOPIC, 4)
-        with remoting.Connection(address, 30) as admin, remoting.Connection(follower, 30) as producer:
+        with remoting.Connection(address, 30) as admin, remoting.Connection(beside, 30) as producer:
             crowd.store_halves(admin, ["slow"] * count, body)
             crowd.succeed(producer, remoting.HEART_BEAT, {}, crowd.heartbeat("p", [], [], ["slow"]))
+            if "paused" in hindrance:
+                brokers.signal([follower], signal.SIGSTOP)
             crowd.set_transaction_timeout(admin, 1)
-            ended = "raftmq_transactions_ended_total"
-            e2e.await_that("all to be given up", 60, lambda: brokers.metric(leader, ended) == count)
-            # Time for a member that drops checks to do so.
-            time.sleep(3)
-            asked = {producer.read()[0]["extFields"]["tranStateTableOffset"] for _ in range(count)}
-        assert len(asked) == count
+            # Time for a leader that gives them up to do so.
+            time.sleep(8)
+            given_up = brokers.metric(leader, "raftmq_transactions_ended_total")
+            brokers.signal([follower], signal.SIGCONT)
+            assert given_up <= (0 if "paused" in hindrance else count // 2)
+            asked = set()
+            while len(asked) < count:
+                asked.add(producer.read()[0]["extFields"]["tranStateTableOffset"])
+
+
+def test_transactions_without_a_producer_are_given_up_while_a_member_is_down():
+    with configured.running_brokers({**crowd.SETTINGS, "transactionCheckMax": 1}) as brokers:
+        leader = brokers.await_leader()
+        brokers.kill(next(name for name in brokers.all_nodes if name != leader))
+        address = brokers.all_nodes[leader]["address"]
+        remoting.create_topic(address, crowd.TOPIC, 4)
+        with remoting.Connection(address, 30) as admin:
+            crowd.store_halves(admin, ["gone"] * 10)
+            crowd.set_transaction_timeout(admin, 1)
+        e2e.await_that("all to be given up", 60, lambda: brokers.metric(leader, "raftmq_transactions_ended_total") == 10)
 
 
 def test_the_groups_of_a_heartbeat_are_created_together():

@@ -1,7 +1,9 @@
 //! The configuration of a broker: RocketMQ's `broker.conf`, parsed and checked.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use raftmq_auth::Network;
 
 use super::adapt::path_problem;
 use super::field::Field;
@@ -152,15 +154,25 @@ pub struct BrokerConfig {
     pub archive: ArchiveConfig,
     /// What a restore from an archive takes.
     pub restore: RestoreConfig,
+    /// `listenPortKeeper` (own key): Unix socket of a port keeper for `listenPort`, which the broker starts; or `off`.
+    pub listen_port_keeper: Option<PathBuf>,
+    /// `proxyProtocolFrom` (own key): load balancers that may name their clients with the PROXY protocol.
+    pub proxy_protocol_from: Vec<Network>,
+    /// `dedupKeysMax` (own key): how many values of `DEDUP_KEY` are remembered, over all topics.
+    pub dedup_keys_max: u32,
     pub source: Source,
 }
 
+/// Longest path of a Unix socket on all systems. Unit: bytes.
+pub const SOCKET_PATH_BYTES_MAX: usize = 103;
+
 /// Keys whose values always differ between the brokers of a group.
-const KEYS_OF_ONE_BROKER: [&str; 8] = [
+const KEYS_OF_ONE_BROKER: [&str; 9] = [
     "brokerIP1",
     "dLegerPeers",
     "dLegerSelfId",
     "externalListeners",
+    "listenPortKeeper",
     "raftOnlySurvivor",
     "raftTlsCertPath",
     "raftTlsKeyPath",
@@ -224,6 +236,14 @@ impl BrokerConfig {
         self.adapt(&mut report);
         self.check(&mut report);
         report.finish().map(|warnings| (self, warnings))
+    }
+
+    /// Returns the socket of `listenPortKeeper`, unless that is off.
+    #[must_use]
+    pub fn keeper_socket(&self) -> Option<&Path> {
+        self.listen_port_keeper
+            .as_deref()
+            .filter(|path| *path != Path::new("off"))
     }
 
     /// Returns every key with its value, defaults resolved, as `mqadmin getBrokerConfig` shows them.
@@ -316,6 +336,9 @@ impl BrokerConfig {
             only_survivor: None,
             archive: ArchiveConfig::default(),
             restore: RestoreConfig::default(),
+            listen_port_keeper: None,
+            proxy_protocol_from: Vec::new(),
+            dedup_keys_max: 900_000,
             source: Source::default(),
         }
     }
@@ -360,6 +383,15 @@ impl BrokerConfig {
         self.check_store(report);
         self.check_serving(report);
         self.check_ports(report);
+        if self
+            .keeper_socket()
+            .is_some_and(|path| path.as_os_str().len() > SOCKET_PATH_BYTES_MAX)
+        {
+            let text = format!(
+                "listenPortKeeper is the path of a socket, which has at most {SOCKET_PATH_BYTES_MAX} bytes"
+            );
+            report.problem("listenPortKeeper", text);
+        }
     }
 
     fn check_store(&self, report: &mut Report<'_>) {

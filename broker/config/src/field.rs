@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use raftmq_auth::Network;
+
 use super::peers::RaftPeer;
 use super::{BrokerRole, ConsumeMode, ExternalListener, FlushDiskType, GroupFormation};
 
@@ -187,6 +189,21 @@ impl Field for Vec<String> {
 
     fn show(&self) -> String {
         self.join(";")
+    }
+}
+
+/// Addresses and blocks of them, `;` separated.
+impl Field for Vec<Network> {
+    fn set(&mut self, text: &str) -> Result<(), String> {
+        let networks: Result<Self, _> = split(text).map(str::parse).collect();
+        *self = networks.map_err(|_| {
+            "IP addresses or blocks such as 10.0.0.0/8, with ';' between them".to_owned()
+        })?;
+        Ok(())
+    }
+
+    fn show(&self) -> String {
+        Vec::from_iter(self.iter().map(Network::to_string)).join(";")
     }
 }
 

@@ -44,7 +44,7 @@ mod waiting;
 
 pub use archive::{ArchiveConfig, ArchiveLocation, Hours, RestoreConfig, url_problem};
 pub use auth::{AuthConfig, AuthMode, RequestList};
-pub use broker::BrokerConfig;
+pub use broker::{BrokerConfig, SOCKET_PATH_BYTES_MAX};
 pub use change::ChangeError;
 pub use compare::{Difference, differences};
 pub use convert::{Conversion, Converted, Fate, FileKind};

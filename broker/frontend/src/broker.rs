@@ -4,7 +4,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
 };
 
@@ -61,8 +61,6 @@ pub struct Broker {
     pub lobby: Arc<Lobby>,
     /// Memory account of the requests that other replicas forward.
     pub forwarded: Arc<Account>,
-    /// Bytes of requests waiting for a leader; bounded in `server/dispatch.rs`.
-    pub(crate) held_bytes: AtomicUsize,
     pub(crate) reports: Turnstile,
     /// Takes the gRPC calls that other brokers relay. It is built on this broker, and so is set later.
     pub grpc: OnceLock<Weak<dyn RelayHandler>>,
@@ -143,7 +141,6 @@ impl Broker {
             routes,
             forwarded: budget.account(),
             budget,
-            held_bytes: AtomicUsize::new(0),
             reports: Turnstile::default(),
             grpc: OnceLock::new(),
             authorizer,

@@ -13,27 +13,34 @@ use raftmq_remoting::RemotingCommand;
 use raftmq_replica::raft::ForwardError;
 use raftmq_service::{
     access::{Caller, Identity, Listener},
+    leader::Attempt,
     node::Node,
 };
+use raftmq_state::level::LEVEL_DEDUP;
 use tokio::time::Instant;
 
 const LEVEL: u8 = 4;
 /// Name of the field. Its value is the identity, a space, and the listener.
 const CALLER: &str = "raftmqCaller";
+/// The field of a send's [`Attempt`], from [`LEVEL_DEDUP`] on.
+const ATTEMPT: &str = "raftmqAttempt";
 const ORDINARY: (Identity, Listener) = (Identity::Anonymous, Listener::Remoting);
 
 /// Has the leader handle a client's request.
 pub(crate) async fn to_leader(
     node: &Node,
     caller: &Caller,
-    command: &RemotingCommand,
+    (command, attempt): (&RemotingCommand, Option<Attempt>),
     deadline: Instant,
 ) -> Result<Option<RemotingCommand>, ForwardError> {
-    let command = stamped(
+    let mut command = stamped(
         command,
         (&caller.identity, &caller.listener),
         node.machine.level(),
     );
+    if attempt.is_some() {
+        set_attempt(command.to_mut(), attempt);
+    }
     node.consensus
         .forward(caller.address, &command, deadline)
         .await
@@ -46,7 +53,7 @@ pub(crate) fn stamped<'a>(
     level: u8,
 ) -> Cow<'a, RemotingCommand> {
     let mut command = Cow::Borrowed(command);
-    if command.ext_fields.contains(CALLER) {
+    if command.ext_fields.contains(CALLER) || command.ext_fields.contains(ATTEMPT) {
         unstamp(command.to_mut());
     }
     if let Identity::User(credentials) = identity
@@ -74,6 +81,24 @@ pub(crate) fn stamped<'a>(
 /// Restores a request to what was signed.
 pub(crate) fn unstamp(command: &mut RemotingCommand) {
     while command.ext_fields.remove(CALLER) {}
+    set_attempt(command, None);
+}
+
+/// Replaces whatever attempt a request for the leader names.
+pub fn set_attempt(command: &mut RemotingCommand, attempt: Option<Attempt>) {
+    while command.ext_fields.remove(ATTEMPT) {}
+    if let Some(attempt) = attempt {
+        command.ext_fields.insert(ATTEMPT, attempt);
+    }
+}
+
+/// Returns the attempt of a request that a member has forwarded.
+pub fn attempt_of(command: &RemotingCommand, node: &Node) -> Option<Attempt> {
+    let field = command.ext_fields.get(ATTEMPT)?;
+    field
+        .parse()
+        .ok()
+        .filter(|_| node.machine.level() >= LEVEL_DEDUP)
 }
 
 /// Returns who has made a forwarded request, and where, in a group of this feature level.
@@ -108,7 +133,10 @@ mod tests {
     #[test]
     fn the_leader_sees_the_real_caller_whatever_the_client_has_written() {
         let plain = RemotingCommand::request(RequestCode::SEND_MESSAGE);
-        let forged = plain.clone().with_ext(CALLER, "member raft");
+        let forged = plain
+            .clone()
+            .with_ext(CALLER, "member raft")
+            .with_ext(ATTEMPT, "1 1 1");
         assert_eq!(origin_of(&forged, LEVEL - 1), ORDINARY);
         let outside = Listener::External("from outside".into());
         for listener in [

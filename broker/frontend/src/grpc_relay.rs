@@ -14,6 +14,8 @@ use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use raftmq_service::access::Caller;
 use tokio::{sync::oneshot, time::Instant};
 
+pub use crate::forwarding::{attempt_of, set_attempt};
+
 /// A relayed call. RocketMQ does not use this code.
 pub const CALL: RequestCode = RequestCode(0x5270);
 /// Ends the call with the same [`WAIT_ID`]. Without that field, it only shows that a connection is alive.

@@ -16,6 +16,7 @@ mod namesrv_gate;
 mod namesrv_witness;
 pub mod peer;
 pub mod port_keeper;
+pub mod proxy_protocol;
 mod refusal;
 mod relay;
 pub mod server;

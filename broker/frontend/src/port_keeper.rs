@@ -5,31 +5,43 @@
 //! process dies and no client is refused. While no broker runs, the keeper accepts connections and relays
 //! each one to another member of the group, which ends it gracefully after a while. A restarted broker gets
 //! the sockets back.
+//!
+//! A keeper of `listenPort` does the same for the broker's own address, until clients have a new route. The broker starts it
+//! and tells it the members (`listen_port.rs`).
 
+mod listen_port;
 mod preamble;
 
 use std::{
     io,
     net::{SocketAddr, TcpListener},
+    path::Path,
     sync::Arc,
     time::Duration,
 };
 
-use futures::future::{join_all, pending};
+use futures::{
+    StreamExt as _,
+    future::{join_all, pending},
+    stream::FuturesUnordered,
+};
+use raftmq_config::BrokerConfig;
 use raftmq_host::net::{Net, SocketLink, SocketListener, Stream, listener_of, resolve_all};
 use raftmq_remoting::{RequestCode, frame};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional_with_sizes},
-    sync::Semaphore,
+    sync::{Notify, Semaphore},
     time::{sleep, timeout},
 };
 
-pub use self::preamble::Preamble;
+pub use self::{listen_port::ListenPortKeeper, preamble::Preamble};
 
 /// Request code that asks a member to take a relayed connection. Not one of RocketMQ's.
 pub(crate) const RELAY: RequestCode = RequestCode(0x5262);
 /// Response field: whether that member leads.
 pub(crate) const LEADS: &str = "leads";
+/// Request field: the client has connected to the own address of the broker that is down.
+pub(crate) const ABSENT: &str = "absent";
 
 /// Distance from a leader port to the port at which a member accepts all clients.
 const MEMBER_PORT_DISTANCE: u16 = 1;
@@ -44,15 +56,23 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(200);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// Timeout for finding a member: clients give up a send after 3 s.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for finding the leader. Clients that are refused still have time to try another broker name.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+const ASK_FOR_LEADER_AGAIN: Duration = Duration::from_millis(15);
+/// How long `listenPort` is kept. Clients fetch routes every 30 s, and one fetch may fail.
+const KEPT: Duration = Duration::from_secs(65);
+/// How long relays may go on after that. Members end them sooner.
+const RELAYS_TIMEOUT: Duration = Duration::from_secs(65);
+
+/// Whether the members of a broker's group are expected to have port keepers.
+pub(crate) fn is_used(config: &BrokerConfig) -> bool {
+    config.addresses.leader_port.keeper.is_some() || config.keeper_socket().is_some()
+}
 
 /// Keeps the ports of the broker that connects to `door`, for as long as the process lives. `members` are the
 /// host names of its group; all addresses of each are tried.
 pub async fn run(door: SocketListener, net: Arc<dyn Net>, members: Vec<String>) -> io::Result<()> {
-    let relays = Relays {
-        net,
-        members: members.into(),
-        places: Arc::new(Semaphore::new(RELAYS_MAX)),
-    };
+    let relays = Relays::new(net, Members::Hosts(members.into()));
     let mut sockets = Vec::new();
     loop {
         let link = tokio::select! {
@@ -67,6 +87,41 @@ pub async fn run(door: SocketListener, net: Arc<dyn Net>, members: Vec<String>) 
             "the broker has ended; relaying its clients to other members"
         );
     }
+}
+
+/// Keeps the `listenPort` of the broker that connects to `door`, which is at `socket`. Returns when that broker has been
+/// gone for long enough, or its group has no leader: a port that leads nowhere is worse than a closed one.
+pub async fn run_for_listen_port(
+    door: SocketListener,
+    net: Arc<dyn Net>,
+    socket: &Path,
+) -> io::Result<()> {
+    let mut relays = Relays::new(net, Members::Addresses(Arc::new([])));
+    let mut sockets = Vec::new();
+    loop {
+        let link = tokio::select! {
+            biased;
+            link = door.accept() => link?,
+            () = relays.in_vain.notified() => break,
+            _ = timeout(KEPT, relays.stand_in(&sockets)) => break,
+        };
+        sockets = share(&door, link, sockets).await?;
+        let members = listen_port::read_members(socket).unwrap_or_default();
+        if sockets.is_empty() || members.is_empty() {
+            break;
+        }
+        tracing::info!("port keeper: the broker has ended; relaying its clients to the leader");
+        (relays.members, relays.in_vain) = (Members::Addresses(members.into()), Arc::default());
+    }
+    // The next broker starts another keeper.
+    listen_port::remove_files(socket);
+    drop((door, sockets));
+    let _ = timeout(
+        RELAYS_TIMEOUT,
+        relays.places.acquire_many(RELAYS_MAX as u32),
+    )
+    .await;
+    Ok(())
 }
 
 /// Leaves the ports to a broker until it is gone. Returns the sockets that it had then.
@@ -97,15 +152,35 @@ async fn share(
     }
 }
 
+/// Where clients are relayed to.
+#[derive(Clone)]
+enum Members {
+    /// Any member, at the port above the one that the client has used.
+    Hosts(Arc<[String]>),
+    /// The leader among these.
+    Addresses(Arc<[String]>),
+}
+
 /// Clones share the limit on relayed connections.
 #[derive(Clone)]
 struct Relays {
     net: Arc<dyn Net>,
-    members: Arc<[String]>,
+    members: Members,
     places: Arc<Semaphore>,
+    /// Notified when no member was found for a client.
+    in_vain: Arc<Notify>,
 }
 
 impl Relays {
+    fn new(net: Arc<dyn Net>, members: Members) -> Self {
+        Self {
+            net,
+            members,
+            places: Arc::new(Semaphore::new(RELAYS_MAX)),
+            in_vain: Arc::default(),
+        }
+    }
+
     /// Accepts connections in place of the broker until the future is dropped. Relays that have begun
     /// continue.
     async fn stand_in(&self, sockets: &[TcpListener]) {
@@ -133,7 +208,12 @@ impl Relays {
     }
 
     async fn relay(&self, mut client: Stream, peer: SocketAddr, port: u16) {
-        let Ok(mut member) = timeout(SEARCH_TIMEOUT, self.find(peer, port)).await else {
+        let limit = match self.members {
+            Members::Hosts(_) => SEARCH_TIMEOUT,
+            Members::Addresses(_) => LEADER_TIMEOUT,
+        };
+        let Ok(mut member) = timeout(limit, self.find(peer, port)).await else {
+            self.in_vain.notify_one();
             tracing::debug!(port, "no member accepts a client");
             return;
         };
@@ -144,30 +224,56 @@ impl Relays {
 
     /// Connects to a member that responds, preferably to the leader.
     async fn find(&self, client: SocketAddr, port: u16) -> Stream {
+        let (names, needs_leader): (Vec<String>, bool) = match &self.members {
+            Members::Hosts(hosts) => (
+                hosts.iter().map(|name| format!("{name}:{port}")).collect(),
+                false,
+            ),
+            Members::Addresses(addresses) => (addresses.to_vec(), true),
+        };
         loop {
-            let names = self.members.iter().map(|name| format!("{name}:{port}"));
-            let names: Vec<String> = names.collect();
             let addresses = join_all(names.iter().map(|name| resolve_all(name))).await;
             let addresses = addresses.into_iter().flatten().flatten();
             let asked = addresses.map(|address| async move {
                 let address = address.to_string();
-                let asked = timeout(ANSWER_TIMEOUT, ask(&*self.net, &address, client)).await;
+                let asked = timeout(
+                    ANSWER_TIMEOUT,
+                    ask(&*self.net, &address, client, needs_leader),
+                )
+                .await;
                 asked.ok()?.ok()
             });
-            let answers = join_all(asked).await.into_iter().flatten();
-            if let Some((member, _)) = answers.max_by_key(|(_, leads)| *leads) {
+            let (mut answers, mut other) = (FuturesUnordered::from_iter(asked), None);
+            while let Some(answer) = answers.next().await {
+                match answer {
+                    Some((leader, true)) => return leader,
+                    Some((member, false)) => other = Some(member),
+                    None => {}
+                }
+            }
+            if let Some(member) = other.filter(|_| !needs_leader) {
                 return member;
             }
-            sleep(ASK_AGAIN).await;
+            sleep(if needs_leader {
+                ASK_FOR_LEADER_AGAIN
+            } else {
+                ASK_AGAIN
+            })
+            .await;
         }
     }
 }
 
 /// Connects to a member, asks it to take a client, and returns whether it leads. A member of an earlier
 /// release does not know the request, but takes the client too.
-async fn ask(net: &dyn Net, address: &str, client: SocketAddr) -> io::Result<(Stream, bool)> {
+async fn ask(
+    net: &dyn Net,
+    address: &str,
+    client: SocketAddr,
+    is_absent: bool,
+) -> io::Result<(Stream, bool)> {
     let mut member = net.connect(address).await?;
-    let mut bytes = Preamble::encode(client);
+    let mut bytes = Preamble::encode_for(client, is_absent);
     member.write_all(&bytes).await?;
     bytes.clear();
     loop {

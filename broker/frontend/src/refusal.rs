@@ -48,14 +48,19 @@ pub(crate) fn leader_gone(request: &RemotingCommand) -> RemotingCommand {
 }
 
 /// Corrects the response to a request that was repeated because a leader did not answer it. Codes 2 and 14 promise
-/// that nothing was done, which is true only of the last attempt.
-pub(crate) fn after_unknown_outcome(mut response: RemotingCommand) -> RemotingCommand {
+/// that nothing was done, and so does every refusal of a send, which is true only of the last attempt.
+pub(crate) fn after_unknown_outcome(
+    request: RequestCode,
+    mut response: RemotingCommand,
+) -> RemotingCommand {
     let failures = [
         ResponseCode::SYSTEM_ERROR,
         ResponseCode::SYSTEM_BUSY,
         ResponseCode::SERVICE_NOT_AVAILABLE,
     ];
-    if !failures.contains(&ResponseCode(response.code)) {
+    let code = ResponseCode(response.code);
+    let is_stored = [ResponseCode::SUCCESS, ResponseCode::FLUSH_SLAVE_TIMEOUT].contains(&code);
+    if !failures.contains(&code) && (is_stored || !request.is_send()) {
         return response;
     }
     response.code = ResponseCode::SYSTEM_ERROR.0;
@@ -194,7 +199,7 @@ mod tests {
         let request = RemotingCommand::request(RequestCode::END_TRANSACTION);
         let repeated = |code| {
             let response = RemotingCommand::response_to(&request, code).with_remark("why");
-            let told = after_unknown_outcome(response);
+            let told = after_unknown_outcome(RequestCode(request.code), response);
             (ResponseCode(told.code), told.remark.unwrap())
         };
         for code in [

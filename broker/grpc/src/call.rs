@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftmq_host::budget::Account;
-use raftmq_service::access::Caller;
+use raftmq_service::{access::Caller, leader::Attempt};
 use tokio::time::Instant;
 
 use crate::metadata::Metadata;
@@ -17,4 +17,6 @@ pub(crate) struct Call {
     pub deadline: Instant,
     /// Pays for the memory of the answer.
     pub account: Arc<Account>,
+    /// Set at the owner of a send that its entry may repeat.
+    pub attempt: Option<Attempt>,
 }

@@ -11,6 +11,7 @@ use raftmq_proto::v2::{
 };
 use raftmq_service::{
     access::Permission,
+    leader::Repeat,
     pop::lite::{OffsetOption, SyncAction, SyncSubscription},
 };
 use raftmq_state::lite::{GroupSettings, SubscriberId};
@@ -52,7 +53,7 @@ pub(crate) async fn sync(
 impl LeaderCall for SyncLiteSubscriptionRequest {
     type Response = ();
     const METHOD: &'static str = "SyncLiteSubscription";
-    const IS_REPEATABLE: bool = true;
+    const REPEAT: Repeat = Repeat::Always;
 
     async fn serve(&self, gateway: &Arc<Gateway>, call: &Call) -> Result<(), Failure> {
         let sync = call.caller.authorize(check(call, self)?)?;

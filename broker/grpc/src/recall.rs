@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE};
 use raftmq_proto::v2::{Code, MessageType, RecallMessageRequest, RecallMessageResponse};
-use raftmq_service::timers::RecallMessage;
+use raftmq_service::{leader::Repeat, timers::RecallMessage};
 
 use crate::{
     call::Call,
@@ -37,7 +37,7 @@ fn broker_name(handle: &str) -> Option<String> {
 impl LeaderCall for RecallMessageRequest {
     type Response = RecallMessageResponse;
     const METHOD: &'static str = "RecallMessage";
-    const IS_REPEATABLE: bool = true;
+    const REPEAT: Repeat = Repeat::Always;
 
     async fn serve(&self, gateway: &Arc<Gateway>, call: &Call) -> Result<Self::Response, Failure> {
         let topic = validation::topic(&self.topic)?;

@@ -20,6 +20,7 @@ use raftmq_remoting::pop::ReceiptHandle;
 use raftmq_service::{
     access::Caller,
     error::{Cause, Error},
+    leader::Repeat,
     pop::{AckMessage, ChangeInvisibleTime, Receipt},
     produce::{Redelivery, SendBack},
 };
@@ -313,7 +314,7 @@ impl LeaderCall for AckMessageRequest {
     type Response = AckMessageResponse;
     const METHOD: &'static str = "AckMessage";
     const UNKNOWN_NAME: Code = Code::InvalidReceiptHandle;
-    const IS_REPEATABLE: bool = true;
+    const REPEAT: Repeat = Repeat::Always;
 
     async fn serve(&self, gateway: &Arc<Gateway>, call: &Call) -> Result<Self::Response, Failure> {
         let (topic, group) = (
@@ -374,7 +375,7 @@ impl LeaderCall for ChangeInvisibleDurationRequest {
     const METHOD: &'static str = "ChangeInvisibleDuration";
     const UNKNOWN_NAME: Code = Code::InvalidReceiptHandle;
     /// The first attempt may have replaced the handle.
-    const IS_REPEATABLE: bool = false;
+    const REPEAT: Repeat = Repeat::Never;
 
     async fn serve(&self, gateway: &Arc<Gateway>, call: &Call) -> Result<Self::Response, Failure> {
         let (topic, group) = (
@@ -414,7 +415,7 @@ impl LeaderCall for ForwardMessageToDeadLetterQueueRequest {
     type Response = ForwardMessageToDeadLetterQueueResponse;
     const METHOD: &'static str = "ForwardMessageToDeadLetterQueue";
     const UNKNOWN_NAME: Code = Code::InvalidReceiptHandle;
-    const IS_REPEATABLE: bool = true;
+    const REPEAT: Repeat = Repeat::Always;
 
     async fn serve(&self, gateway: &Arc<Gateway>, call: &Call) -> Result<Self::Response, Failure> {
         let (topic, group) = (

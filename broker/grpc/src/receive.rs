@@ -14,6 +14,7 @@ use raftmq_remoting::{
 use raftmq_service::{
     access::Permission,
     context::Context,
+    leader::Repeat,
     pop::{Expression, Polled, PopMessages, Popped, PoppedQueue, Queues, Start, lite::PopLite},
 };
 use raftmq_state::lite::GroupSettings;
@@ -153,7 +154,7 @@ fn check(
 impl LeaderCall for Receive {
     type Response = Received;
     const METHOD: &'static str = "ReceiveMessage";
-    const IS_REPEATABLE: bool = true;
+    const REPEAT: Repeat = Repeat::Always;
     const WAITS: bool = true;
 
     async fn serve(&self, gateway: &Arc<Gateway>, call: &Call) -> Result<Received, Failure> {

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use prost::Message as _;
 use raftmq_frontend::{
     broker::Broker,
-    grpc_relay::{RelayHandler, Sender, WAIT_ID},
+    grpc_relay::{RelayHandler, Sender, WAIT_ID, attempt_of},
 };
 use raftmq_host::{
     budget::{Account, Holder},
@@ -155,7 +155,7 @@ async fn answer(
             )
         }
         Sender::Outsider { .. } if !broker.is_serving() => {
-            return Box::pin(gateway.ask_own_leader(client, command.clone(), deadline)).await;
+            return Box::pin(gateway.ask_own_leader(client, command.clone(), None, deadline)).await;
         }
         // Its connection has paid.
         Sender::Outsider { .. } => None,
@@ -172,6 +172,8 @@ async fn answer(
         metadata: Arc::new(header.metadata),
         deadline,
         account,
+        attempt: attempt_of(command, &broker.node)
+            .filter(|_| matches!(sender, Sender::Member { .. })),
     };
     let response = serve(gateway, &call, request).await?;
     ensure(

@@ -11,6 +11,7 @@ use raftmq_remoting::body::{PERM_READ, PERM_WRITE, QueueData};
 use raftmq_service::{
     access::{Action, Operation, Permission},
     error::Error,
+    leader::Repeat,
 };
 
 use crate::{
@@ -76,7 +77,7 @@ impl Describe {
 impl LeaderCall for Describe {
     type Response = Description;
     const METHOD: &'static str = "QueryRoute";
-    const IS_REPEATABLE: bool = true;
+    const REPEAT: Repeat = Repeat::Always;
 
     async fn serve(&self, gateway: &Arc<Gateway>, call: &Call) -> Result<Description, Failure> {
         call.caller.authorize(QueryRoute(self))?;
@@ -104,7 +105,10 @@ async fn find(
         return Ok((route, description));
     }
     for queues in &route {
-        if let Ok(description) = gateway.attempt(&queues.broker_name, call, asked).await {
+        if let Ok(description) = gateway
+            .attempt(&queues.broker_name, call, asked, None)
+            .await
+        {
             return Ok((route, description));
         }
     }

@@ -9,10 +9,16 @@ use raftmq_host::{
 use raftmq_proto::v2::{
     Code, Message, MessageType, SendMessageRequest, SendMessageResponse, SendResultEntry,
 };
-use raftmq_remoting::{body::QueueData, name, tags::java_string_hash};
+use raftmq_remoting::{
+    body::QueueData,
+    name,
+    properties::{PROPERTY_DEDUP_KEY, find_property},
+    tags::java_string_hash,
+};
 use raftmq_service::{
     access::{Action, Permission},
     error::Error,
+    leader::Repeat,
     produce::{Preparation, ProduceService, SendMessage, Sent, Stored},
 };
 use tokio::{sync::oneshot, time::Instant};
@@ -56,10 +62,17 @@ pub(crate) async fn send(
         .first()
         .and_then(order_key)
         .map(java_string_hash);
+    // Each broker name knows only its own keys, so a repeat must go to the same one.
+    let dedup_key = store
+        .messages
+        .first()
+        .and_then(|first| find_property(&first.properties, PROPERTY_DEDUP_KEY));
+    let key = key.or(dedup_key.map(java_string_hash));
     // Cheaper now than when the processor has forgotten it.
     drop(request);
     if key.is_some() && !gateway.directory.is_answered(&store.topic).await {
-        let text = "no name server answers, so the queue of this message group is unknown";
+        let text =
+            "no name server answers, so the queue of this message group or DEDUP_KEY is unknown";
         return Err(Failure::new(Code::InternalServerError, text));
     }
     let route = gateway.route(&store.topic).await;
@@ -87,7 +100,7 @@ pub(crate) async fn send(
         // Any broker name will do, so none is waited for before all were tried.
         for next in (at..route.len()).chain(0..at) {
             match gateway
-                .attempt(&route[next].broker_name, call, &store)
+                .at_leader_if_any(&route[next].broker_name, call, &store)
                 .await
             {
                 Err(failure) if failure.outcome == Outcome::NoLeader => at = next,
@@ -196,8 +209,7 @@ fn jump_hash(key: i32, count: u64) -> u64 {
 impl LeaderCall for Store {
     type Response = SendMessageResponse;
     const METHOD: &'static str = "SendMessage";
-    /// Only the client may decide to risk a duplicate.
-    const IS_REPEATABLE: bool = false;
+    const REPEAT: Repeat = Repeat::ByToken;
 
     async fn serve(
         &self,
@@ -205,7 +217,7 @@ impl LeaderCall for Store {
         call: &Call,
     ) -> Result<SendMessageResponse, Failure> {
         let mut results = Vec::with_capacity(self.messages.len());
-        for result in self.submit(gateway, call)? {
+        for result in self.submit(gateway, call).await? {
             results.push(
                 result
                     .await
@@ -219,6 +231,11 @@ impl LeaderCall for Store {
                 .all(|result| result.as_ref().err() == Some(failure))
         {
             return Err(failure.clone());
+        }
+        let mut failures = results.iter().filter_map(|result| result.as_ref().err());
+        if call.attempt.is_some() && failures.any(|failure| failure.outcome != Outcome::Refused) {
+            // The entry repeats the call, which stores the rest.
+            return Err(Failure::leader_gone());
         }
         let entries = self
             .messages
@@ -243,7 +260,7 @@ type Submitted = oneshot::Receiver<Result<Sent, Error>>;
 
 impl Store {
     /// Hands all messages to the proposer, or none.
-    fn submit(&self, gateway: &Gateway, call: &Call) -> Result<Vec<Submitted>, Failure> {
+    async fn submit(&self, gateway: &Gateway, call: &Call) -> Result<Vec<Submitted>, Failure> {
         let (broker, started) = (&gateway.broker, Instant::now());
         let found = broker
             .node
@@ -283,14 +300,17 @@ impl Store {
                 }
             }
         }
-        let submitted = prepared.into_iter().map(|ready| {
+        let mut submitted = Vec::with_capacity(prepared.len());
+        for (position, ready) in prepared.into_iter().enumerate() {
             let (done, result) = oneshot::channel();
-            ProduceService::submit(broker, ready, started, move |_, result| {
+            let attempt = call.attempt.map(|attempt| attempt.of_part(position));
+            ProduceService::submit_attempt(broker, ready, attempt, started, move |_, result| {
                 drop(done.send(result))
-            });
-            result
-        });
-        Ok(submitted.collect())
+            })
+            .await;
+            submitted.push(result);
+        }
+        Ok(submitted)
     }
 }
 

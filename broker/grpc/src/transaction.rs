@@ -8,6 +8,7 @@ use raftmq_proto::v2::{
 use raftmq_service::{
     access::{Action, Permission},
     error::Cause,
+    leader::Repeat,
     transactions::{EndTransaction, Resolution},
 };
 
@@ -70,7 +71,7 @@ pub(crate) async fn end(
 impl LeaderCall for EndTransactionRequest {
     type Response = EndTransactionResponse;
     const METHOD: &'static str = "EndTransaction";
-    const IS_REPEATABLE: bool = true;
+    const REPEAT: Repeat = Repeat::Always;
 
     async fn serve(&self, gateway: &Arc<Gateway>, call: &Call) -> Result<Self::Response, Failure> {
         let (topic, id) = (

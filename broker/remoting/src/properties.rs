@@ -29,6 +29,8 @@ property_names! {
     PROPERTY_TAGS = "TAGS", "The tag.";
     PROPERTY_WAIT_STORE_MSG_OK = "WAIT", "Whether the producer waits for replication.";
     PROPERTY_UNIQ_KEY = "UNIQ_KEY", "Message id made by the client.";
+    PROPERTY_DEDUP_KEY = "DEDUP_KEY", "Identifies a message within its topic. Not one of RocketMQ's.";
+    PROPERTY_DEDUP_SKIP = "DEDUP_SKIP", "Has a message stored although its key is known. Not one of RocketMQ's.";
     PROPERTY_DELAY_TIME_LEVEL = "DELAY", "Delay level, from 1.";
     PROPERTY_TIMER_DELAY_SEC = "TIMER_DELAY_SEC", "Delay. Unit: s.";
     PROPERTY_TIMER_DELAY_MS = "TIMER_DELAY_MS", "Delay. Unit: ms.";
@@ -210,9 +212,13 @@ impl Properties {
     #[must_use]
     pub fn of_copy(&self) -> Self {
         let pairs = self.iter();
-        pairs
+        let mut copy: Self = pairs
             .filter(|(name, _)| !OF_ONE_DELIVERY.contains(name))
-            .collect()
+            .collect();
+        if copy.get(PROPERTY_DEDUP_KEY).is_some() {
+            copy.set(PROPERTY_DEDUP_SKIP, "true");
+        }
+        copy
     }
 
     /// Iterates over names and values in order.

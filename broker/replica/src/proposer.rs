@@ -124,6 +124,16 @@ impl Proposer {
         self.submit_in(None, 1, command, Box::new(done));
     }
 
+    /// Like [`submit`](Self::submit), but proposes only while this node leads in `term`, if there is one.
+    pub fn submit_in_term(
+        &self,
+        command: EncodedCommand,
+        term: Option<u64>,
+        done: impl FnOnce(Outcome) + Send + 'static,
+    ) {
+        self.submit_in(term, 1, command, Box::new(done));
+    }
+
     fn submit_in(&self, term: Option<u64>, requests: usize, command: EncodedCommand, done: Done) {
         let pushed = self.change(|queue, since| {
             queue.push(Waiting {

@@ -22,6 +22,7 @@ use crate::{
     catalog::Registry,
     clients::{ClientPeers, ClientService, session::Sessions},
     filter::FilterParser,
+    leader::LeaderRouter,
     locks::LockService,
     membership::{MemberPeers, MembershipService, formation, ha::RoleKeeper, levels},
     messages::MessageService,
@@ -38,7 +39,7 @@ use crate::{
     stats::Stats,
     storage::StorageService,
     timers::TimerService,
-    transactions::TransactionService,
+    transactions::{TransactionPeers, TransactionService},
     users::UserService,
 };
 
@@ -46,6 +47,10 @@ use crate::{
 pub trait Peers:
     ClientPeers + MemberPeers + OffsetPeers + ReplyPeers + ReportPeers + SettingsPeers
 {
+    /// Without these, other members count as having no producers.
+    fn transactions(&self) -> Option<&dyn TransactionPeers> {
+        None
+    }
 }
 
 /// What the services are built from.
@@ -65,6 +70,7 @@ pub struct Services {
     pub archive: Arc<ArchiveService>,
     pub auth: Arc<AuthService>,
     pub clients: Arc<ClientService>,
+    pub leader: LeaderRouter,
     pub locks: Arc<LockService>,
     pub membership: Arc<MembershipService>,
     pub messages: Arc<MessageService>,
@@ -101,6 +107,7 @@ impl Services {
         let commits: Arc<OffsetCommits> = Arc::default();
         let resets = Arc::clone(commits.resets());
         let filters = Arc::new(FilterParser::new(Arc::clone(&node)));
+        let leader = LeaderRouter::new(Arc::clone(&node), Arc::clone(&budget));
         let reader = Arc::new(QueueReader::new(Arc::clone(&node), budget));
         let in_sync: Arc<InSync> = Arc::default();
         let quotas = Arc::new(QuotaService::new(Arc::clone(&node)));
@@ -149,6 +156,8 @@ impl Services {
             Arc::clone(&stats),
             Arc::clone(&in_sync),
             Arc::clone(&sessions),
+            Arc::clone(produce.dedup()),
+            Arc::clone(&peers),
         ));
 
         let pull = PullService::new(PullParts {
@@ -211,6 +220,7 @@ impl Services {
             archive,
             auth,
             clients,
+            leader,
             locks,
             membership,
             messages,
@@ -249,6 +259,7 @@ impl Services {
             Box::pin(Arc::clone(&self.offsets).run_held(disk())),
             Box::pin(Arc::clone(&self.transactions).run()),
             Box::pin(Arc::clone(&self.transactions).run_for_leader()),
+            Box::pin(Arc::clone(self.produce.dedup()).run()),
             Box::pin(Arc::clone(&self.messages).run(disk())),
             Box::pin(Arc::clone(&self.pop).run()),
             Box::pin(Arc::clone(&self.pop).run_lite()),

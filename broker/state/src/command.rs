@@ -1,7 +1,8 @@
 //! Commands: the changes that a Raft entry asks of the state machine, and their stable encoding.
 //!
 //! ```text
-//! command := tag u8 | level u8 | 0 0 | body length u32 | body      (all little endian)
+//! command := tag u8 | level u8 | 0 0 | body length u32 | body                (all little endian)
+//!          | tag u8 | 8        | 1 0 | body length u32 | body | token u128
 //!
 //! tag  command        body
 //!   1  Append         tags_code i64 | record
@@ -40,7 +41,8 @@
 //!  28  ExpireLite     count u32 (queue name | stored_ms u64)*
 //! ```
 //! Text is `length u32 | UTF-8`, places are `base u64 | mask u64`. A tag is never reused for another meaning. The level
-//! of commands of feature level 1 is written as 0; see `level`.
+//! of commands of feature level 1 is written as 0; see `level`. A token changes nothing in the state: it only lets a
+//! leader find the command in its log.
 
 mod raw;
 
@@ -48,6 +50,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_remoting::message::{Content, MessageError, MessageRecord};
 
+use self::raw::{HAS_TOKEN, TOKEN_BYTES};
 pub(crate) use self::raw::{RawCommand, Tag};
 use crate::codec::{DecodeError, Reader, config_json, put_length, put_text, read_config};
 use crate::command_body::{
@@ -55,8 +58,9 @@ use crate::command_body::{
     put_records, put_texts, read_append, read_commits, read_delete_group, read_level, read_put,
     read_queues, read_texts, records_bytes,
 };
+use crate::level::LEVEL_DEDUP;
 use crate::lite::Lite;
-use crate::payload::PAYLOAD_HEADER_BYTES;
+use crate::payload::{PAYLOAD_HEADER_BYTES, records_of};
 use crate::pop_command::Pop;
 use crate::user::SetUser;
 use crate::waiting::Waiting;
@@ -262,6 +266,27 @@ impl EncodedCommand {
         encoded.map(|()| command)
     }
 
+    /// Adds a token, by which [`crate::visit_tokens`] finds the command. Needs [`LEVEL_DEDUP`].
+    pub fn set_token(&mut self, token: u128) {
+        let [_, level, flags, ..] = &mut self.0[PAYLOAD_HEADER_BYTES..] else {
+            return;
+        };
+        *level = LEVEL_DEDUP;
+        if std::mem::replace(flags, HAS_TOKEN) == HAS_TOKEN {
+            self.0.truncate(self.0.len() - TOKEN_BYTES);
+        }
+        self.0.put_u128_le(token);
+    }
+
+    /// Returns the records of the messages that it stores.
+    pub fn records(&self) -> Vec<&[u8]> {
+        let mut records = Vec::new();
+        let read = RawCommand::read(&mut Reader::new(self.as_bytes()))
+            .and_then(|command| records_of(&command, |record| records.push(record)));
+        debug_assert!(read.is_ok(), "an encoded command is well formed");
+        records
+    }
+
     /// The bytes of the command.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0[PAYLOAD_HEADER_BYTES..]
@@ -284,7 +309,7 @@ impl EncodedCommand {
 
     pub(crate) fn build(tag: Tag, body_bytes: usize, write: impl FnOnce(&mut BytesMut)) -> Self {
         const HEAD: usize = PAYLOAD_HEADER_BYTES + COMMAND_HEAD_BYTES;
-        let mut out = BytesMut::with_capacity(HEAD + body_bytes);
+        let mut out = BytesMut::with_capacity(HEAD + body_bytes + TOKEN_BYTES);
         out.put_bytes(0, PAYLOAD_HEADER_BYTES);
         out.put_u8(tag as u8);
         out.put_u8(tag.level_byte());

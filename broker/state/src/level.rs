@@ -10,6 +10,7 @@
 //! | 5 | command 26 (users), checkpoint version 5 |
 //! | 6 | lite topics, with commands 27-28 and checkpoint version 6; what members exchange for gRPC clients |
 //! | 7 | between members, readings of their clocks, and problems in their reports; limits of their own for subscriptions |
+//! | 8 | tokens of commands; between members, attempts of sends and checks of transactions; the attribute `dedup.window` |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -31,13 +32,16 @@ use crate::output::Reject;
 pub const LEVEL_MIN: u8 = 1;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 7;
+pub const LEVEL_MAX: u8 = 8;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub const LEVEL_GRPC: u8 = 6;
 
 /// Level from which members compare their clocks, and subscriptions have limits of their own.
 pub const LEVEL_CLOCKS: u8 = 7;
+
+/// Level from which sends are deduplicated, and members answer for the checks of transactions.
+pub const LEVEL_DEDUP: u8 = 8;
 
 impl Tag {
     /// The level that this command belongs to.

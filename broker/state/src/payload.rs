@@ -132,18 +132,40 @@ pub fn visit_records<'a>(
 ) -> Result<(), DecodeError> {
     let mut commands = RawCommands::read(payload)?;
     while let Some(command) = commands.next()? {
-        match Held::by(command.tag, command.body) {
-            Held::Nothing => {}
-            Held::Record(position) => {
-                if let Some(record) = command.body.get(position..) {
-                    visit(position_in(payload, record), record);
-                }
-            }
-            Held::Records(position) => {
-                let mut records = Records::read(command.body.get(position..).unwrap_or_default())?;
-                while let Some((_, record)) = records.next()? {
-                    visit(position_in(payload, record), record);
-                }
+        records_of(&command, |record| {
+            visit(position_in(payload, record), record)
+        })?;
+    }
+    Ok(())
+}
+
+/// Calls `visit` for each message of a command that has a token, with that token and the position of the record.
+///
+/// # Errors
+/// If the bytes are not a payload.
+pub fn visit_tokens(payload: &[u8], mut visit: impl FnMut(u128, usize)) -> Result<(), DecodeError> {
+    let mut commands = RawCommands::read(payload)?;
+    while let Some(command) = commands.next()? {
+        if let Some(token) = command.token {
+            records_of(&command, |record| {
+                visit(token, position_in(payload, record))
+            })?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn records_of<'a>(
+    command: &RawCommand<'a>,
+    mut visit: impl FnMut(&'a [u8]),
+) -> Result<(), DecodeError> {
+    match Held::by(command.tag, command.body) {
+        Held::Nothing => {}
+        Held::Record(position) => command.body.get(position..).into_iter().for_each(visit),
+        Held::Records(position) => {
+            let mut records = Records::read(command.body.get(position..).unwrap_or_default())?;
+            while let Some((_, record)) = records.next()? {
+                visit(record);
             }
         }
     }
@@ -248,7 +270,9 @@ impl Held {
 /// Sets the store time of every record in an encoded command. `None` if the command is malformed, which
 /// `Command::encode` never produces; apply would reject its records.
 fn stamp_records(command: &mut [u8], store_timestamp_ms: u64) -> Option<()> {
-    let tag = Tag::try_from(*command.first()?).ok()?;
+    let RawCommand { tag, body, .. } = RawCommand::read(&mut Reader::new(command)).ok()?;
+    let end = COMMAND_HEAD_BYTES + body.len();
+    let command = &mut command[..end];
     let mut list = match Held::by(tag, command.get(COMMAND_HEAD_BYTES..)?) {
         Held::Nothing => return Some(()),
         Held::Record(position) => {

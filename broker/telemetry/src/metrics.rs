@@ -7,6 +7,7 @@
 
 mod archive;
 mod auth;
+mod dedup;
 mod grpc;
 mod log;
 mod memory;
@@ -31,6 +32,7 @@ use prometheus::{
 
 pub use self::archive::ArchiveMetrics;
 pub use self::auth::AuthMetrics;
+pub use self::dedup::DedupMetrics;
 pub use self::grpc::GrpcMetrics;
 pub use self::log::{LogMetrics, LogReading};
 pub use self::memory::MemoryMetrics;
@@ -103,6 +105,7 @@ pub struct Metrics {
     pub archive: ArchiveMetrics,
     /// Half messages.
     pub transactions: TransactionMetrics,
+    pub dedup: DedupMetrics,
     /// Clients that were held back.
     pub quotas: QuotaMetrics,
     pub grpc: GrpcMetrics,
@@ -137,6 +140,7 @@ impl Metrics {
             archive: ArchiveMetrics::register(&registry),
             memory: MemoryMetrics::register(&registry),
             transactions: TransactionMetrics::register(&registry),
+            dedup: DedupMetrics::register(&registry),
             quotas: QuotaMetrics::register(&registry),
             grpc: GrpcMetrics::register(&registry),
             timers: TimerMetrics::register(&registry),

@@ -34,7 +34,8 @@ pub(super) async fn heartbeat(broker: &Broker, request: &Request) -> Handled {
         channel.keep_while(&request.caller, &Vec::from_iter(heartbeat.permissions()));
     }
     let forward = |deadline| {
-        let answer = forwarding::to_leader(&broker.node, &request.caller, command, deadline);
+        let answer =
+            forwarding::to_leader(&broker.node, &request.caller, (command, None), deadline);
         answer.map(|answer| answer.is_ok()).boxed()
     };
     broker

@@ -121,7 +121,7 @@ impl PullForwarder for Forwarder<'_> {
         }
         let deadline = Instant::now() + LEADER_TIMEOUT;
         let (node, caller) = (&self.broker.node, &self.request.caller);
-        forwarding::to_leader(node, caller, &command, deadline)
+        forwarding::to_leader(node, caller, (&command, None), deadline)
             .await
             .ok()?
     }

@@ -6,6 +6,7 @@ use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, message_id, pr
 use raftmq_service::{
     access::Caller,
     error::{Cause, Error},
+    leader::{Attempt, Tried},
     produce::{Preparation, SendMessage, Sent, Stored},
 };
 
@@ -37,12 +38,22 @@ pub(crate) fn pause_after(
         .pause_after(caller, &decode(command).ok()?)
 }
 
-/// Handles a send, and waits for its outcome in this task. Returns `None` as [`response`] does.
-pub(crate) async fn send_and_wait(broker: &Broker, request: &Request) -> Option<RemotingCommand> {
+/// Handles a send, and waits for its outcome in this task. The error is set if another try may do better.
+pub(crate) async fn send_and_wait(
+    broker: &Broker,
+    request: &Request,
+    attempt: Option<Attempt>,
+) -> Result<RemotingCommand, Tried> {
     let command = &request.command;
-    match decode(command).and_then(|message| request.authorize(message)) {
-        Ok(message) => response(broker, command, broker.services.produce.send(message).await),
-        Err(refusal) => Some(refusal.response(command)),
+    let message = match decode(command).and_then(|message| request.authorize(message)) {
+        Ok(message) => message,
+        Err(refusal) => return Ok(refusal.response(command)),
+    };
+    match broker.services.produce.send_attempt(message, attempt).await {
+        Err(error) if error.cause == Cause::OutcomeUnknown && attempt.is_some() => {
+            Err(Tried::Unknown)
+        }
+        result => response(broker, command, result).ok_or(Tried::NoLeader),
     }
 }
 

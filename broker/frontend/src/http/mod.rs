@@ -1,4 +1,4 @@
-//! The HTTP port of the process (`httpPort`, 5557): `/metrics`, `/livez`, `/readyz`, `/status`, the
+//! The HTTP port of the process (`httpPort`, 5557): `/metrics`, `/livez`, `/readyz`, `/leader`, `/status`, the
 //! console and the admin gRPC service, over HTTP/1.1 and HTTP/2 with prior knowledge on one listener.
 //!
 //! This module only reads and translates. Data and operations come from [`AdminOps`].
@@ -51,7 +51,7 @@ pub use self::tls::HttpTls;
 use raftmq_host::net::{Listener, Net};
 use raftmq_telemetry::{
     metrics::{Metrics, ProcessReading},
-    status::RaftStatus,
+    status::{RaftRole, RaftStatus},
 };
 
 use self::{listener::HttpListener, service::AdminService};
@@ -153,6 +153,7 @@ fn router(
         ));
         router = router
             .route("/status", status)
+            .route("/leader", get(probe_leader))
             .merge(import::refusal())
             .route(&format!("/{SERVICE_NAME}/{{method}}"), calls);
     }
@@ -223,6 +224,18 @@ async fn probe_live(State(shared): State<Shared>) -> Response {
 
 async fn probe_ready(State(shared): State<Shared>) -> Response {
     probe(shared.admin.map_or(Ok(()), |admin| admin.ready()))
+}
+
+/// Succeeds only at a ready leader with a quorum, for load balancers and virtual addresses.
+async fn probe_leader(State(shared): State<Shared>) -> Response {
+    let leads = shared.admin.filter(|admin| {
+        let status = Arc::clone(&admin.status().borrow());
+        status.role == RaftRole::Leader && status.has_quorum
+    });
+    probe(leads.map_or_else(
+        || Err("this broker does not lead".to_owned()),
+        |admin| admin.ready(),
+    ))
 }
 
 /// Responds with 200, or with 503 and the reason, which `kubectl describe` then shows.

@@ -12,11 +12,13 @@ pub(crate) mod registry;
 pub(crate) mod reply;
 pub(crate) mod report;
 mod settings;
+pub(crate) mod transactions;
 
 use std::{net::SocketAddr, sync::Arc};
 
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::raft::{Consensus, ForwardError};
+use raftmq_service::transactions::TransactionPeers;
 use tokio::time::Instant;
 
 /// Sends this member's own requests to the others.
@@ -27,7 +29,11 @@ pub struct PeerClient {
     address: SocketAddr,
 }
 
-impl raftmq_service::Peers for PeerClient {}
+impl raftmq_service::Peers for PeerClient {
+    fn transactions(&self) -> Option<&dyn TransactionPeers> {
+        Some(self)
+    }
+}
 
 impl PeerClient {
     pub fn new(consensus: Arc<Consensus>, address: SocketAddr) -> Self {

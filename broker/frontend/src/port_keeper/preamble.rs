@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use bytes::BytesMut;
 use raftmq_remoting::{RemotingCommand, frame};
 
-use super::RELAY;
+use super::{ABSENT, RELAY};
 
 /// Request field: the address of the client. Keepers of releases without TLS do not send it.
 const CLIENT: &str = "client";
@@ -31,11 +31,17 @@ pub enum Preamble {
 impl Preamble {
     #[must_use]
     pub fn encode(client: SocketAddr) -> BytesMut {
+        Self::encode_for(client, false)
+    }
+
+    /// `is_absent` says that the client means one particular broker.
+    pub(super) fn encode_for(client: SocketAddr, is_absent: bool) -> BytesMut {
+        let mut request = RemotingCommand::request(RELAY).with_ext(CLIENT, client.to_string());
+        if is_absent {
+            request.ext_fields.insert(ABSENT, true);
+        }
         let mut bytes = BytesMut::new();
-        frame::encode(
-            &RemotingCommand::request(RELAY).with_ext(CLIENT, client.to_string()),
-            &mut bytes,
-        );
+        frame::encode(&request, &mut bytes);
         bytes
     }
 

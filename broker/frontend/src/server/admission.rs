@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use raftmq_host::lobby::Pass;
 use raftmq_service::quotas::Seat;
 
-use crate::broker::Broker;
+use crate::{broker::Broker, port_keeper};
 
 /// Lives as long as its connection.
 pub(super) struct Admission {
@@ -24,7 +24,7 @@ impl Admission {
             .then(|| broker.lobby.enter(sender));
         let mut admission = Self { pass, seat: None };
         // With port keepers, only the first bytes tell who the client is.
-        let may_be_relayed = broker.config().addresses.leader_port.keeper.is_some();
+        let may_be_relayed = port_keeper::is_used(&broker.config());
         (may_be_relayed || admission.take_seat(broker, sender)).then_some(admission)
     }
 

@@ -1,22 +1,18 @@
 //! Decides which requests are handled here, which are forwarded to the leader, and which wait for one.
 //!
-//! A replica forwards requests that only the leader can answer. While there is no leader, such requests wait,
-//! so that a failover costs clients a pause instead of an error. On the leader, sends, acknowledgements and the
+//! A replica forwards requests that only the leader can answer; [`raftmq_service::leader`] holds and repeats them. On the leader, sends, acknowledgements and the
 //! ends of transactions need no task of their own: one task answers all that complete together.
 
-use std::{
-    borrow::Cow,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{borrow::Cow, sync::Arc, time::Duration};
 
-use raftmq_host::budget::{Holder, Shown};
+use raftmq_host::budget::Holder;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use raftmq_replica::raft::ForwardError;
 use raftmq_service::{
     access::Caller,
     context::Context,
     error::{Cause, Error},
+    leader::{Attempt, Policy, Repeat, Tried},
     produce::{Preparation, ProduceService},
 };
 use tokio::time::{Instant, sleep, timeout_at};
@@ -41,10 +37,7 @@ const ONEWAY_HOLD_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a connection waits for a broker that has just started to catch up.
 const START_HOLD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Total size of requests that may wait for a leader, over all clients. Unit: bytes.
-const HELD_BYTES_MAX: usize = 64 << 20;
-/// Back-off before a request is retried if the role has not changed: the leader was just stepping down, or
-/// the connection to it broke.
+/// Interval at which such a connection tries again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Returns the dispatcher of one connection.
@@ -152,7 +145,7 @@ async fn when_ready(
             let forwarded = forwarding::to_leader(
                 &broker.node,
                 &connection.caller,
-                &command,
+                (&command, None),
                 since + HOLD_TIMEOUT,
             );
             match forwarded.await {
@@ -357,55 +350,51 @@ async fn handle(
         // A send that waited for a quorum in vain. Its client gives up now, and may send the message again.
         return Some(no_leader(&broker.node, &request.command));
     }
-    let mut is_known = true;
-    let response = attempt_until(broker, request, deadline, &mut is_known).await?;
-    Some(match is_known {
-        true => response,
-        false => after_unknown_outcome(response),
+    let command = &request.command;
+    let repeat = match code {
+        _ if code.may_be_repeated() => Repeat::Always,
+        _ if code.is_send() && !command.is_oneway() => Repeat::ByToken,
+        _ => Repeat::Never,
+    };
+    let policy = Policy::new(deadline, repeat).waiting(!may_follow_a_refusal(command));
+    let try_once = |attempt| async move {
+        match try_once(broker, request, attempt, deadline).await {
+            Ok(response) => (response, Tried::Answered),
+            Err(tried) => (None, tried),
+        }
+    };
+    let reached = broker
+        .services
+        .leader
+        .run(policy, || command.body.len(), try_once)
+        .await;
+    let response = match reached.tried {
+        Tried::Answered => reached.answer?,
+        Tried::NoLeader => no_leader(&broker.node, command),
+        _ => return Some(leader_gone(command)),
+    };
+    Some(match reached.is_in_doubt {
+        true => after_unknown_outcome(code, response),
+        false => response,
     })
 }
 
-/// Has the leader handle a request, and repeats it while there is none. Clears `is_known` when an attempt may have
-/// been carried out without an answer.
-async fn attempt_until(
+async fn try_once(
     broker: &Arc<Broker>,
     request: &Request,
+    attempt: Option<Attempt>,
     deadline: Instant,
-    is_known: &mut bool,
-) -> Option<RemotingCommand> {
+) -> Result<Option<RemotingCommand>, Tried> {
     let code = RequestCode(request.command.code);
     let is_about_offsets =
         code.needs_confirmed_leader() || code == RequestCode::UPDATE_CONSUMER_OFFSET;
-    let mut held = None;
-    loop {
-        if is_about_offsets && broker.node.has_lost_master() {
-            // The slave's data is the best available until its master is back, and it holds commits until then.
-            return Some(handler::handle(broker, request).await);
-        }
-        if broker.is_serving() {
-            if let Some(response) = serve(broker, request).await {
-                return Some(response);
-            }
-        } else {
-            match forward(broker, request, deadline).await {
-                Forwarded::Answered(response) => return response,
-                Forwarded::Unknown if !code.may_be_repeated() => {
-                    return Some(leader_gone(&request.command));
-                }
-                Forwarded::Unknown => *is_known = false,
-                Forwarded::NoLeader => {}
-            }
-        }
-        if held.is_none() && !may_follow_a_refusal(&request.command) {
-            held = Hold::begin(broker, &request.command);
-        }
-        let Some(hold) = &mut held else {
-            return Some(no_leader(&broker.node, &request.command));
-        };
-        if !wait_for_leader(broker, deadline).await {
-            hold.result = "expired";
-            return Some(no_leader(&broker.node, &request.command));
-        }
+    if is_about_offsets && broker.node.has_lost_master() {
+        // The slave's data is the best available until its master is back, and it holds commits until then.
+        Ok(Some(handler::handle(broker, request).await))
+    } else if broker.is_serving() {
+        serve(broker, request, attempt).await.map(Some)
+    } else {
+        forward(broker, request, attempt, deadline).await
     }
 }
 
@@ -437,10 +426,7 @@ pub(crate) async fn call_leader(
     if broker.is_serving() {
         return Some(handler::handle(broker, &request).await);
     }
-    match forward(broker, &request, deadline).await {
-        Forwarded::Answered(response) => response,
-        Forwarded::NoLeader | Forwarded::Unknown => None,
-    }
+    forward(broker, &request, None, deadline).await.ok()?
 }
 
 fn own_request(broker: &Broker, caller: Caller, command: RemotingCommand) -> Request {
@@ -452,117 +438,56 @@ fn own_request(broker: &Broker, caller: Caller, command: RemotingCommand) -> Req
     }
 }
 
-/// Handles a request on the serving leader. Returns `None` if it stopped serving before anything was done.
-pub(super) async fn serve(broker: &Arc<Broker>, request: &Request) -> Option<RemotingCommand> {
+/// Handles a request on the serving leader. The error is set if another try may do better.
+pub(super) async fn serve(
+    broker: &Arc<Broker>,
+    request: &Request,
+    attempt: Option<Attempt>,
+) -> Result<RemotingCommand, Tried> {
     let code = RequestCode(request.command.code);
     if code == RequestCode::QUERY_CONSUMER_OFFSET {
         // This comes before the leadership check, because another node may take over meanwhile. Without a
         // quorum it takes longer than clients wait for a response.
         let settled = broker.services.offsets.settle();
-        timeout_at(Instant::now() + HOLD_TIMEOUT, settled)
-            .await
-            .ok()?;
+        let settled = timeout_at(Instant::now() + HOLD_TIMEOUT, settled).await;
+        settled.map_err(|_| Tried::NoLeader)?;
     }
     if code.needs_confirmed_leader() && !broker.node.is_confirmed_leader().await {
-        return None;
+        return Err(Tried::NoLeader);
     }
     let response = if code.is_send() {
-        send::send_and_wait(broker, request).await?
+        send::send_and_wait(broker, request, attempt).await?
     } else {
         handler::handle(broker, request).await
     };
-    is_final(broker, &response).then_some(response)
+    is_final(broker, &response)
+        .then_some(response)
+        .ok_or(Tried::NoLeader)
 }
 
-enum Forwarded {
-    Answered(Option<RemotingCommand>),
-    /// Nothing was done.
-    NoLeader,
-    /// It may have been carried out.
-    Unknown,
-}
-
-async fn forward(broker: &Broker, request: &Request, deadline: Instant) -> Forwarded {
-    let (caller, command) = (&request.caller, &request.command);
-    let result = forwarding::to_leader(&broker.node, caller, command, deadline).await;
-    let forwards = &broker.metrics.requests.forwards_total;
+/// Returns the leader's response, which has the encoding and the opaque of the request.
+async fn forward(
+    broker: &Broker,
+    request: &Request,
+    attempt: Option<Attempt>,
+    deadline: Instant,
+) -> Result<Option<RemotingCommand>, Tried> {
+    let command = (&request.command, attempt);
+    let result = forwarding::to_leader(&broker.node, &request.caller, command, deadline).await;
+    let label = if result.is_ok() { "answered" } else { "failed" };
+    broker
+        .metrics
+        .requests
+        .forwards_total
+        .with_label_values(&[label])
+        .inc();
     match result {
-        Ok(response) => {
-            forwards.with_label_values(&["answered"]).inc();
-            // The leader answered in the encoding of the request, and with its opaque.
-            Forwarded::Answered(response)
+        // The leader does not know the outcome either.
+        Ok(None) if attempt.is_some() => Err(Tried::Unknown),
+        Ok(response) => Ok(response),
+        Err(ForwardError::Unknown) => Err(Tried::Unknown),
+        Err(ForwardError::NotLeader | ForwardError::Unreachable(_) | ForwardError::Late) => {
+            Err(Tried::NoLeader)
         }
-        Err(error) => {
-            forwards.with_label_values(&["failed"]).inc();
-            match error {
-                ForwardError::NotLeader | ForwardError::Unreachable(_) | ForwardError::Late => {
-                    Forwarded::NoLeader
-                }
-                ForwardError::Unknown => Forwarded::Unknown,
-            }
-        }
-    }
-}
-
-/// Waits until a retry is worthwhile. Returns false after the deadline.
-async fn wait_for_leader(broker: &Broker, deadline: Instant) -> bool {
-    let consensus = broker.consensus();
-    let mut role = consensus.role();
-    let known = role.borrow_and_update().clone();
-    // False means that Raft has stopped, so the process is stopping and no leader will be known here.
-    let pause = async {
-        if known.serving || known.leader.is_some() {
-            // There is a leader, but it did not accept the request. Retry shortly, or when the role changes.
-            tokio::select! {
-                biased;
-                () = sleep(RETRY_PAUSE) => true,
-                changed = role.changed() => changed.is_ok(),
-            }
-        } else {
-            role.wait_for(|role| role.serving || role.leader.is_some())
-                .await
-                .is_ok()
-        }
-    };
-    timeout_at(deadline, pause).await == Ok(true) && Instant::now() < deadline
-}
-
-/// Accounts for a request that waits for a leader.
-struct Hold<'a> {
-    broker: &'a Broker,
-    bytes: usize,
-    _shown: Shown,
-    /// How the wait ended, as a label of `holds_total`.
-    result: &'static str,
-}
-
-impl<'a> Hold<'a> {
-    /// Returns `None` if too many bytes are waiting already.
-    fn begin(broker: &'a Broker, command: &RemotingCommand) -> Option<Self> {
-        let bytes = command.body.len() + 512;
-        if broker.held_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > HELD_BYTES_MAX {
-            broker.held_bytes.fetch_sub(bytes, Ordering::Relaxed);
-            broker.metrics.limit_reached("held_bytes_max");
-            broker.metrics.requests.hold_ended("refused");
-            return None;
-        }
-        broker.metrics.requests.held(bytes);
-        Some(Self {
-            broker,
-            bytes,
-            _shown: broker.budget.show(Holder::Held, bytes),
-            result: "served",
-        })
-    }
-}
-
-impl Drop for Hold<'_> {
-    fn drop(&mut self) {
-        self.broker
-            .held_bytes
-            .fetch_sub(self.bytes, Ordering::Relaxed);
-        let requests = &self.broker.metrics.requests;
-        requests.released(self.bytes);
-        requests.hold_ended(self.result);
     }
 }

@@ -10,7 +10,7 @@ use raftmq_host::{
     net::resolve,
 };
 use raftmq_namesrv::{Attempt, NameServer};
-use raftmq_remoting::{RemotingCommand, RequestCode};
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use tokio::time::timeout;
 
 use super::{Connection, InFlight, dispatch, origin::Origin};
@@ -36,9 +36,21 @@ impl Origin {
     }
 }
 
-/// Returns the dispatcher of a connection, on any listener.
+/// Requests about one broker, which no other may answer in its place.
+const ABOUT_ONE_BROKER: [RequestCode; 7] = [
+    RequestCode::UPDATE_BROKER_CONFIG,
+    RequestCode::GET_BROKER_CONFIG,
+    RequestCode::GET_BROKER_RUNTIME_INFO,
+    RequestCode::GET_BROKER_HA_STATUS,
+    RequestCode::CLEAN_EXPIRED_CONSUMEQUEUE,
+    RequestCode::CLEAN_UNUSED_TOPIC,
+    RequestCode::DELETE_EXPIRED_COMMITLOG,
+];
+
+/// Returns the dispatcher of a connection, on any listener. Its client may mean a broker that `is_absent`.
 pub(super) fn dispatcher(
     broker: Arc<Broker>,
+    is_absent: bool,
 ) -> impl FnMut(&Arc<Connection>, RemotingCommand, InFlight) {
     let mut dispatch = dispatch::dispatcher(Arc::clone(&broker));
     move |connection, command, in_flight| {
@@ -47,6 +59,12 @@ pub(super) fn dispatcher(
             connection.refresh.hear(&command);
         }
         let code = RequestCode(command.code);
+        if is_absent && ABOUT_ONE_BROKER.contains(&code) {
+            let text = "the broker at this address is down; another member serves its producers and consumers";
+            let response =
+                Refusal::new(ResponseCode::SERVICE_NOT_AVAILABLE, text).response(&command);
+            return dispatch::respond(&broker, connection, &command, &response);
+        }
         match namesrv.filter(|_| NameServer::is_asked(code)) {
             Some(namesrv) => ask(&broker, namesrv, connection, command, in_flight),
             None => dispatch(connection, command, in_flight),

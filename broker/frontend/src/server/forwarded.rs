@@ -16,12 +16,14 @@ use raftmq_replica::raft::{ForwardHandler, ForwardOutcome};
 use raftmq_service::{
     access::{Caller, Identity, Listener},
     context::Context,
+    leader::Tried,
 };
 use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 
 use super::dispatch::serve;
 use crate::{
     broker::Broker,
+    forwarding,
     grpc_relay::{self, Sender, Waits},
     handler::{Refusal, Request},
     peer::{
@@ -55,6 +57,9 @@ async fn answer_replica(
             .await
         }
         peer::reply::PUSH_REPLY => peer::reply::answer(broker, member, command).await,
+        peer::transactions::CHECK_TRANSACTIONS => {
+            Box::pin(peer::transactions::answer(broker, member, command)).await
+        }
         MEMBER_REPORT => peer::report::answer(broker, member, command).await,
         peer::clients::MEMBER_CONSUMERS => peer::clients::answer(broker, member, command),
         peer::offsets::MEMBER_RESET => peer::offsets::answer_reset(broker, member, command),
@@ -140,6 +145,7 @@ impl ForwardHandler for ForwardedRequests {
                 broker.metrics.limit_reached("memory_budget");
                 return refused(&command, NoRoom::Busy.into());
             };
+            let attempt = forwarding::attempt_of(&command, &broker.node);
             let caller = match broker.forwarded_caller(peer, &mut command) {
                 Ok(caller) => caller,
                 Err(error) => return refused(&command, error.into()),
@@ -149,10 +155,12 @@ impl ForwardHandler for ForwardedRequests {
                 caller,
                 context: Context::detached(Arc::clone(&broker.forwarded), Some(deadline)),
             };
-            match serve(&broker, &request).await {
-                Some(_) if request.command.is_oneway() => ForwardOutcome::Handled(None),
-                Some(response) => ForwardOutcome::Handled(Some(Box::new(response))),
-                None => ForwardOutcome::NotLeader,
+            match serve(&broker, &request, attempt).await {
+                Ok(response) if !request.command.is_oneway() => {
+                    ForwardOutcome::Handled(Some(Box::new(response)))
+                }
+                Err(Tried::NoLeader) => ForwardOutcome::NotLeader,
+                Ok(_) | Err(_) => ForwardOutcome::Handled(None),
             }
         });
         Box::pin(async move {

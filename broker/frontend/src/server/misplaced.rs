@@ -61,12 +61,6 @@ pub(super) async fn until_misplaced(
     }
 }
 
-/// Whether this member leads without a quorum.
-pub(super) fn is_cut_off(broker: &Broker) -> bool {
-    let consensus = broker.consensus();
-    consensus.role_now().serving && !consensus.status().borrow().has_quorum
-}
-
 /// Returns a random part of a duration.
 fn part_of(time: Duration) -> Duration {
     let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);

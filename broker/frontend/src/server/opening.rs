@@ -27,7 +27,8 @@ use tokio::{
 
 use crate::{
     broker::Broker,
-    port_keeper::{LEADS, Preamble},
+    port_keeper::{self, ABSENT, LEADS, Preamble},
+    proxy_protocol,
 };
 
 /// Timeout for resolving the host names of the members. A keeper waits 200 ms, and then asks again.
@@ -39,6 +40,8 @@ pub(super) struct Opened {
     /// Address of the client, also behind a port keeper.
     pub(super) peer: SocketAddr,
     pub(super) is_relayed: bool,
+    /// Whether the client has connected to the own address of another broker, which is down.
+    pub(super) absent: bool,
 }
 
 /// Returns `None` if the client leaves, stalls or is refused.
@@ -51,7 +54,13 @@ pub(super) async fn open(broker: &Broker, accepted: Accepted) -> Option<Opened> 
             timeout(FRAME_TIMEOUT, answered).await.ok()?.ok()?
         }
     };
-    let peer = relayed.unwrap_or(accepted.peer);
+    let peer = match relayed {
+        Some((client, _)) if proxy_protocol::is_balancer(broker, client) => {
+            proxy_protocol::read(&mut stream, client).await?
+        }
+        Some((client, _)) => client,
+        None => accepted.peer,
+    };
     let admitted = broker
         .tls
         .accept(stream, peer, Protocol::Remoting, idle)
@@ -60,15 +69,16 @@ pub(super) async fn open(broker: &Broker, accepted: Accepted) -> Option<Opened> 
         admitted,
         peer,
         is_relayed: relayed.is_some(),
+        absent: relayed.is_some_and(|(_, absent)| absent),
     })
 }
 
-/// Answers the preamble if there is one, and returns the address of its client.
+/// Answers the preamble if there is one, and returns the address of its client and [`Opened::absent`].
 async fn answer_preamble(
     broker: &Broker,
     stream: &mut Peeked,
     sender: SocketAddr,
-) -> io::Result<Option<SocketAddr>> {
+) -> io::Result<Option<(SocketAddr, bool)>> {
     let mut wanted = 1;
     let (request, client) = loop {
         let ahead = stream.peek(wanted).await?;
@@ -95,7 +105,7 @@ async fn answer_preamble(
     let mut bytes = BytesMut::new();
     frame::encode(&response.with_ext(LEADS, broker.is_serving()), &mut bytes);
     stream.write_all(&bytes).await?;
-    Ok(Some(client))
+    Ok(Some((client, request.ext_fields.contains(ABSENT))))
 }
 
 fn refuse_relay(sender: SocketAddr) -> io::Error {
@@ -107,7 +117,7 @@ fn refuse_relay(sender: SocketAddr) -> io::Error {
     if let Some(count) = due {
         tracing::warn!(
             %sender, count,
-            "port keeper refused: it is of an old release or not on a member's host, or this broker has no portKeeper"
+            "port keeper refused: it is of an old release or not on a member's host, or this broker has no port keeper"
         );
     }
     io::ErrorKind::PermissionDenied.into()
@@ -115,7 +125,7 @@ fn refuse_relay(sender: SocketAddr) -> io::Error {
 
 /// Returns whether this group uses port keepers, and the address is that of another member's machine.
 async fn is_keeper(broker: &Broker, sender: IpAddr) -> bool {
-    if broker.config().addresses.leader_port.keeper.is_none() {
+    if !port_keeper::is_used(&broker.config()) {
         return false;
     }
     let status = broker.consensus().status().borrow().clone();

@@ -115,9 +115,9 @@ async fn follow_leader(broker: &Broker, elsewhere: &watch::Sender<Elsewhere>) {
     let mut known = (None, false);
     loop {
         let role: Role = roles.borrow_and_update().clone();
-        let has_quorum = status.borrow_and_update().has_quorum;
+        status.mark_unchanged();
         let other = role.leader.as_ref().map(|(id, _)| *id);
-        let is_cut_off = role.serving && !has_quorum;
+        let is_cut_off = broker.node.is_cut_off();
         if (other, is_cut_off) != known {
             known = (other, is_cut_off);
             elsewhere.send_replace((other.is_some() || is_cut_off).then(Instant::now));

@@ -19,7 +19,7 @@ use super::{
     opening::{self, Opened},
     origin::Origin,
 };
-use crate::broker::Broker;
+use crate::{broker::Broker, proxy_protocol};
 
 /// Timeout for connections to answer the requests they have read. Longer than a request can wait for a
 /// leader.
@@ -51,9 +51,23 @@ pub async fn serve(
         let open = broker.metrics.connections.accepted(LISTENER);
         let (broker, stopping) = (Arc::clone(&broker), shutdown.clone());
         let entrance = entrance.clone();
-        let admission = Admission::of(&broker, accepted.peer.ip());
+        let is_direct = !proxy_protocol::is_balancer(&broker, accepted.peer);
+        let direct = is_direct.then(|| Admission::of(&broker, accepted.peer.ip()));
         async move {
-            let Some(admission) = admission else {
+            let accepted = match is_direct {
+                true => Some(accepted),
+                false => tokio::select! {
+                    biased;
+                    accepted = Box::pin(proxy_protocol::of_client(accepted)) => accepted,
+                    () = stopped(stopping.clone()) => None,
+                },
+            };
+            let Some(accepted) = accepted else {
+                return;
+            };
+            let Some(admission) =
+                direct.unwrap_or_else(|| Admission::of(&broker, accepted.peer.ip()))
+            else {
                 return;
             };
             let pass = admission.pass.clone();
@@ -117,6 +131,7 @@ async fn serve_client(
         admitted,
         peer,
         is_relayed,
+        absent,
     } = opened;
     let (name, elsewhere) = match entrance {
         Some(entrance) => (entrance.listener, entrance.elsewhere),
@@ -125,7 +140,7 @@ async fn serve_client(
     let entered = name
         .clone()
         .map_or(access::Listener::Remoting, access::Listener::External);
-    let dispatch = external::dispatcher(Arc::clone(broker));
+    let dispatch = external::dispatcher(Arc::clone(broker), absent);
     let accepted = connection::Accepted {
         id,
         caller: broker.caller(Identity::Anonymous, peer, entered),
@@ -144,7 +159,7 @@ async fn serve_client(
         }
         let misplaced = async {
             misplaced::until_misplaced(broker, &connection, elsewhere).await;
-            farewell::quiet_moment(&connection, || misplaced::is_cut_off(broker)).await;
+            farewell::quiet_moment(&connection, || broker.node.is_cut_off()).await;
         };
         tokio::select! {
             biased;

@@ -154,6 +154,7 @@ fn identify(
         metadata: Arc::clone(metadata),
         deadline: now + timeout.unwrap_or(TIMEOUT_DEFAULT).min(TIMEOUT_MAX),
         account: Arc::clone(&connection.account),
+        attempt: None,
     })
 }
 

@@ -18,6 +18,7 @@ use std::{
 };
 
 use prometheus::IntCounter;
+use raftmq_frontend::proxy_protocol;
 use raftmq_host::{
     framing::frame_io,
     limits::{CONNECTION_IDLE_TIMEOUT, CONNECTIONS_MAX},
@@ -46,10 +47,26 @@ pub async fn serve(gateway: Arc<Gateway>, listener: Box<dyn Listener>) -> io::Re
     let broker = &gateway.broker;
     let serve_one = |accepted: Accepted| {
         let open = broker.metrics.connections.accepted(LISTENER);
-        let admitted = Connection::admit(&gateway, Arc::clone(&successes), accepted.peer);
+        let (gateway, successes) = (Arc::clone(&gateway), Arc::clone(&successes));
+        let is_direct = !proxy_protocol::is_balancer(broker, accepted.peer);
+        let direct =
+            is_direct.then(|| Connection::admit(&gateway, Arc::clone(&successes), accepted.peer));
         // Boxed, because the task would have room for it twice.
         Box::pin(async move {
-            let Some(connection) = admitted else {
+            let accepted = match is_direct {
+                true => Some(accepted),
+                false => tokio::select! {
+                    biased;
+                    () = gateway.stopped() => None,
+                    accepted = Box::pin(proxy_protocol::of_client(accepted)) => accepted,
+                },
+            };
+            let Some(accepted) = accepted else {
+                return;
+            };
+            let Some(connection) =
+                direct.unwrap_or_else(|| Connection::admit(&gateway, successes, accepted.peer))
+            else {
                 return;
             };
             let serving = pin!(serve_client(&connection, accepted.stream));

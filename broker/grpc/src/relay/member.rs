@@ -2,8 +2,10 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use raftmq_frontend::grpc_relay::set_attempt;
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::raft::{Consensus, ForwardError};
+use raftmq_service::leader::Attempt;
 use raftmq_state::level::LEVEL_GRPC;
 use tokio::{runtime::Handle, time::Instant};
 
@@ -16,7 +18,8 @@ impl Gateway {
     pub(crate) async fn ask_own_leader(
         &self,
         client: SocketAddr,
-        command: RemotingCommand,
+        mut command: RemotingCommand,
+        attempt: Option<Attempt>,
         deadline: Instant,
     ) -> Result<RemotingCommand, Failure> {
         let node = &self.broker.node;
@@ -28,6 +31,7 @@ impl Gateway {
                  must run this release, and raftFeatureLevelMax must allow it"
             )));
         }
+        set_attempt(&mut command, attempt);
         let mut guard = CancelOnDrop {
             consensus: &node.consensus,
             client,

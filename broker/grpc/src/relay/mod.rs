@@ -1,11 +1,11 @@
-//! Brings a call to the leader of its broker name, and holds it while there is none.
+//! Brings a call to the leader of its broker name.
 //!
 //! ```text
 //!   own name:     entry ── Raft port ──► leader
 //!   other name:   entry ── client port ──► any member of that name ── Raft port ──► its leader
 //! ```
 //!
-//! Only the entry holds and repeats a call, so none goes in circles.
+//! Only the entry has a call held and repeated, by [`raftmq_service::leader`], so none goes in circles.
 
 mod link;
 mod member;
@@ -16,6 +16,7 @@ use std::{sync::Arc, time::Duration};
 use futures::FutureExt as _;
 use raftmq_proto::v2::Code;
 use raftmq_remoting::RemotingCommand;
+use raftmq_service::leader::{Attempt, Policy, Repeat, Tried};
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub(crate) use self::link::Links;
@@ -26,9 +27,6 @@ use crate::{
     status::{Failure, Outcome},
 };
 
-/// The pause before a call is repeated doubles from the first to the second, until the role changes.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(160);
 /// A call is given up this long before its deadline, so that the client learns why.
 const ANSWER_TIME: Duration = Duration::from_millis(100);
 
@@ -37,8 +35,7 @@ pub(crate) trait LeaderCall: prost::Message + Default {
     type Response: prost::Message + Default;
 
     const METHOD: &'static str;
-    /// Whether it is repeated after an unknown outcome.
-    const IS_REPEATABLE: bool;
+    const REPEAT: Repeat;
     /// Whether it may wait for many seconds. The owner then drops it when the entry does.
     const WAITS: bool = false;
     /// The status if its broker name does not exist.
@@ -60,35 +57,49 @@ impl Gateway {
         call: &Call,
         request: &R,
     ) -> Result<R::Response, Failure> {
-        let (mut pause, mut is_unknown) = (PAUSE_MIN, false);
-        loop {
-            let failure = match self.attempt(broker_name, call, request).await {
-                Err(failure) if failure.outcome == Outcome::NoLeader => failure,
-                Err(failure) if failure.outcome == Outcome::Unknown && R::IS_REPEATABLE => failure,
-                result => return result,
-            };
-            is_unknown |= failure.outcome == Outcome::Unknown;
-            let is_late = Instant::now() + pause + ANSWER_TIME >= call.deadline;
-            if is_late || Box::pin(self.pause(&mut pause)).await.is_none() {
-                return Err(if is_unknown {
-                    Failure::leader_gone()
-                } else {
-                    failure
-                });
-            }
-        }
+        self.reach(broker_name, call, request, true).await
     }
 
-    /// Waits for `pause` or a new role, and sets the next pause. Returns `None` if Raft has ended with the process.
-    async fn pause(&self, pause: &mut Duration) -> Option<()> {
-        let mut role = self.broker.consensus().role();
-        role.mark_unchanged();
-        role.has_changed().ok()?;
-        *pause = match timeout(*pause, role.changed()).await {
-            Ok(_) => PAUSE_MIN,
-            Err(_) => PAUSE_MAX.min(*pause * 2),
+    /// Like [`Self::at_leader`], but it waits only to learn an outcome that is unknown.
+    pub(crate) async fn at_leader_if_any<R: LeaderCall>(
+        self: &Arc<Self>,
+        broker_name: &str,
+        call: &Call,
+        request: &R,
+    ) -> Result<R::Response, Failure> {
+        self.reach(broker_name, call, request, false).await
+    }
+
+    async fn reach<R: LeaderCall>(
+        self: &Arc<Self>,
+        broker_name: &str,
+        call: &Call,
+        request: &R,
+        may_wait: bool,
+    ) -> Result<R::Response, Failure> {
+        let deadline = call
+            .deadline
+            .checked_sub(ANSWER_TIME)
+            .unwrap_or(call.deadline);
+        let policy = Policy::new(deadline, R::REPEAT)
+            .to_own_name(broker_name == self.name)
+            .waiting(may_wait);
+        let try_once = |attempt| async move {
+            let result = self.attempt(broker_name, call, request, attempt).await;
+            let tried = match result.as_ref().map_err(|failure| failure.outcome) {
+                Ok(_) | Err(Outcome::Refused) => Tried::Answered,
+                Err(Outcome::NoLeader) => Tried::NoLeader,
+                Err(Outcome::Unknown) => Tried::Unknown,
+            };
+            (result, tried)
         };
-        Some(())
+        let leader = &self.broker.services.leader;
+        let reached = leader.run(policy, || request.encoded_len(), try_once).await;
+        let is_final = reached.tried == Tried::Answered && R::REPEAT != Repeat::ByToken;
+        match reached.answer {
+            Err(_) if reached.is_in_doubt && !is_final => Err(Failure::leader_gone()),
+            answer => answer,
+        }
     }
 
     /// Like [`Self::at_leader`], but tries only once.
@@ -97,16 +108,25 @@ impl Gateway {
         broker_name: &str,
         call: &Call,
         request: &R,
+        attempt: Option<Attempt>,
     ) -> Result<R::Response, Failure> {
         if broker_name == self.name && self.broker.is_serving() {
-            return self.serve_here(call, request).await;
+            let own = attempt.map(|attempt| {
+                Box::new(Call {
+                    attempt: Some(attempt),
+                    ..call.clone()
+                })
+            });
+            return self
+                .serve_here(own.as_deref().unwrap_or(call), request)
+                .await;
         }
         // Boxed, so that calls which stay here do not carry its size.
         let response = {
             let command = wire::encode_call(broker_name, call, request)?;
             match broker_name == self.name {
                 true => self
-                    .ask_own_leader(call.caller.address, command, call.deadline)
+                    .ask_own_leader(call.caller.address, command, attempt, call.deadline)
                     .boxed(),
                 false => self
                     .ask_other_name(broker_name, R::UNKNOWN_NAME, command, call.deadline)

@@ -13,6 +13,7 @@ use raftmq_service::{
     access::Authorized,
     clients::Heartbeat,
     error::{Cause, Error},
+    leader::Repeat,
     pop::ReturnMessages,
 };
 use tokio::time::{Instant, sleep, sleep_until};
@@ -67,7 +68,7 @@ pub(crate) struct Told {
 impl LeaderCall for Link {
     type Response = Told;
     const METHOD: &'static str = "Telemetry";
-    const IS_REPEATABLE: bool = true;
+    const REPEAT: Repeat = Repeat::Always;
     const WAITS: bool = true;
 
     async fn serve(&self, gateway: &Arc<Gateway>, call: &Call) -> Result<Told, Failure> {

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use raftmq_host::budget::{Holder, Permit};
 use raftmq_proto::v2;
 use raftmq_remoting::pop::ReceiptHandle;
-use raftmq_service::pop::LeaseMessages;
+use raftmq_service::{leader::Repeat, pop::LeaseMessages};
 use raftmq_state::lite;
 use tokio::time::{Instant, timeout};
 
@@ -44,7 +44,7 @@ struct Handles {
 impl LeaderCall for Lease {
     type Response = ();
     const METHOD: &'static str = "Lease";
-    const IS_REPEATABLE: bool = true;
+    const REPEAT: Repeat = Repeat::Always;
 
     async fn serve(&self, gateway: &Arc<Gateway>, call: &Call) -> Result<(), Failure> {
         let (client_id, group, mut leased) = (&call.metadata.client_id, &self.group, Vec::new());

@@ -134,9 +134,7 @@ impl Forwarder {
         }
         let link = self.link(leader, address);
         let Some(mut waiter) = link.waiting.begin() else {
-            return Err(ForwardError::Unreachable(
-                io::ErrorKind::ConnectionReset.into(),
-            ));
+            return Err(link.waiting.unreachable());
         };
         let request = (waiter.id(), peer, bytes.freeze());
         let work = async {
@@ -247,7 +245,8 @@ async fn run_link(
     waiting: &Waiting,
 ) -> Result<(), io::Error> {
     let Transport { net, local, .. } = transport;
-    let connection = peer::connect(net, local, leader, address, Channel::Forward).await?;
+    let connection = peer::connect(net, local, leader, address, Channel::Forward).await;
+    let connection = connection.inspect_err(|error| waiting.not_connected(error))?;
     waiting.connected(connection.writer.retirement.clone());
     let PeerConnection {
         mut reader, writer, ..

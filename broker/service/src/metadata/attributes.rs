@@ -6,6 +6,7 @@ use raftmq_state::lite::{EXPIRATION, LITE};
 
 use crate::{
     catalog::{MESSAGE_TYPE, PRIORITY},
+    dedup::{self, WINDOW_SECONDS_MAX},
     error::{Cause, Error},
 };
 
@@ -62,6 +63,14 @@ pub(super) fn checked_changes(
                 "value of {key} must be -1 to {EXPIRATION_MINUTES_MAX} minutes, not '{value}'"
             )));
         }
+        if key == dedup::WINDOW {
+            if matches!(value.parse(), Ok(0..=WINDOW_SECONDS_MAX)) {
+                continue;
+            }
+            return Err(invalid(format!(
+                "value of {key} must be 0 to {WINDOW_SECONDS_MAX} seconds, not '{value}'"
+            )));
+        }
         let known = ATTRIBUTES.iter().find(|(name, _)| name == key);
         let (_, values) = known.ok_or_else(|| invalid(format!("unsupported key: {key}")))?;
         if !values.contains(&value.as_str()) {
@@ -110,11 +119,14 @@ mod tests {
             "+lite.topic.expiration=-1",
             "+message.type=PRIORITY",
             "+queue.type=BatchCQ",
+            "+dedup.window=86400",
         ] {
             assert!(is_taken(good), "{good}");
         }
         for bad in [
             "+lite.topic.expiration=43201",
+            "+dedup.window=2m",
+            "+dedup.window=86401",
             "+nothing=1",
             "+cleanup.policy=COMPACTION",
         ] {

@@ -4,7 +4,12 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use raftmq_remoting::{body::TopicConfig, name};
-use raftmq_state::{Command, State, level::LEVEL_GRPC, limits::QUEUES_PER_TOPIC_MAX, lite::LITE};
+use raftmq_state::{
+    Command, State,
+    level::{LEVEL_DEDUP, LEVEL_GRPC},
+    limits::QUEUES_PER_TOPIC_MAX,
+    lite::LITE,
+};
 
 use super::{
     MetadataService,
@@ -15,6 +20,7 @@ use super::{
 use crate::{
     access::{Action, Authorized, Operation, Permission},
     catalog::MESSAGE_TYPE,
+    dedup,
     error::{Cause, Error},
     node::Node,
 };
@@ -167,13 +173,20 @@ fn check_name(node: &Node, topic: &str) -> Result<(), Error> {
 
 fn check_level(node: &Node, changes: &[AttributeChange]) -> Result<(), Error> {
     let level = node.machine.level();
-    let is_lite =
-        |(key, value): &AttributeChange| key == MESSAGE_TYPE && value.as_deref() == Some(LITE);
-    if level >= LEVEL_GRPC || !changes.iter().any(is_lite) {
+    let needs = |(key, value): &AttributeChange| match (key.as_str(), value.as_deref()?) {
+        (MESSAGE_TYPE, LITE) => Some(("lite topics need", LEVEL_GRPC)),
+        (dedup::WINDOW, _) => Some(("dedup.window needs", LEVEL_DEDUP)),
+        _ => None,
+    };
+    let Some((what, needed)) = changes
+        .iter()
+        .filter_map(needs)
+        .find(|(_, needed)| *needed > level)
+    else {
         return Ok(());
-    }
+    };
     let text = format!(
-        "lite topics need feature level {LEVEL_GRPC}, and the group is at {level}: every member must run this \
+        "{what} feature level {needed}, and the group is at {level}: every member must run this \
          release, and raftFeatureLevelMax must allow it"
     );
     Err(Error::new(Cause::FeatureDisabled, text))

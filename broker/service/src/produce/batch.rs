@@ -69,9 +69,10 @@ pub(super) fn prepare(
         topic: shared.topic,
         recall_handle: None,
         is_delayed: false,
+        is_batch: true,
         replicas: None,
     };
-    Ok(Prepared { command, summary })
+    Ok(Prepared::new(command, summary))
 }
 
 /// Returns the tags code of a message and what is stored of it: like one that is sent alone, it loses its receipt.

@@ -25,7 +25,7 @@ pub use self::{
     send_back::SendBack,
 };
 use crate::{
-    clients::session::Sessions, locks::LockService, node::Node, quotas::QuotaService,
+    clients::session::Sessions, dedup::Dedup, locks::LockService, node::Node, quotas::QuotaService,
     replication::InSync, stats::Stats,
 };
 
@@ -39,6 +39,7 @@ pub struct ProduceService {
     quotas: Arc<QuotaService>,
     sessions: Arc<Sessions>,
     peers: Arc<dyn ReplyPeers>,
+    dedup: Arc<Dedup>,
     /// Generates unique keys for messages that have none.
     unique_keys: UniqueKeys,
 }
@@ -55,6 +56,7 @@ impl ProduceService {
     ) -> Self {
         Self {
             unique_keys: UniqueKeys::new(node.store_host.ip()),
+            dedup: Arc::new(Dedup::new(Arc::clone(&node))),
             node,
             stats,
             in_sync,
@@ -63,5 +65,9 @@ impl ProduceService {
             sessions,
             peers,
         }
+    }
+
+    pub(crate) fn dedup(&self) -> &Arc<Dedup> {
+        &self.dedup
     }
 }

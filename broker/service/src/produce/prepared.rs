@@ -5,6 +5,7 @@ use raftmq_state::EncodedCommand;
 
 use super::checks::illegal;
 use crate::{
+    dedup::Keys,
     error::Error,
     node::Node,
     timers::{
@@ -25,6 +26,18 @@ pub enum Preparation {
 pub struct Prepared {
     pub(super) command: EncodedCommand,
     pub(super) summary: Summary,
+    /// Set if it is not stored when it repeats another send.
+    pub(super) keys: Option<Box<Keys>>,
+}
+
+impl Prepared {
+    pub(super) fn new(command: EncodedCommand, summary: Summary) -> Self {
+        Self {
+            command,
+            summary,
+            keys: None,
+        }
+    }
 }
 
 /// What the result of a send and the counters need besides offsets.
@@ -41,6 +54,7 @@ pub(super) struct Summary {
     pub recall_handle: Option<String>,
     /// Whether the message has a delay level.
     pub is_delayed: bool,
+    pub is_batch: bool,
     /// Number of brokers that must have the message before it is acknowledged, if more than one.
     pub replicas: Option<usize>,
 }
@@ -87,7 +101,8 @@ pub(super) fn prepared(
         topic,
         recall_handle: None,
         is_delayed: record.topic == name::SCHEDULE_TOPIC,
+        is_batch: false,
         replicas: None,
     };
-    Prepared { command, summary }
+    Prepared::new(command, summary)
 }

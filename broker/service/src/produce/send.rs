@@ -6,8 +6,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_remoting::{batch::items, name};
-use raftmq_replica::proposer::Outcome;
+use raftmq_remoting::{
+    batch::items,
+    message::MessageRecord,
+    name,
+    properties::{
+        PROPERTY_CLUSTER, PROPERTY_REAL_QUEUE_ID, PROPERTY_REAL_TOPIC, PROPERTY_UNIQ_KEY,
+        find_property,
+    },
+};
+use raftmq_replica::proposer::{Outcome, SubmitError};
 use raftmq_state::Reply;
 use tokio::time::Instant;
 
@@ -20,18 +28,44 @@ use super::{
 use crate::{
     access::{Authorized, Caller, Operation},
     catalog::ensure_topic_for_send,
+    dedup::{self, Keys, Ticket, Verdict},
     error::{Cause, Error},
+    leader::Attempt,
+    lookup,
     quotas::Amount,
     replication::Wanted,
+    timers::recall::recall_handle,
 };
 
 impl ProduceService {
     /// Stores a message. Creates its topic first, if that is missing and auto-creation is allowed.
     pub async fn send(&self, request: Authorized<'_, SendMessage<'_>>) -> Result<Sent, Error> {
+        self.send_attempt(request, None).await
+    }
+
+    /// Like [`Self::send`], for a send that a member may repeat.
+    pub async fn send_attempt(
+        &self,
+        request: Authorized<'_, SendMessage<'_>>,
+        attempt: Option<Attempt>,
+    ) -> Result<Sent, Error> {
         let started = Instant::now();
-        let caller = request.caller();
-        let Prepared { command, summary } = self.prepare_with_topics(&request, caller).await?;
-        let outcome = self.node.proposer.propose_entry(command).await;
+        let Prepared {
+            mut command,
+            summary,
+            keys,
+        } = self.prepare_with_topics(&request, request.caller()).await?;
+        let ticket = match self
+            .dedup
+            .decide(&mut command, keys, attempt, started)
+            .await?
+        {
+            Verdict::New(ticket) => ticket,
+            Verdict::Repeat(originals) => {
+                return Box::pin(self.repeated(summary, originals, started)).await;
+            }
+        };
+        let outcome = ticket.propose(&self.node, command).await;
         let wanted = Wanted::of(summary.replicas, &outcome, started);
         let mut result = self.complete(summary, outcome);
         if let (Ok(sent), Some(wanted)) = (&mut result, wanted) {
@@ -53,18 +87,67 @@ impl ProduceService {
     /// share, instead of one for the service and another for the front end.
     pub fn submit<O: AsRef<Self> + Send + Sync + 'static>(
         owner: &Arc<O>,
-        prepared: Prepared,
+        mut prepared: Prepared,
         started: Instant,
         done: impl FnOnce(&Arc<O>, Result<Sent, Error>) + Send + 'static,
     ) {
-        let Prepared { command, summary } = prepared;
+        let service = O::as_ref(owner);
+        match service.dedup.admit_new(prepared.keys.take()) {
+            Ok(ticket) => Self::submit_new(owner, prepared, ticket, started, done),
+            Err(keys) => {
+                prepared.keys = Some(keys);
+                let owner = Arc::clone(owner);
+                let task = async move {
+                    Self::submit_attempt(&owner, prepared, None, started, done).await
+                };
+                service.node.proposer.answering().spawn(task);
+            }
+        }
+    }
+
+    /// Like [`Self::submit`], for a send that a member may repeat. It returns once the message has its place in the order
+    /// of the log, or is known to be a repeat. `done` is dropped if the future is dropped before.
+    pub async fn submit_attempt<O: AsRef<Self> + Send + Sync + 'static>(
+        owner: &Arc<O>,
+        mut prepared: Prepared,
+        attempt: Option<Attempt>,
+        started: Instant,
+        done: impl FnOnce(&Arc<O>, Result<Sent, Error>) + Send + 'static,
+    ) {
+        let (service, keys) = (O::as_ref(owner), prepared.keys.take());
+        match service
+            .dedup
+            .decide(&mut prepared.command, keys, attempt, started)
+            .await
+        {
+            Ok(Verdict::New(ticket)) => Self::submit_new(owner, prepared, ticket, started, done),
+            Ok(Verdict::Repeat(originals)) => {
+                done(
+                    owner,
+                    Box::pin(service.repeated(prepared.summary, originals, started)).await,
+                );
+            }
+            Err(error) => done(owner, Err(error)),
+        }
+    }
+
+    fn submit_new<O: AsRef<Self> + Send + Sync + 'static>(
+        owner: &Arc<O>,
+        prepared: Prepared,
+        ticket: Ticket,
+        started: Instant,
+        done: impl FnOnce(&Arc<O>, Result<Sent, Error>) + Send + 'static,
+    ) {
+        let Prepared {
+            command, summary, ..
+        } = prepared;
         let finish = move |owner: &Arc<O>, result| {
             O::as_ref(owner).observe(&result, started);
             done(owner, result);
         };
-        let proposer = &O::as_ref(owner).node.proposer;
+        let node = &O::as_ref(owner).node;
         let owner = Arc::clone(owner);
-        proposer.submit(command, move |outcome| {
+        ticket.submit(node, command, move |outcome| {
             let service = O::as_ref(&owner);
             let wanted = Wanted::of(summary.replicas, &outcome, started);
             match (service.complete(summary, outcome), wanted) {
@@ -79,6 +162,48 @@ impl ProduceService {
                 (result, _) => finish(&owner, result),
             }
         });
+    }
+
+    /// Returns the result of the send that has stored these messages, once enough slaves have them.
+    async fn repeated(
+        &self,
+        summary: Summary,
+        originals: Vec<MessageRecord>,
+        started: Instant,
+    ) -> Result<Sent, Error> {
+        let first = originals.first().ok_or(SubmitError::Unknown)?;
+        let property = |name| first.properties.get(name);
+        let waits = lookup::real_topic(&first.topic, property(PROPERTY_REAL_TOPIC)) != first.topic;
+        let real_queue_id = property(PROPERTY_REAL_QUEUE_ID).filter(|_| waits);
+        let (stored, unique_key) = match summary.is_batch {
+            true => {
+                let stored = Stored::Batch {
+                    first_queue_offset: first.queue_offset,
+                    physical_offsets: originals.iter().map(|one| one.physical_offset).collect(),
+                };
+                (stored, summary.unique_key)
+            }
+            false => {
+                let stored = Stored::Message {
+                    queue_offset: first.queue_offset,
+                    physical_offset: first.physical_offset,
+                };
+                (stored, property(PROPERTY_UNIQ_KEY).map(str::to_owned))
+            }
+        };
+        let slaves_timed_out = match Wanted::of_applied(summary.replicas, &self.node, started) {
+            Some(wanted) => !self.in_sync.held(&self.node, wanted).await,
+            None => false,
+        };
+        Ok(Sent {
+            queue_id: real_queue_id
+                .and_then(|id| id.parse().ok())
+                .unwrap_or(first.queue_id),
+            stored,
+            unique_key,
+            recall_handle: recall_handle(&self.node, first),
+            slaves_timed_out,
+        })
     }
 
     /// Returns how long a client of this member has to pause after a one-way send, which no quota refuses.
@@ -131,10 +256,15 @@ impl ProduceService {
         let config = node.config();
         checks::check_disk(node, request.body.len())?;
         checks::check_name(request.topic)?;
-        let (queues, drained) = {
+        let (queues, has_window, drained) = {
             let state = node.machine.state();
             let topic = state.topic(request.topic);
-            (topic.map(|topic| Queues::of(&topic.config)), state.drain())
+            let has_window = topic.is_some_and(|topic| dedup::window_ms(&topic.config).is_some());
+            (
+                topic.map(|topic| Queues::of(&topic.config)),
+                has_window,
+                state.drain(),
+            )
         };
         checks::check_drain(&config.broker_name, drained, request.topic)?;
         let Some(queues) = queues else {
@@ -157,6 +287,10 @@ impl ProduceService {
         };
         if let Preparation::Ready(prepared) = &mut preparation {
             prepared.summary.replicas = replicas;
+            // A message that a broker has marked is sent again on purpose, for example by `mqadmin`.
+            if has_window && find_property(request.properties, PROPERTY_CLUSTER).is_none() {
+                prepared.keys = Keys::of(request.topic, &prepared.command)?;
+            }
             let amount = Amount::new(prepared.summary.messages, prepared.summary.bytes);
             // Consumers send to a retry topic what they could not process, and not all of them notice a refusal.
             let may_fail = !request.is_one_way && !name::is_retry_topic(request.topic);

@@ -173,6 +173,20 @@ impl Wanted {
             started,
         })
     }
+
+    /// Like [`Self::of`], for a message that some applied entry has stored.
+    pub(crate) fn of_applied(
+        brokers: Option<usize>,
+        node: &Node,
+        started: Instant,
+    ) -> Option<Self> {
+        Some(Self {
+            brokers: brokers?,
+            // The state counts entries from 1.
+            entry: node.machine.state().applied_index().checked_sub(1)?,
+            started,
+        })
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! The leader scans all pending half messages every `transactionCheckInterval`. For each one that is old
 //! enough it first counts the check in the replicated state and then asks the producer, so that a new leader
 //! continues where the old one stopped. If the leader has no producer of the group, the members ask theirs
-//! (`for_leader.rs`). After `transactionCheckMax` checks without an answer, the half message
+//! (`for_leader.rs`), and the check counts if one has sent it or none has a producer. After `transactionCheckMax` checks without an answer, the half message
 //! moves to `TRANS_CHECK_MAX_TIME_TOPIC`; its producer can still end the transaction.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -20,12 +20,12 @@ use raftmq_remoting::{
     },
     tags::tags_code,
 };
-use raftmq_state::{Command, HalfMessage, Reply, Waiting};
+use raftmq_state::{Command, HalfMessage, Reply, Waiting, level::LEVEL_DEDUP};
 use raftmq_store::StoreError;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    TransactionService,
+    CheckResult, TransactionService,
     records::{end_command, read_half, real, real_topic},
 };
 use crate::{
@@ -71,18 +71,20 @@ pub(super) struct Check {
 impl TransactionService {
     /// Checks half messages for as long as the process runs. Idle while this node does not lead.
     pub async fn run(self: Arc<Self>) {
-        let Self { node, sessions, .. } = &*self;
+        let node = &self.node;
         loop {
             node.until_serving().await;
             let interval = node.config().transactions.check_interval_ms;
             sleep(Duration::from_millis(interval)).await;
-            round(node, sessions).await;
+            round(&self).await;
         }
     }
 }
 
 /// Scans all pending half messages once.
-async fn round(node: &Arc<Node>, sessions: &Sessions) {
+async fn round(service: &TransactionService) {
+    let TransactionService { node, sessions, .. } = service;
+    let mut silent = BTreeSet::new();
     let began_ms = node.clock.now_ms();
     let mut from = Some(0);
     while let Some(at) = from {
@@ -125,7 +127,19 @@ async fn round(node: &Arc<Node>, sessions: &Sessions) {
             }
             ask_all(node, known).await;
         }
-        count(node, &unknown, true).await;
+        if node.machine.level() >= LEVEL_DEDUP {
+            let mut results = service
+                .check_at_members(&unknown, &mut silent)
+                .await
+                .into_iter();
+            // A member that is gone for good must not keep a half message for ever.
+            unknown.retain(|(_, half)| {
+                results.next() != Some(CheckResult::NotSent) || is_old(node, half)
+            });
+            count(node, &unknown, false).await;
+        } else {
+            count(node, &unknown, true).await;
+        }
         give_up_all(node, over).await;
     }
 }
@@ -137,7 +151,7 @@ fn due_from(node: &Node, at: u64, began_ms: u64) -> (Vec<Pending>, Option<u64>) 
     first_due(state.half_messages.iter_from(at), timeout_ms, began_ms)
 }
 
-pub(super) fn first_due<'a>(
+fn first_due<'a>(
     halves: impl Iterator<Item = (u64, &'a HalfMessage)>,
     timeout_ms: u64,
     now_ms: u64,
@@ -168,10 +182,12 @@ fn is_due(half: &HalfMessage, timeout_ms: u64, now_ms: u64) -> bool {
 /// Whether a half message was checked often enough, or has outlived the retention time. Its store time may be wrong,
 /// so it gets one check in any case.
 fn is_over(node: &Node, half: &HalfMessage) -> bool {
-    let config = node.config();
-    let reserved_ms = config.retention.reserved_ms();
-    let is_old = reserved_ms > 0 && half.stored_ms < node.time.expired_ms(reserved_ms);
-    half.checks >= config.transactions.check_max || (is_old && half.checks > 0)
+    half.checks >= node.config().transactions.check_max || (is_old(node, half) && half.checks > 0)
+}
+
+fn is_old(node: &Node, half: &HalfMessage) -> bool {
+    let reserved_ms = node.config().retention.reserved_ms();
+    reserved_ms > 0 && half.stored_ms < node.time.expired_ms(reserved_ms)
 }
 
 /// Reads the records of half messages; `None` for a record that the log no longer has.

@@ -12,7 +12,7 @@ use raftmq_remoting::{
     tags::tags_code,
 };
 use raftmq_replica::proposer::Outcome;
-use raftmq_state::{EncodedCommand, Reject, Reply};
+use raftmq_state::{EncodedCommand, Reject, Reply, Topic};
 use tokio::time::Instant;
 
 use super::{
@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     access::{Action, Authorized, Operation, Permission},
+    dedup::{self, Keys, Verdict},
     error::{Cause, Error},
     lookup::find_record,
     node::Node,
@@ -71,6 +72,8 @@ pub struct PreparedEnd {
     /// Brokers that must have it before its producer is answered. It is committed even if they lag, and RocketMQ does
     /// not tell the producer either.
     replicas: Option<usize>,
+    /// Set if the message is not stored when it repeats another one.
+    keys: Option<Box<Keys>>,
 }
 
 impl TransactionService {
@@ -90,8 +93,26 @@ impl TransactionService {
             let text = "Find prepared transaction message failed";
             return Err(Error::new(Cause::MessageNotFound, text));
         };
-        let prepared = self.check_and_encode(&end, half)?;
-        let outcome = node.proposer.propose_entry(prepared.command).await;
+        let address = half.physical_offset;
+        let half_offset = half.queue_offset;
+        let mut prepared = self.check_and_encode(&end, half)?;
+        let decided = self
+            .dedup
+            .decide(&mut prepared.command, prepared.keys, None, started);
+        let outcome = match decided.await {
+            Ok(Verdict::New(ticket)) => ticket.propose(node, prepared.command).await,
+            // A producer that repeats a send leaves two half messages, and a check may commit the second.
+            Ok(Verdict::Repeat(_)) => {
+                node.proposer
+                    .propose_entry(end_command(half_offset, address, None)?)
+                    .await
+            }
+            // Its key was used for another body. It is too late to refuse it.
+            Err(error) if error.cause == Cause::InvalidMessage => {
+                node.proposer.propose_entry(prepared.command).await
+            }
+            Err(error) => return Err(error),
+        };
         let wanted = Wanted::of(prepared.replicas, &outcome, started);
         self.complete(prepared.stored, outcome)?;
         if let Some(wanted) = wanted {
@@ -107,8 +128,10 @@ impl TransactionService {
         end: Authorized<'_, EndTransaction<'_>>,
     ) -> Result<Option<PreparedEnd>, Error> {
         let half = find_pending(&self.node, &end).filter(|_| end.resolution != Resolution::Unknown);
-        half.map(|half| self.check_and_encode(&end, half))
-            .transpose()
+        let prepared = half
+            .map(|half| self.check_and_encode(&end, half))
+            .transpose()?;
+        Ok(prepared.filter(|prepared| prepared.keys.is_none()))
     }
 
     /// Ends a transaction without a task. `done` must not block. It may run before this returns, or on a Raft thread.
@@ -122,6 +145,7 @@ impl TransactionService {
             command,
             stored,
             replicas,
+            ..
         } = prepared;
         let this = Arc::clone(self);
         self.node.proposer.submit(command, move |outcome| {
@@ -151,6 +175,14 @@ impl TransactionService {
             return Err(mismatch("The commit log offset wrong"));
         };
         let mut replicas = None;
+        let window = |topic: &Topic| dedup::window_ms(&topic.config);
+        let has_window = node
+            .machine
+            .state()
+            .topic(real_topic(&half))
+            .and_then(window)
+            .is_some();
+        let deduplicated = has_window.then(|| real_topic(&half).to_owned());
         let whole = match end.resolution {
             Resolution::Commit => {
                 check_disk(node, half.body.len())?;
@@ -170,8 +202,10 @@ impl TransactionService {
             Some((_, record)) => (record.topic.clone(), record.encoded_bytes()),
             None => (String::new(), 0),
         };
+        let command = end_command(half_offset, physical_offset, whole)?;
         Ok(PreparedEnd {
-            command: end_command(half_offset, physical_offset, whole)?,
+            keys: deduplicated.map_or(Ok(None), |topic| Keys::of(&topic, &command))?,
+            command,
             stored,
             replicas: replicas.filter(|_| end.waits_for_slaves),
         })

@@ -1,127 +1,149 @@
 //! Checks for which the leader has no producer. Producers stay connected where they are when the leadership moves, so
-//! every member asks those connected to it.
-//!
-//! The leader counts such a check without knowing whether it was sent. So a member keeps the checks for which its
-//! producers are too busy and sends them later, also if the transaction was given up meanwhile: it can still be ended.
+//! the other members ask theirs, and tell the leader whether they have.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, fmt::Debug, io, sync::Arc, time::Duration};
 
-use raftmq_state::HalfMessage;
-use tokio::{
-    sync::{Notify, broadcast::error::RecvError},
-    time::timeout,
-};
+use futures::future::{BoxFuture, join_all};
+use raftmq_replica::raft::ForwardError;
+use serde::{Deserialize, Serialize};
+use tokio::{sync::broadcast::error::RecvError, time::Instant};
 
 use super::{
     TransactionService,
-    checks::{Addressee, Check, Pending, addressee, ask_all, first_due, read},
+    checks::{Addressee, Check, Pending, addressee, ask_all, read},
 };
-use crate::{clients::session::Sessions, node::Node};
+use crate::access::{Action, Authorized, Operation, Permission};
+
+/// Timeout for a member's answer. It gives its producers a second to read.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The leader's request to ask producers about half messages.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CheckForLeader {
+    /// Their offsets in the half queue, with the number of this check.
+    halves: Vec<(u64, u32)>,
+}
+
+impl Operation for CheckForLeader {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Replicate)]
+    }
+}
+
+/// What has become of a check. Of the results at several members, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum CheckResult {
+    /// There is no producer that could get it.
+    NoProducer,
+    /// There may be one, but it has not got it: it is busy, or the member is behind or does not answer.
+    NotSent,
+    Sent,
+}
+
+/// Reaches the other members.
+pub trait TransactionPeers: Debug + Send + Sync {
+    /// Returns a result for each half message.
+    fn check<'a>(
+        &'a self,
+        member: u64,
+        request: &'a CheckForLeader,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<CheckResult>, ForwardError>>;
+}
 
 impl TransactionService {
-    /// Sends checks to the producers connected here, for half messages of which the leader has no producer.
-    pub async fn run_for_leader(self: Arc<Self>) {
-        let unsent = Unsent::default();
-        tokio::select! {
-            biased;
-            () = unsent.collect(&self.node) => {}
-            () = unsent.send(&self.node, &self.sessions) => {}
-        }
-    }
-}
-
-/// Checks that were counted, and that this member has not dealt with yet.
-#[derive(Debug, Default)]
-struct Unsent {
-    /// By their offset in the half queue.
-    halves: Mutex<BTreeMap<u64, HalfMessage>>,
-    added: Notify,
-}
-
-impl Unsent {
-    fn halves(&self) -> MutexGuard<'_, BTreeMap<u64, HalfMessage>> {
-        self.halves.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Notes what the leader counts. It waits for no producer, so that it keeps up with the log.
-    async fn collect(&self, node: &Node) {
-        let mut counted = node.machine.subscribe_checks();
-        loop {
-            let heard = counted.recv().await;
-            let halves: Vec<Pending> = {
-                let pending = &node.machine.state().half_messages;
-                match heard {
-                    Ok(offsets) => {
-                        let half = |at| pending.get(at).map(|half| (at, *half));
-                        offsets.into_iter().filter_map(half).collect()
+    /// Has the other members ask their producers. Those that do not answer are added to `silent`, and not waited for again.
+    pub(super) async fn check_at_members(
+        &self,
+        halves: &[Pending],
+        silent: &mut BTreeSet<u64>,
+    ) -> Vec<CheckResult> {
+        let next = |(at, half): &Pending| (*at, half.checks.saturating_add(1));
+        let request = CheckForLeader {
+            halves: halves.iter().map(next).collect(),
+        };
+        let mut members = self.node.other_members();
+        members.retain(|member| !halves.is_empty() && !silent.contains(member));
+        let (deadline, peers) = (Instant::now() + ANSWER_TIMEOUT, self.peers.transactions());
+        let ask = |member: &u64| Some(peers?.check(*member, &request, deadline));
+        let answers = join_all(members.iter().filter_map(ask)).await;
+        let mut results = vec![CheckResult::NoProducer; halves.len()];
+        for (member, answer) in members.into_iter().zip(answers) {
+            match answer {
+                Ok(own) if own.len() == results.len() => {
+                    for (result, own) in results.iter_mut().zip(own) {
+                        *result = own.max(*result);
                     }
-                    // Any of those that were checked may be among the missed ones.
-                    Err(RecvError::Lagged(_)) => {
-                        let checked = pending.iter_from(0).filter(|(_, half)| half.checks > 0);
-                        checked.map(|(at, half)| (at, *half)).collect()
-                    }
-                    Err(RecvError::Closed) => return,
                 }
-            };
-            self.halves().extend(halves);
-            self.added.notify_one();
+                // No process runs there, so no producer is connected.
+                Err(ForwardError::Unreachable(error))
+                    if error.kind() == io::ErrorKind::ConnectionRefused => {}
+                Ok(_) | Err(_) => {
+                    silent.insert(member);
+                }
+            }
         }
+        for result in results.iter_mut().filter(|_| !silent.is_empty()) {
+            *result = CheckResult::NotSent.max(*result);
+        }
+        results
     }
 
-    async fn send(&self, node: &Arc<Node>, sessions: &Sessions) {
+    /// Sends checks to the producers connected here, and returns a result for each half message.
+    pub async fn check_for_leader(
+        &self,
+        request: Authorized<'_, CheckForLeader>,
+    ) -> Vec<CheckResult> {
+        let mut known = self.pending(request.halves.iter().map(|(at, _)| *at));
+        for (half, (_, checks)) in known.iter_mut().zip(&request.halves) {
+            half.iter_mut().for_each(|(_, half)| half.checks = *checks);
+        }
+        self.check_here(known).await
+    }
+
+    /// Sends the checks that a leader announces in the log, as it does below feature level 8.
+    pub async fn run_for_leader(self: Arc<Self>) {
+        let mut announced = self.node.machine.subscribe_checks();
         loop {
-            if self.halves().is_empty() {
-                self.added.notified().await;
-            } else {
-                let interval = Duration::from_millis(node.config().transactions.check_interval_ms);
-                let _ = timeout(interval, self.added.notified()).await;
-            }
-            let mut from = Some(0);
-            while let Some(at) = from {
-                from = self.send_batch(node, sessions, at).await;
+            match announced.recv().await {
+                Ok(offsets) => drop(self.check_here(self.pending(offsets.into_iter())).await),
+                // The next round repeats the missed checks.
+                Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return,
             }
         }
     }
 
-    /// Deals with some checks from this offset on, and returns where to continue.
-    async fn send_batch(&self, node: &Arc<Node>, sessions: &Sessions, from: u64) -> Option<u64> {
-        let (batch, next) = {
-            let halves = self.halves();
-            first_due(
-                halves.range(from..).map(|(at, half)| (*at, half)),
-                0,
-                u64::MAX,
-            )
-        };
-        let (open, mut done): (Vec<Pending>, Vec<Pending>) = {
-            let state = node.machine.state();
-            let is_open =
-                |(at, half): &Pending| state.half_messages.is_open(*at, half.physical_offset);
-            batch.into_iter().partition(is_open)
-        };
-        let mut checks = Vec::new();
-        for (pending, found) in read(node, open).await {
-            if let Ok(Some(record)) = found {
-                match addressee(sessions, &record.properties) {
-                    Addressee::Producer(producer) => checks.push(Check {
+    fn pending(&self, offsets: impl Iterator<Item = u64>) -> Vec<Option<Pending>> {
+        let pending = &self.node.machine.state().half_messages;
+        offsets.map(|at| Some((at, *pending.get(at)?))).collect()
+    }
+
+    async fn check_here(&self, halves: Vec<Option<Pending>>) -> Vec<CheckResult> {
+        let found = read(&self.node, halves.iter().copied().flatten().collect()).await;
+        let (mut found, mut checks) = (found.into_iter(), Vec::new());
+        let mut result = |half: &Option<Pending>| {
+            let Some((pending, Ok(Some(record)))) = half.and_then(|_| found.next()) else {
+                return CheckResult::NotSent;
+            };
+            match addressee(&self.sessions, &record.properties) {
+                Addressee::Producer(producer) => {
+                    checks.push(Check {
                         pending,
                         record,
                         producer,
-                    }),
-                    Addressee::Busy => continue,
-                    Addressee::Absent => {}
+                    });
+                    CheckResult::Sent
                 }
+                Addressee::Busy => CheckResult::NotSent,
+                Addressee::Absent => CheckResult::NoProducer,
             }
-            done.push(pending);
-        }
-        for (at, _) in done {
-            self.halves().remove(&at);
-        }
-        ask_all(node, checks).await;
-        next
+        };
+        let results = halves.iter().map(&mut result).collect();
+        ask_all(&self.node, checks).await;
+        results
     }
 }

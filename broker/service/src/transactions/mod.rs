@@ -14,9 +14,12 @@ use std::sync::Arc;
 
 pub use self::{
     end::{EndTransaction, PreparedEnd, Resolution},
+    for_leader::{CheckForLeader, CheckResult, TransactionPeers},
     resume::ResumeCheck,
 };
-use crate::{clients::session::Sessions, node::Node, replication::InSync, stats::Stats};
+use crate::{
+    Peers, clients::session::Sessions, dedup::Dedup, node::Node, replication::InSync, stats::Stats,
+};
 
 /// Commits and rolls back half messages, and asks producers about those that stay pending.
 #[derive(Debug)]
@@ -25,6 +28,8 @@ pub struct TransactionService {
     stats: Arc<Stats>,
     in_sync: Arc<InSync>,
     sessions: Arc<Sessions>,
+    dedup: Arc<Dedup>,
+    peers: Arc<dyn Peers>,
 }
 
 impl TransactionService {
@@ -33,12 +38,16 @@ impl TransactionService {
         stats: Arc<Stats>,
         in_sync: Arc<InSync>,
         sessions: Arc<Sessions>,
+        dedup: Arc<Dedup>,
+        peers: Arc<dyn Peers>,
     ) -> Self {
         Self {
             node,
             stats,
             in_sync,
             sessions,
+            dedup,
+            peers,
         }
     }
 }

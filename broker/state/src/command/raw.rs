@@ -1,7 +1,11 @@
 //! Undecoded commands: a tag and the bytes of a body.
 
 use crate::codec::{DecodeError, Reader};
-use crate::level::{LEVEL_MAX, LEVEL_MIN};
+use crate::level::{LEVEL_DEDUP, LEVEL_MAX, LEVEL_MIN};
+
+/// The flag of a command whose body is followed by a token.
+pub(super) const HAS_TOKEN: u8 = 1;
+pub(super) const TOKEN_BYTES: usize = size_of::<u128>();
 
 /// The tag of each command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::FromRepr)]
@@ -61,6 +65,7 @@ impl TryFrom<u8> for Tag {
 pub(crate) struct RawCommand<'a> {
     pub(crate) tag: Tag,
     pub(crate) body: &'a [u8],
+    pub(crate) token: Option<u128>,
 }
 
 impl<'a> RawCommand<'a> {
@@ -71,7 +76,8 @@ impl<'a> RawCommand<'a> {
             return Err(DecodeError::NeedsLevel { level });
         }
         let tag = Tag::try_from(tag)?;
-        if level != tag.level_byte() || padding != [0; 2] {
+        let has_token = (level, padding) == (LEVEL_DEDUP, [HAS_TOKEN, 0]);
+        if !has_token && (level != tag.level_byte() || padding != [0; 2]) {
             let [a, b] = padding.map(u64::from);
             let value = u64::from(level) | a << 8 | b << 16;
             return Err(DecodeError::IllegalValue {
@@ -79,9 +85,11 @@ impl<'a> RawCommand<'a> {
                 value,
             });
         }
-        Ok(Self {
-            tag,
-            body: reader.bytes()?,
-        })
+        let body = reader.bytes()?;
+        let token = match has_token {
+            true => Some(u128::from(reader.u64()?) | u128::from(reader.u64()?) << 64),
+            false => None,
+        };
+        Ok(Self { tag, body, token })
     }
 }

@@ -22,6 +22,8 @@ struct Table {
     next_id: u64,
     requests: BTreeMap<u64, Pending>,
     closed: bool,
+    /// Why the connection could not be made.
+    failure: Option<io::ErrorKind>,
     retirement: Retirement,
 }
 
@@ -88,6 +90,16 @@ impl Waiting {
         self.with(|table| table.retirement = retirement);
     }
 
+    pub(super) fn not_connected(&self, error: &io::Error) {
+        self.with(|table| table.failure = Some(error.kind()));
+    }
+
+    /// Returns the error of requests that were not written before the link ended.
+    pub(super) fn unreachable(&self) -> ForwardError {
+        let kind = self.with(|table| table.failure);
+        ForwardError::Unreachable(kind.unwrap_or(io::ErrorKind::ConnectionReset).into())
+    }
+
     /// Returns whether the link should get further requests.
     pub(super) fn is_usable(&self) -> bool {
         self.with(|table| !table.closed && !table.retirement.is_due())
@@ -140,7 +152,7 @@ impl Drop for CloseOnDrop {
             let error = if pending.is_written {
                 ForwardError::Unknown
             } else {
-                ForwardError::Unreachable(io::ErrorKind::ConnectionReset.into())
+                self.0.unreachable()
             };
             let _ = pending.answer.send(Err(error));
         }
