@@ -326,8 +326,11 @@ async fn serve_until(
     // A snapshot is enough: no key that is used below can change.
     let config = Arc::clone(&broker.config());
     recall(&broker, &disk).await;
-    let client_listener = client_ports.open(&config, &net).await?;
+    let (client_listener, keeper) = client_ports.open(&config, &net).await?;
     let (leave_clients, clients_leaving) = watch::channel(false);
+    if let Some(keeper) = keeper {
+        tokio::spawn(keeper.run(Arc::clone(&broker), clients_leaving.clone()));
+    }
     // It serves the calls that other brokers relay, also without a port.
     let gateway = raftmq_grpc::start(
         Arc::clone(&broker),

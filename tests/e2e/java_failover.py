@@ -1,16 +1,16 @@
 #!/usr/bin/env python3
-"""java_failover.py [ROUNDS] [--through-followers ROUNDS] [--dledger ROUNDS] [--spread SECONDS]: the write gap of a
-stock Java client.
+"""java_failover.py [ROUNDS] [OPTION...]: the write gap of a stock Java client.
 
-A DefaultMQProducer 5.5.0 with default settings sends one message after another while leaders get kill -9 and come back.
+A DefaultMQProducer with default settings sends one message after another while leaders get kill -9 and come back.
 Prints the longest time without an acknowledgement for every kill, and how many sends failed after the client's own
 retries. Then every acknowledged message must be at its offset on every replica. `--dledger` does the same with three
 RocketMQ brokers in DLedger mode, but does not compare replicas.
 
-The client asks its name server for the leader's address every 30 s, and not when a connection is refused. So the gap
-mostly depends on when within these 30 s the leader died, unless the leader's address stays reachable; kills happen at
-random moments spread over that time. With `--through-followers` brokers have sendThroughFollowers=true, and the client
-must recover long before it asks again. In this mode a topic has queues under three broker names, so the client first
+With `raftmq local` the messages have a DEDUP_KEY and must be stored once, and a push consumer must get them all.
+
+The client asks its name server for the leader's address every 30 s, and not when a connection is refused. So without a
+port keeper the gap mostly depends on when within these 30 s the leader died; kills happen at random moments spread over
+that time. With `--through-followers` brokers have sendThroughFollowers=true instead of a keeper. In this mode a topic has queues under three broker names, so the client first
 sends in order, in transactions, and looks up messages by id.
 """
 
@@ -19,10 +19,12 @@ import collections
 import pathlib
 import random
 import re
+import statistics
 import time
 
 import cluster as e2e
 import java
+import remoting
 
 # Minimum time for which the restarted cluster works before the next leader dies. Unit: seconds.
 CALM = 2
@@ -36,6 +38,11 @@ RESUME_TIMEOUT = 4 * ROUTE_POLL
 # Limit of the gap with sendThroughFollowers: covers an election on a busy machine, but not the polling interval. Unit:
 # seconds.
 THROUGH_FOLLOWERS_GAP = ROUTE_POLL / 3
+
+# Goal for the median gap with a port keeper. Unit: seconds.
+KEEPER_GAP = 0.5
+
+TOPIC = "java_failover"
 
 # Scenarios of `compat.Compat` that depend on the broker names, and the timeout for the check of a transaction. Unit:
 # seconds.
@@ -64,15 +71,17 @@ class JavaLoad:
     """LoadProducer in the background; its results are read from its output file. `rate` is in messages per second;
     without it, each message is sent as soon as the one before is answered."""
 
-    def __init__(self, folder, name_server, topic, *rate):
+    def __init__(self, folder, name_server, topic, *rate, client="client55", keyed=False):
+        self.topic = topic
         self.path = folder / f"{topic}.sends"
         self.path.touch()
         self.acks = []
         self.failures = []
         self.file = open(self.path, encoding="utf-8")
         self.rest = ""
-        arguments = ["client55", "compat.LoadProducer", name_server, topic, 1, LOAD_SECONDS, BODY_BYTES, self.path, *rate]
-        self.program = java.program(folder, topic, *arguments)
+        arguments = [client, "compat.LoadProducer", name_server, topic, 1, LOAD_SECONDS, BODY_BYTES, self.path, *rate]
+        environment = {"COMPAT_LOGS": str(folder), "COMPAT_JAVA_OPTS": f"-Dcompat.keyed={keyed}"}
+        self.program = java.Program(folder, topic, [java.COMPAT / "run.sh", *arguments], environment)
 
     def read(self):
         """Reads new results; converts their times to seconds of the wall clock."""
@@ -120,33 +129,64 @@ def run(checks):
         metavar="SECONDS",
         help=f"a leader is killed at a random moment of this time after the last one's return (default {ROUTE_POLL})",
     )
+    parser.add_argument("--client", default="client55", choices=["client55", "client49"], help="for ROUNDS")
     arguments = parser.parse_args()
     java.prepare()
     if arguments.rounds > 0:
         with e2e.running_cluster() as cluster:
-            kill_leaders(checks, "RaftMQ", cluster, arguments.rounds, arguments.spread)
+            with_port_keepers(checks, cluster, arguments)
     if arguments.through_followers > 0:
         label = "RaftMQ, sendThroughFollowers"
         with e2e.running_cluster() as cluster:
             send_through_followers(cluster)
             run_scenarios(checks, label, cluster)
-            gaps = kill_leaders(checks, label, cluster, arguments.through_followers, arguments.spread)
+            gaps = kill_leaders(checks, label, cluster, load_of(cluster), arguments.through_followers, arguments.spread)
         checks.speed(max(gaps) < THROUGH_FOLLOWERS_GAP, f"{label}: a Java producer goes on at once", gaps)
     if arguments.dledger > 0:
         with e2e.temporary_folder() as folder:
             cluster = java.DLedgerCluster(folder)
             try:
                 cluster.start()
-                kill_leaders(checks, "RocketMQ DLedger", cluster, arguments.dledger, arguments.spread)
+                kill_leaders(checks, "RocketMQ DLedger", cluster, load_of(cluster), arguments.dledger, arguments.spread)
             finally:
                 cluster.stop()
+
+
+def load_of(cluster, *rate, **more):
+    return JavaLoad(cluster.folder, cluster.name_server(), TOPIC, *rate, **more)
+
+
+def with_port_keepers(checks, cluster, arguments):
+    """The experiment of the README."""
+    label, name_server = f"RaftMQ, {arguments.client}", cluster.name_server()
+    remoting.create_topic(cluster.addresses()[0], TOPIC, QUEUES, attributes="+dedup.window=120")
+    e2e.await_that("a route", RESUME_TIMEOUT, lambda: remoting.master(name_server, TOPIC))
+    drain = [arguments.client, "compat.Drain", name_server, "CG_failover", TOPIC, 2**31 - 1, LOAD_SECONDS]
+    consumer = java.program(cluster.folder, "consumer", *drain)
+    try:
+        load = load_of(cluster, 500, client=arguments.client, keyed=True)
+        gaps = kill_leaders(checks, label, cluster, load, arguments.rounds, arguments.spread)
+        ends = [remoting.queue_bounds(cluster.addresses()[0], TOPIC, queue)[1] for queue in range(QUEUES)]
+        stored = [key for key, *_ in e2e.consume_all(cluster, TOPIC, QUEUES, cluster.addresses()[0])]
+        checks.check(len(stored) == len(set(stored)), f"{label}: each of {len(stored)} messages is stored once")
+
+        def has_all():
+            address = cluster.addresses()[0]
+            return [remoting.committed_offset(address, "CG_failover", TOPIC, queue) for queue in range(QUEUES)] == ends
+
+        e2e.await_that("the push consumer to get everything", RESUME_TIMEOUT, has_all)
+    finally:
+        consumer.stop()
+    checks.check(max(gaps) < THROUGH_FOLLOWERS_GAP, f"{label}: the producer waits for no route", gaps)
+    checks.speed(statistics.median(gaps) < KEEPER_GAP, f"{label}: the median gap is below {KEEPER_GAP} s", gaps)
+    checks.goal(not load.failures, f"{label}: no send fails", len(load.failures))
 
 
 def send_through_followers(cluster):
     """Restarts each node with sendThroughFollowers=true for all topics, which `raftmq local` cannot set."""
     for name, node in cluster.nodes().items():
         with open(pathlib.Path(node["dataDir"]) / "broker.conf", "a", encoding="utf-8") as config:
-            config.write("sendThroughFollowers=true\nsendThroughFollowersTopics=*\n")
+            config.write("sendThroughFollowers=true\nsendThroughFollowersTopics=*\nlistenPortKeeper=off\n")
         cluster.kill(name)
         cluster.restart(name)
         cluster.await_caught_up(name)
@@ -179,10 +219,8 @@ def out_of_order(acks):
     return swapped
 
 
-def kill_leaders(checks, label, cluster, rounds, spread):
+def kill_leaders(checks, label, cluster, load, rounds, spread):
     """Runs all rounds against one cluster; returns the gap of each."""
-    topic = "java_failover"
-    load = JavaLoad(cluster.folder, cluster.name_server(), topic)
     gaps, failed = [], []
     try:
         e2e.await_that("the Java producer to begin", RESUME_TIMEOUT, lambda: load.sent_since(0) >= RESUME_SENDS)
@@ -199,7 +237,7 @@ def kill_leaders(checks, label, cluster, rounds, spread):
         swapped = out_of_order(load.acks)
         checks.check(not swapped, f"{label}: each queue has the messages in the order of their sends", swapped[:3])
         cluster.await_all_equal()
-        e2e.check_topic(checks, cluster, topic, QUEUES, [ack.place for ack in load.acks], False)
+        e2e.check_topic(checks, cluster, load.topic, QUEUES, [ack.place for ack in load.acks], False)
     return gaps
 
 

@@ -11,7 +11,7 @@ use clap::Args;
 use raftmq_frontend::port_keeper;
 use raftmq_tools::shutdown_signal;
 
-use crate::net::{SocketListener, TcpNet};
+use crate::net::{SocketLink, SocketListener, TcpNet};
 
 /// `raftmq port-keeper`.
 #[derive(Debug, Args)]
@@ -21,19 +21,33 @@ pub(crate) struct PortKeeperArgs {
     socket: PathBuf,
     /// Machines of the group that clients are relayed to while the broker is not running. A name may resolve to
     /// several. May be given several times.
-    #[arg(long, value_name = "HOST", required = true)]
+    #[arg(long, value_name = "HOST", required_unless_present = "listen_port")]
     relay_to: Vec<String>,
+    /// Keep the broker's own port for a minute, and then end. A broker with `listenPortKeeper` runs this itself.
+    #[arg(long, conflicts_with = "relay_to")]
+    listen_port: bool,
 }
 
 pub(crate) async fn run(args: PortKeeperArgs) -> io::Result<()> {
     let mut stopping = shutdown_signal()?;
     remove_old(&args.socket)?;
     let door = SocketListener::bind(&args.socket)?;
+    let keep = async {
+        match args.listen_port {
+            true => port_keeper::run_for_listen_port(door, Arc::new(TcpNet), &args.socket).await,
+            false => port_keeper::run(door, Arc::new(TcpNet), args.relay_to).await,
+        }
+    };
     tokio::select! {
         biased;
-        _ = stopping.wait_for(|stop| *stop) => Ok(()),
-        ended = port_keeper::run(door, Arc::new(TcpNet), args.relay_to) => ended,
+        _ = stopping.wait_for(|stop| *stop) => {}
+        ended = keep => return ended,
     }
+    // Programs that copy folders stumble over a socket. One that answers belongs to the next keeper.
+    if args.listen_port && SocketLink::connect(&args.socket).await.is_err() {
+        let _ = remove_old(&args.socket);
+    }
+    Ok(())
 }
 
 /// Removes the socket of a port keeper that was killed. Refuses to touch any other kind of file.

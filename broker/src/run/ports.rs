@@ -3,7 +3,8 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use futures::future::{BoxFuture, Either, select};
+use futures::future::{BoxFuture, Either, OptionFuture, select};
+use raftmq_frontend::port_keeper::ListenPortKeeper;
 use tokio::time::{Instant, sleep};
 
 use super::RunError;
@@ -65,14 +66,34 @@ const CLIENT_PATIENCE: Duration = Duration::from_secs(3);
 /// The client ports while the broker starts. Clients can already connect, and those that connect near the end
 /// of the start are served.
 pub(super) struct ClosedPorts {
-    listener: Box<dyn Listener>,
+    /// `None` while a port keeper serves them.
+    clients: Option<Clients>,
     since: Instant,
 }
 
+/// The listener for clients, and the keeper that is to share its sockets.
+pub(super) type OpenPorts = (Box<dyn Listener>, Option<ListenPortKeeper>);
+
+/// `listenPort`, and the VIP port if there is one.
+type Clients = (Box<dyn Listener>, Option<Box<dyn Listener>>);
+
 impl ClosedPorts {
     pub(super) async fn bind(config: &BrokerConfig, net: &Arc<dyn Net>) -> Result<Self, RunError> {
+        let address = SocketAddr::new(config.addresses.bind_address, config.addresses.listen_port);
+        let is_kept = match config.keeper_socket() {
+            Some(socket) => {
+                ListenPortKeeper::meet(socket)
+                    .await
+                    .has_or_releases(address)
+                    .await
+            }
+            None => false,
+        };
         Ok(Self {
-            listener: bind_clients(config, net).await?,
+            clients: match is_kept {
+                true => None,
+                false => Some(bind_clients(config, net, None).await?),
+            },
             since: Instant::now(),
         })
     }
@@ -84,12 +105,29 @@ impl ClosedPorts {
         self,
         config: &BrokerConfig,
         net: &Arc<dyn Net>,
-    ) -> Result<Box<dyn Listener>, RunError> {
-        if self.since.elapsed() < CLIENT_PATIENCE {
-            return Ok(self.listener);
+    ) -> Result<OpenPorts, RunError> {
+        let mut keeper =
+            OptionFuture::from(config.keeper_socket().map(ListenPortKeeper::meet)).await;
+        let fresh = self
+            .clients
+            .filter(|_| self.since.elapsed() < CLIENT_PATIENCE);
+        let (main, vip) = match fresh {
+            Some(clients) => clients,
+            None => bind_clients(config, net, keeper.as_mut()).await?,
+        };
+        if let Some(keeper) = &mut keeper {
+            keeper.add(&*main);
+            vip.iter().for_each(|vip| keeper.add(&**vip));
         }
-        drop(self.listener);
-        bind_clients(config, net).await
+        let listener = match vip {
+            Some(vip) => Box::new(ClientPorts {
+                main,
+                vip,
+                vip_first: false,
+            }),
+            None => main,
+        };
+        Ok((listener, keeper))
     }
 }
 
@@ -97,29 +135,33 @@ impl ClosedPorts {
 async fn bind_clients(
     config: &BrokerConfig,
     net: &Arc<dyn Net>,
-) -> Result<Box<dyn Listener>, RunError> {
+    mut keeper: Option<&mut ListenPortKeeper>,
+) -> Result<Clients, RunError> {
+    let mut kept = |address| keeper.as_mut()?.take(address);
     let clients = &config.addresses;
     let address = SocketAddr::new(clients.bind_address, clients.listen_port);
-    let main = bind(net, address, "listenPort").await?;
+    let main = match kept(address) {
+        Some(main) => main,
+        None => bind(net, address, "listenPort").await?,
+    };
     let Some(port) = clients.listen_port.checked_sub(VIP_CHANNEL_DISTANCE) else {
-        return Ok(main);
+        return Ok((main, None));
     };
     if port == 0 || config.own_ports().any(|own| own == port) {
-        return Ok(main);
+        return Ok((main, None));
     }
     let address = SocketAddr::new(clients.bind_address, port);
+    if let Some(vip) = kept(address) {
+        return Ok((main, Some(vip)));
+    }
     match net.bind(address).await {
-        Ok(vip) => Ok(Box::new(ClientPorts {
-            main,
-            vip,
-            vip_first: false,
-        })),
+        Ok(vip) => Ok((main, Some(vip))),
         Err(error) => {
             tracing::warn!(
                 %address, %error,
                 "listenPort - 2 cannot be bound: clients before 4.5.1 need vipChannelEnabled=false"
             );
-            Ok(main)
+            Ok((main, None))
         }
     }
 }

@@ -23,6 +23,11 @@ async fn taken(net: &Arc<dyn Net>, ports: std::ops::Range<u16>) -> Vec<Box<dyn L
     listeners
 }
 
+async fn opened(config: &BrokerConfig, net: &Arc<dyn Net>) -> Result<Box<dyn Listener>, RunError> {
+    let closed = ClosedPorts::bind(config, net).await?;
+    Ok(closed.open(config, net).await?.0)
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_default_gives_way_to_the_next_free_port() {
     let net: Arc<dyn Net> = Arc::new(MemoryNet::default());
@@ -57,9 +62,7 @@ async fn when_all_ports_of_the_default_are_taken_the_start_ends() {
 #[tokio::test(start_paused = true)]
 async fn clients_of_both_ports_are_served_in_turn() {
     let net: Arc<dyn Net> = Arc::new(MemoryNet::default());
-    let mut ports = bind_clients(&config("listenPort=10911"), &net)
-        .await
-        .unwrap();
+    let mut ports = opened(&config("listenPort=10911"), &net).await.unwrap();
     assert_eq!(ports.local_addr().unwrap().port(), 10911);
     let mut streams = Vec::new();
     for _ in 0..3 {
@@ -80,13 +83,11 @@ async fn clients_of_both_ports_are_served_in_turn() {
 async fn a_vip_port_of_somebody_else_is_left_alone() {
     let net: Arc<dyn Net> = Arc::new(MemoryNet::default());
     let _taken = taken(&net, 10909..10910).await;
-    bind_clients(&config("listenPort=10911"), &net)
-        .await
-        .unwrap();
+    opened(&config("listenPort=10911"), &net).await.unwrap();
     let own = config("listenPort=10921\nembeddedNamesrvPort=10919");
-    let _ports = bind_clients(&own, &net).await.unwrap();
+    let _ports = opened(&own, &net).await.unwrap();
     assert!(net.connect("0.0.0.0:10919").await.is_err());
-    bind_clients(&config("listenPort=2"), &net).await.unwrap();
+    opened(&config("listenPort=2"), &net).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -99,9 +100,9 @@ async fn clients_that_came_long_before_the_end_of_a_start_are_not_served() {
         early.write_all(b"commit").await.unwrap();
         sleep(Duration::from_secs(seconds)).await;
         let mut open = ports.open(&config, &net).await.unwrap();
-        let accepted = timeout(CLIENT_PATIENCE, open.accept()).await;
+        let accepted = timeout(CLIENT_PATIENCE, open.0.accept()).await;
         assert_eq!(accepted.is_ok(), is_served, "after {seconds} s");
         let _late = net.connect("0.0.0.0:10911").await.unwrap();
-        open.accept().await.unwrap();
+        open.0.accept().await.unwrap();
     }
 }

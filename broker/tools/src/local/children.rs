@@ -6,15 +6,19 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStdin, Command};
 
 use crate::shutdown::{PARENT_PIPE_STDIN, PARENT_PIPE_VARIABLE};
 
+use super::layout::DEFAULTS;
 use super::probe::{NodeStatus, Probe};
 
 /// How long a process may take to stop before it is killed. A broker hands over and syncs its log
 /// within a second; the rest is a margin for slow disks.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Inputs that are kept open. A running broker replaces a keeper that ends with an older one.
+const INPUTS_MAX: usize = 64;
 
 /// Log lines shown when a process ends during startup.
 const LOG_LINES: usize = 12;
@@ -33,6 +37,8 @@ pub(super) struct Server {
     log: PathBuf,
     program: PathBuf,
     child: Option<Child>,
+    /// The standard input of each run. A broker's port keeper shares it and outlives the broker, until it is closed.
+    inputs: Vec<ChildStdin>,
     ended: Option<String>,
 }
 
@@ -47,13 +53,15 @@ impl Server {
             probe: Probe::default(),
             program: program.to_owned(),
             child: None,
+            inputs: Vec::new(),
             ended: None,
         }
     }
 
-    /// Has a broker read the user's files before its own.
+    /// Has a broker read its defaults and the user's files before its own.
     pub(super) fn with_files(mut self, files: &[PathBuf]) -> Self {
-        self.configs = [files, &self.configs].concat();
+        let defaults = [self.log.with_file_name(DEFAULTS)];
+        self.configs = [&defaults, files, &self.configs].concat();
         self
     }
 
@@ -71,7 +79,7 @@ impl Server {
             .create(true)
             .append(true)
             .open(&self.log)?;
-        let child = Command::new(&self.program)
+        let mut child = Command::new(&self.program)
             .arg(self.command)
             .args(self.configs.iter().flat_map(|file| [Path::new("-c"), file]))
             // The pipe closes when this process ends, and the server stops with it.
@@ -83,6 +91,10 @@ impl Server {
             // Ctrl-C in a terminal reaches only this process, which then stops the servers.
             .process_group(0)
             .spawn()?;
+        if self.inputs.len() >= INPUTS_MAX {
+            self.inputs.remove(0);
+        }
+        self.inputs.extend(child.stdin.take());
         self.child = Some(child);
         self.ended = None;
         Ok(())
@@ -129,9 +141,7 @@ impl Server {
 
     /// Asks the process to stop by ending its standard input.
     fn ask_to_stop(&mut self) {
-        if let Some(child) = &mut self.child {
-            drop(child.stdin.take());
-        }
+        self.inputs.clear();
     }
 
     /// Waits for the process to end, and kills it after [`STOP_TIMEOUT`].

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use raftmq_config::GRPC_PORT_DEFAULT;
+use raftmq_config::{GRPC_PORT_DEFAULT, SOCKET_PATH_BYTES_MAX};
 use raftmq_host::net::Net;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -53,6 +53,9 @@ const NAMESRV_VARIABLES: [&str; 2] = ["RAFTMQ_NAMESRV", "NAMESRV_ADDR"];
 
 /// Name of the file that describes a local cluster.
 const DESCRIPTION: &str = "local.json";
+
+/// Name of the file with the keys of a node that the user's files may override.
+pub(super) const DEFAULTS: &str = "defaults.conf";
 
 const CLUSTER_NAME: &str = "RaftCluster";
 const BROKER_NAME: &str = "RaftNode00";
@@ -232,6 +235,7 @@ impl Description {
     /// Creates the folder of a node and writes its properties file.
     pub(super) fn write_config(&self, node: &NodeDescription) -> io::Result<()> {
         fs::create_dir_all(&node.data_dir)?;
+        fs::write(node.data_dir.join(DEFAULTS), defaults(&node.data_dir))?;
         fs::write(node.config_path(), self.broker_config(node))
     }
 
@@ -290,6 +294,19 @@ impl Description {
         let brokers = self.nodes.iter().flat_map(NodeDescription::addresses);
         first_taken(net, std::iter::once(&self.name_server).chain(brokers)).await
     }
+}
+
+/// Returns the defaults of the node in a folder: a port keeper, so that producers do not notice the death of a broker.
+fn defaults(folder: &Path) -> String {
+    let socket = folder.join("keeper");
+    if socket.as_os_str().len() > SOCKET_PATH_BYTES_MAX {
+        super::print(format!(
+            "the path {} is too long for a socket: if this node dies, its clients wait for a new route",
+            socket.display()
+        ));
+        return String::new();
+    }
+    format!("listenPortKeeper={}\n", escape(&socket))
 }
 
 impl NodeDescription {

@@ -26,7 +26,7 @@ import org.apache.rocketmq.common.message.Message;
  * within the run, and a blank. OUTFILE gets a line for each acknowledged send,
  * {@code number queueId queueOffset startMicros endMicros msgId} (wall clock), and for each failed one,
  * {@code FAIL number startMicros endMicros reason}. The summary goes to standard output. SIGTERM ends the run
- * early but gracefully, with complete output.
+ * early but gracefully, with complete output. With {@code -Dcompat.keyed=true} each message has a DEDUP_KEY.
  */
 public final class LoadProducer {
     private final DefaultMQProducer producer;
@@ -111,7 +111,11 @@ public final class LoadProducer {
                 long begin = micros();
                 String reason;
                 try {
-                    SendResult result = producer.send(new Message(topic, body(number)));
+                    Message message = new Message(topic, body(number));
+                    if (Boolean.getBoolean("compat.keyed")) {
+                        message.putUserProperty("DEDUP_KEY", "n" + number);
+                    }
+                    SendResult result = producer.send(message);
                     long end = micros();
                     if (result.getSendStatus() == SendStatus.SEND_OK) {
                         synchronized (acked) {

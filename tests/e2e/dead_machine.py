@@ -1,0 +1,154 @@
+#!/usr/bin/env python3
+"""dead_machine.py RECIPE [ROUNDS]: the leader's machine loses power, with `keepalived` or `haproxy` in front of the group.
+
+Three machines are network namespaces on a bridge; the Java 5.5 producer and HAProxy are on a fourth. The configurations
+are those of broker/debian/examples, unchanged. Needs root.
+"""
+
+import argparse
+import contextlib
+import ctypes
+import json
+import os
+import subprocess
+import time
+
+import cluster as e2e
+import configured
+import faults
+import java
+import java_failover
+import remoting
+from configured import run_tool
+
+EXAMPLES = e2e.REPOSITORY / "broker/debian/examples"
+NETWORK, SHARED_ADDRESS, CLIENT_ADDRESS = "192.0.2", "192.0.2.100", "192.0.2.50"
+KEYS = {
+    "keepalived": {"leaderServiceAddress": f"{SHARED_ADDRESS}:10910"},
+    "haproxy": {"leaderServiceAddress": f"{SHARED_ADDRESS}:10911", "proxyProtocolFrom": SHARED_ADDRESS},
+}
+TOPIC = "dead_machine"
+# Units: messages per second; seconds.
+RATE, GAP_MAX = 200, 5
+NEW_NETWORK = 0x40000000
+LIBC = ctypes.CDLL(None, use_errno=True)
+
+
+def start(*command, log):
+    with open(log, "ab") as out:
+        return subprocess.Popen(command, stdout=out, stderr=out, preexec_fn=e2e.end_with_parent, process_group=0)
+
+
+class Machine:
+    """A network namespace with the interface eth0, which lasts as long as this process."""
+
+    def __init__(self, number):
+        self.address, self.cable = f"{NETWORK}.{number}", f"cable{number}"
+        self.outside = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+        if LIBC.unshare(NEW_NETWORK) != 0:
+            raise e2e.Broken("no network namespace")
+        self.namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+        LIBC.setns(self.outside, NEW_NETWORK)
+        path = f"/proc/{os.getpid()}/fd/{self.namespace}"
+        run_tool("ip", "link", "add", self.cable, "type", "veth", "peer", "name", "eth0", "netns", path)
+        with self.inside():
+            run_tool("ip", "link", "set", "lo", "up")
+            run_tool("ip", "link", "set", "eth0", "up")
+
+    @contextlib.contextmanager
+    def inside(self):
+        LIBC.setns(self.namespace, NEW_NETWORK)
+        try:
+            yield
+        finally:
+            LIBC.setns(self.outside, NEW_NETWORK)
+
+    def plug_in(self):
+        with self.inside():
+            run_tool("ip", "address", "flush", "dev", "eth0")
+            run_tool("ip", "address", "add", f"{self.address}/24", "dev", "eth0")
+        run_tool("ip", "link", "set", self.cable, "master", "switch", "up")
+
+    def unplug(self):
+        run_tool("ip", "link", "set", self.cable, "nomaster")
+
+
+class Brokers(configured.Brokers):
+    """A broker on each machine, at the default ports. To kill one is to switch its machine off."""
+
+    def __init__(self, folder, recipe):
+        super().__init__(folder, {})
+        self.recipe, self.daemons = recipe, {}
+        self.machines = {name: Machine(number) for number, name in enumerate(self.all_nodes, 1)}
+        for name, node in self.all_nodes.items():
+            host = self.machines[name].address
+            node |= {"address": f"{host}:10911", "raftAddress": f"{host}:40911", "httpAddress": f"{host}:5557"}
+            node["nameServerPort"] = 9876
+        self.settings = {"bindAddress": "0.0.0.0", "leaderPort": 10910, "namesrvAddr": self.name_server(), **KEYS[recipe]}
+
+    def name_server(self):
+        return ";".join(f"{machine.address}:9876" for machine in self.machines.values())
+
+    def properties(self, name):
+        return super().properties(name).replace("brokerIP1=127.0.0.1", f"brokerIP1={self.machines[name].address}")
+
+    def restart(self, name):
+        self.machines[name].plug_in()
+        with self.machines[name].inside():
+            super().restart(name)
+            if self.recipe == "keepalived":
+                pids = [f"--{kind}={self.folder}/{name}.{time.time_ns()}.{kind}" for kind in ("pid", "vrrp_pid")]
+                command = ["keepalived", "--dont-fork", "--log-console", "--vrrp", "-f", EXAMPLES / "keepalived.conf"]
+                self.daemons[name] = start(*command, *pids, log=self.folder / f"{name}.keepalived")
+
+    def kill(self, name):
+        self.machines[name].unplug()
+        self.end_daemon(name)
+        super().kill(name)
+
+    def end_daemon(self, name):
+        if daemon := self.daemons.pop(name, None):
+            os.killpg(daemon.pid, 9)
+            daemon.wait()
+
+    def stop(self):
+        for name in list(self.daemons):
+            self.end_daemon(name)
+        super().stop()
+
+
+def check_client_address(checks, brokers):
+    with remoting.Connection(brokers.settings["leaderServiceAddress"]) as connection:
+        own = "{}:{}".format(*connection.socket.getsockname())
+        heartbeat = {"clientID": "seen", "producerDataSet": [{"groupName": "seen"}]}
+        connection.call(remoting.HEART_BEAT, {}, json.dumps(heartbeat).encode())
+        _, listed = connection.call(204, {"producerGroup": "seen"})
+    checks.check(own in listed.decode(), f"{brokers.recipe}: the broker sees the client's address and port", listed)
+
+
+def run(checks):
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("recipe", choices=KEYS)
+    parser.add_argument("rounds", nargs="?", type=int, default=10)
+    options = parser.parse_args()
+    java.prepare()
+    faults.private_network()
+    run_tool("ip", "link", "add", "switch", "up", "address", "02:00:00:00:00:01", "type", "bridge")
+    run_tool("ip", "address", "add", f"{SHARED_ADDRESS if options.recipe == 'haproxy' else CLIENT_ADDRESS}/24", "dev", "switch")
+    with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
+        brokers = Brokers(folder, options.recipe)
+        stack.callback(brokers.stop)
+        if options.recipe == "haproxy":
+            brokers.daemons["balancer"] = start("haproxy", "-db", "-f", EXAMPLES / "haproxy.cfg", log=folder / "haproxy")
+        brokers.start()
+        leading = [name for name, node in brokers.all_nodes.items() if e2e.http_get(node["httpAddress"], "/leader")]
+        checks.check(leading == [brokers.leader()], "/leader succeeds only at the leader", leading)
+        load = java_failover.JavaLoad(folder, brokers.name_server(), TOPIC, RATE)
+        gaps = java_failover.kill_leaders(checks, options.recipe, brokers, load, options.rounds, spread=1)
+        checks.speed(max(gaps) <= GAP_MAX, f"{options.recipe}: Java 5.5 sends again within {GAP_MAX} s", gaps)
+        time.sleep(1)
+        check_client_address(checks, brokers)
+
+
+if __name__ == "__main__":
+    e2e.main(run)

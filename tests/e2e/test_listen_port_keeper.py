@@ -1,0 +1,76 @@
+"""`raftmq local` keeps the address of a dead broker working, for as long as that is of use."""
+
+import os
+import signal
+import socket
+
+import pytest
+
+import cluster as e2e
+import remoting
+
+pytestmark = pytest.mark.e2e
+
+TOPIC, UPDATE_CONFIG, VIP_DISTANCE = "kept", 25, 2
+
+
+@pytest.fixture
+def cluster():
+    with e2e.running_cluster() as running:
+        remoting.create_topic(running.addresses()[0], TOPIC, 1)
+        await_keepers(running)
+        yield running
+        addresses = running.addresses()
+    for address in addresses:
+        e2e.await_that(f"{address} to close with the cluster", 10, lambda address=address: is_closed(address))
+
+
+def await_keepers(cluster):
+    def knows_both(name):
+        members = cluster.data / name / "keeper.members"
+        return members.exists() and len(members.read_text().split()) == 2
+
+    e2e.await_that("the keepers", 30, lambda: all(map(knows_both, cluster.nodes())))
+
+
+def is_closed(address):
+    with socket.socket() as probe:
+        return probe.connect_ex(remoting.split(address)) != 0
+
+
+def send(address):
+    """Returns the queue offset. There is no second attempt."""
+    return remoting.Client([address]).send(TOPIC, 0, "K")[1]
+
+
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
+def test_no_send_to_a_leader_is_refused_while_it_is_down_or_starts_again(cluster, number):
+    leader = cluster.await_leader()
+    node = cluster.nodes()[leader]
+    host, port = remoting.split(node["address"])
+    offsets = []
+    for _ in range(2):
+        os.kill(cluster.nodes()[leader]["pid"], number)
+        cluster.await_gone([leader])
+        offsets += [send(node["address"]), send(f"{host}:{port - VIP_DISTANCE}")]
+        with pytest.raises(remoting.Failed, match="the broker at this address is down"):
+            remoting.ask(node["address"], UPDATE_CONFIG, body=b"brokerPermission=4")
+        cluster.restart(leader)
+        while not (cluster.status(leader) or {}).get("ready"):
+            offsets.append(send(node["address"]))
+        remoting.ask(node["address"], UPDATE_CONFIG, body=b"brokerPermission=6")
+    assert offsets == list(range(len(offsets)))
+
+
+def test_without_a_leader_the_port_closes_and_the_broker_gets_another_keeper(cluster):
+    address = cluster.nodes()["n1"]["address"]
+    cluster.kill("n1", "n2", "n3")
+    with pytest.raises((OSError, remoting.Failed)):
+        send(address)
+    e2e.await_that("the port to close", 10, lambda: is_closed(address))
+    for name in cluster.nodes():
+        cluster.restart(name)
+    cluster.await_caught_up("n1")
+    await_keepers(cluster)
+    cluster.kill("n1")
+    assert send(address) == 0
