@@ -104,6 +104,7 @@ RELEASE = [
 # Benchmarks, and every script that calls `Checks.speed`.
 BENCH = [
     "security_cost.py",
+    "dedup_cost.py",
     "archive_cost.py cost",
     "archive_cost.py lag",
     "archive_cost.py restore",

@@ -159,7 +159,8 @@ pub struct ProduceArgs {
     /// Keys of each message besides its unique key, separated by spaces; brokers index them.
     #[arg(long, default_value = "")]
     pub keys: String,
-    /// Property of each message; repeatable. With TIMER_DELAY_MS=1000, it is delivered a second later.
+    /// Property of each message; repeatable. With TIMER_DELAY_MS=1000, it is delivered a second later. Except with --grpc,
+    /// {key} in a value stands for the message's unique key, as in `DEDUP_KEY={key}`.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_property)]
     pub property: Vec<(String, String)>,
     /// Send each message in a transaction and commit it. It counts when the commit is answered.

@@ -22,6 +22,9 @@ const BORN_MARK: &str = "1234512345123";
 /// Placeholder for the sixteen digits of the key that differ between messages.
 const KEY_MARK: &str = "FEDCBA9876543210";
 
+/// Stands for the unique key in the value of a property.
+const KEY_PLACEHOLDER: &str = "{key}";
+
 /// Position of the opaque in a binary header: after two lengths (8 bytes), the code (2), the
 /// language (1) and the version (2). Source: RocketMQ's binary header layout.
 const OPAQUE_AT_BINARY: usize = 13;
@@ -50,14 +53,16 @@ impl SendFields<'_> {
     /// Returns the properties that a stock producer sets. Brokers index the unique key, so a message without one
     /// would be cheaper than a real one.
     fn stock_properties(&self) -> String {
-        format!(
-            "UNIQ_KEY\u{1}{:016X}{KEY_MARK}\u{2}WAIT\u{1}true\u{2}",
-            self.key_prefix
-        )
+        format!("UNIQ_KEY\u{1}{}\u{2}WAIT\u{1}true\u{2}", self.unique_key())
+    }
+
+    fn unique_key(&self) -> String {
+        format!("{:016X}{KEY_MARK}", self.key_prefix)
     }
 
     fn all_properties(&self) -> String {
-        let mut properties = self.stock_properties() + self.properties;
+        let mut properties =
+            self.stock_properties() + &self.properties.replace(KEY_PLACEHOLDER, &self.unique_key());
         if !self.keys.is_empty() {
             properties.push_str(&format!("KEYS\u{1}{}\u{2}", self.keys));
         }
@@ -72,7 +77,7 @@ pub(crate) enum Payload {
     /// `count` times one encoded message, each with its own key.
     Batch {
         item: Bytes,
-        key_at: usize,
+        key_at: Vec<usize>,
         count: u32,
     },
 }
@@ -90,7 +95,7 @@ impl Payload {
         };
         let mut item = BytesMut::new();
         encode_item(&message, &mut item).ok()?;
-        let key_at = position(&item, KEY_MARK.as_bytes());
+        let key_at = positions(&item, KEY_MARK.as_bytes());
         Some(Self::Batch {
             item: item.freeze(),
             key_at,
@@ -106,14 +111,14 @@ impl Payload {
     }
 
     fn write(&self, varying: Varying, out: &mut BytesMut) {
-        let mut append = |bytes: &[u8], body_at: usize, key: Option<(usize, u64)>| {
+        let mut append = |bytes: &[u8], body_at: usize, key: Option<(&[usize], u64)>| {
             let start = out.len();
             out.extend_from_slice(bytes);
             if let Some(due_us) = varying.due_us {
                 stamp::write(&mut out[start + body_at..], due_us);
             }
             if let Some((key_at, sequence)) = key {
-                write_hex(&mut out[start + key_at..][..KEY_MARK.len()], sequence);
+                write_key(&mut out[start..], key_at, sequence);
             }
         };
         match self {
@@ -124,7 +129,7 @@ impl Payload {
                 count,
             } => {
                 for sequence in (varying.sequence..).take(*count as usize) {
-                    append(item, BODY_AT_IN_ITEM, Some((*key_at, sequence)));
+                    append(item, BODY_AT_IN_ITEM, Some((key_at, sequence)));
                 }
             }
         }
@@ -148,7 +153,7 @@ pub(crate) struct SendTemplate {
     head: Vec<u8>,
     opaque: OpaqueField,
     born_at: usize,
-    key_at: usize,
+    key_at: Vec<usize>,
     payload: Payload,
     signing: Option<Signing>,
 }
@@ -159,7 +164,7 @@ struct Signing {
     signer: Signer,
     values: Vec<u8>,
     born_at: usize,
-    key_at: usize,
+    key_at: Vec<usize>,
     /// Position of the signature in the header.
     signature_at: usize,
 }
@@ -171,7 +176,7 @@ impl Signing {
         let values = Signer::values(command);
         Self {
             born_at: position(&values, BORN_MARK.as_bytes()),
-            key_at: position(&values, KEY_MARK.as_bytes()),
+            key_at: positions(&values, KEY_MARK.as_bytes()),
             signature_at: position(head, &signer.sign(&values, &[])),
             signer,
             values,
@@ -180,7 +185,7 @@ impl Signing {
 
     fn write(&mut self, born_ms: u64, sequence: u64, body: &[u8], head: &mut [u8]) {
         write_decimal(&mut self.values[self.born_at..][..BORN_MARK.len()], born_ms);
-        write_hex(&mut self.values[self.key_at..][..KEY_MARK.len()], sequence);
+        write_key(&mut self.values, &self.key_at, sequence);
         let signature = self.signer.sign(&self.values, body);
         head[self.signature_at..][..signature.len()].copy_from_slice(&signature);
     }
@@ -232,7 +237,7 @@ impl SendTemplate {
         Self {
             opaque,
             born_at: position(&head, BORN_MARK.as_bytes()),
-            key_at: position(&head, KEY_MARK.as_bytes()),
+            key_at: positions(&head, KEY_MARK.as_bytes()),
             head: head.to_vec(),
             payload,
             signing: fields
@@ -262,7 +267,7 @@ impl SendTemplate {
             Payload::Batch { .. } => !varying.sequence,
         };
         write_decimal(&mut head[self.born_at..][..BORN_MARK.len()], born_ms);
-        write_hex(&mut head[self.key_at..][..KEY_MARK.len()], sequence);
+        write_key(head, &self.key_at, sequence);
         if let Some(signing) = &mut self.signing {
             signing.write(born_ms, sequence, body, head);
         }
@@ -273,6 +278,18 @@ fn position(head: &[u8], mark: &[u8]) -> usize {
     head.windows(mark.len())
         .position(|window| window == mark)
         .expect("the mark was encoded just now")
+}
+
+fn positions(head: &[u8], mark: &[u8]) -> Vec<usize> {
+    (0..head.len())
+        .filter(|at| head[*at..].starts_with(mark))
+        .collect()
+}
+
+fn write_key(bytes: &mut [u8], positions: &[usize], sequence: u64) {
+    for at in positions {
+        write_hex(&mut bytes[*at..][..KEY_MARK.len()], sequence);
+    }
 }
 
 /// Fills `digits` with the last digits of `value`.

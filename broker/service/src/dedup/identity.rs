@@ -132,7 +132,7 @@ pub(super) fn compare(
         let counts = |stored: &MessageRecord| {
             stored.properties.get(PROPERTY_DEDUP_KEY) == key
                 && stored.store_timestamp_ms.saturating_add(window_ms) >= now_ms
-                && !is_void_timer(node, stored)
+                && !has_ceased_to_wait(node, stored)
         };
         match candidate.filter(counts) {
             Some(stored) if stored.body != sent.body() => {
@@ -171,9 +171,11 @@ fn lasting(encoded: &str) -> Vec<(&str, &str)> {
     pairs
 }
 
-/// Whether this is a timer message that will not be delivered. One that was delivered is not the newest with its key, so if
-/// its time has passed, it was recalled.
-fn is_void_timer(node: &Node, stored: &MessageRecord) -> bool {
+/// Whether this is a delayed message that will not be delivered any more, because it was, or is recalled.
+fn has_ceased_to_wait(node: &Node, stored: &MessageRecord) -> bool {
+    if stored.topic == SCHEDULE_TOPIC {
+        return stored.queue_offset < node.machine.state().schedule.get(stored.queue_id + 1);
+    }
     if stored.topic != TIMER_TOPIC {
         return false;
     }
