@@ -310,7 +310,20 @@ pub(crate) struct Seam {
     pub(crate) allowed: &'static [(&'static str, &'static str)],
 }
 
-pub(crate) const SEAMS: [Seam; 4] = [
+pub(crate) const SEAMS: [Seam; 6] = [
+    Seam {
+        name: "machine",
+        within: "broker/grpc/",
+        allowed: &[],
+    },
+    Seam {
+        name: "machine",
+        within: "broker/frontend/",
+        allowed: &[(
+            "broker/frontend/src/console/mod.rs",
+            "the console reads the state itself",
+        )],
+    },
     Seam {
         name: "openraft",
         within: "",
@@ -330,6 +343,10 @@ pub(crate) const SEAMS: [Seam; 4] = [
         within: "broker/",
         allowed: &[
             ("broker/store/src/disk.rs", "the real disk"),
+            (
+                "broker/frontend/src/port_keeper/listen_port.rs",
+                "the files beside the keeper's socket",
+            ),
             ("broker/host/src/memory.rs", "reads /proc"),
             ("broker/host/src/net/hosts.rs", "part of the real network"),
             (

@@ -192,7 +192,7 @@ impl Broker {
         address: SocketAddr,
         command: &mut RemotingCommand,
     ) -> Result<Caller, Error> {
-        let (identity, listener) = forwarding::origin_of(command, self.node.machine.level());
+        let (identity, listener) = forwarding::origin_of(command, self.node.feature_level());
         forwarding::unstamp(command);
         self.authenticate(&self.caller(identity, address, listener), command)
     }

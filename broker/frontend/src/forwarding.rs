@@ -36,7 +36,7 @@ pub(crate) async fn to_leader(
     let mut command = stamped(
         command,
         (&caller.identity, &caller.listener),
-        node.machine.level(),
+        node.feature_level(),
     );
     if attempt.is_some() {
         set_attempt(command.to_mut(), attempt);
@@ -98,7 +98,7 @@ pub fn attempt_of(command: &RemotingCommand, node: &Node) -> Option<Attempt> {
     field
         .parse()
         .ok()
-        .filter(|_| node.machine.level() >= LEVEL_DEDUP)
+        .filter(|_| node.feature_level() >= LEVEL_DEDUP)
 }
 
 /// Returns who has made a forwarded request, and where, in a group of this feature level.

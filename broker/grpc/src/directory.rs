@@ -210,9 +210,7 @@ impl Directory {
 
     fn own_queues(&self, topic: &str) -> Option<QueueData> {
         let allowed = self.broker.services.metadata.registered_perm();
-        let state = self.broker.node.machine.state();
-        let config = &state.topic(topic)?.config;
-        Some(QueueData {
+        self.broker.node.topic(topic, |config| QueueData {
             broker_name: self.broker.config().broker_name.clone(),
             perm: config.perm & allowed,
             read_queue_nums: config.read_queue_nums,

@@ -63,8 +63,8 @@ impl LeaderCall for SyncLiteSubscriptionRequest {
 
 /// Ends the subscriptions of a client that has terminated, at an owner.
 pub(crate) async fn leave(gateway: &Gateway, call: &Call, group: &str) -> Result<(), Failure> {
-    let (machine, client_id) = (&gateway.broker.node.machine, &call.metadata.client_id);
-    let config = machine.state().group(group).cloned();
+    let (node, client_id) = (&gateway.broker.node, &call.metadata.client_id);
+    let config = node.group(group);
     let Some(parent) = config
         .as_ref()
         .and_then(|config| GroupSettings(config).parent())
@@ -76,7 +76,7 @@ pub(crate) async fn leave(gateway: &Gateway, call: &Call, group: &str) -> Result
         parent: parent.to_owned(),
         client_id: client_id.clone(),
     };
-    if machine.state().lite_subscriptions.get(&id).is_none() {
+    if !node.has_lite_subscription(&id) {
         return Ok(());
     }
     let sync = call.caller.authorize(SyncSubscription {

@@ -45,8 +45,8 @@ impl LeaderCall for RecallMessageRequest {
             topic,
             handle: &self.recall_handle,
         })?;
-        if let Some(found) = gateway.broker.node.machine.state().topic(topic) {
-            check_type(topic, accepted_types(&found.config), MessageType::Delay)?;
+        if let Some(types) = gateway.broker.node.topic(topic, accepted_types) {
+            check_type(topic, types, MessageType::Delay)?;
         }
         let message_id = gateway.broker.services.timers.recall(recall).await?;
         Ok(RecallMessageResponse {

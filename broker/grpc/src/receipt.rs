@@ -187,7 +187,7 @@ impl<'a> Delivery<'a> {
             self.stored_topic.as_str(),
             pop.queue_id.cast_unsigned(),
         );
-        self.broker.node.machine.state().pop_due_ms(
+        self.broker.node.pop_due_ms(
             queue,
             pop.queue_offset.cast_unsigned(),
             pop.pop_time_ms.cast_unsigned(),

@@ -249,16 +249,13 @@ impl Poll {
     }
 
     fn is_lite(&self) -> bool {
-        let state = self.gateway.broker.node.machine.state();
-        state
-            .group(&self.asked.group)
-            .is_some_and(|group| GroupSettings(group).parent().is_some())
+        let group = self.gateway.broker.node.group(&self.asked.group);
+        group.is_some_and(|group| GroupSettings(&group).parent().is_some())
     }
 
     /// Returns how often the group gets a message, if it consumes in order.
     fn ordered_attempts(&self) -> Option<i32> {
-        let state = self.gateway.broker.node.machine.state();
-        let group = state.group(&self.asked.group)?;
+        let group = &self.gateway.broker.node.group(&self.asked.group)?;
         (group.consume_message_orderly || GroupSettings(group).parent().is_some())
             .then(|| group.retry_max_times.max(0).saturating_add(1))
     }

@@ -63,9 +63,9 @@ impl Operation for QueryRoute<'_> {
 
 impl Describe {
     fn look_up(&self, gateway: &Gateway) -> Option<Description> {
-        let state = gateway.broker.node.machine.state();
-        let types = accepted_types(&state.topic(&self.topic)?.config);
-        let group = self.group.as_ref().and_then(|group| state.group(group));
+        let node = &gateway.broker.node;
+        let types = node.topic(&self.topic, accepted_types)?;
+        let group = self.group.as_ref().and_then(|group| node.group(group));
         Some(Description {
             types: types.iter().map(|kind| i32::from(*kind)).collect(),
             is_ordered: group.is_some_and(|group| group.consume_message_orderly)

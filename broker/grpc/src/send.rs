@@ -262,12 +262,9 @@ impl Store {
     /// Hands all messages to the proposer, or none.
     async fn submit(&self, gateway: &Gateway, call: &Call) -> Result<Vec<Submitted>, Failure> {
         let (broker, started) = (&gateway.broker, Instant::now());
-        let found = broker
-            .node
-            .machine
-            .state()
-            .topic(&self.topic)
-            .map(|topic| (accepted_types(&topic.config), topic.config.write_queue_nums));
+        let found = broker.node.topic(&self.topic, |config| {
+            (accepted_types(config), config.write_queue_nums)
+        });
         let queue_id = self
             .queue_id
             .or_else(|| (random_number() as u32).checked_rem(found?.1));

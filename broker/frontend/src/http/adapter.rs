@@ -199,16 +199,15 @@ impl AdminOps for Admin {
     }
 
     fn log_start(&self) -> u64 {
-        self.broker.node.machine.log().min_physical()
+        self.broker.node.log_extent().min_physical
     }
 
     fn log_end(&self) -> LogEnd {
-        let machine = &self.broker.node.machine;
-        let log = machine.log();
+        let log = self.broker.node.log_extent();
         LogEnd {
-            term: log.last_id().map_or(0, |last| last.term),
-            physical: log.max_physical(),
-            newest_message_ms: machine.last_store_timestamp_ms(),
+            term: log.term,
+            physical: log.max_physical,
+            newest_message_ms: log.newest_message_ms,
         }
     }
 
@@ -501,12 +500,7 @@ impl AdminOps for Admin {
     fn live(&self) -> Result<(), String> {
         check_liveness(
             self.consensus().silent_for(),
-            self.broker
-                .node
-                .machine
-                .log()
-                .oldest_unflushed_since()
-                .unwrap_or_default(),
+            self.broker.node.unflushed_for(),
         )
     }
 }

@@ -51,7 +51,7 @@ pub(crate) async fn change(
     let request = forwarding::stamped(
         &request,
         (&caller.identity, &caller.listener),
-        broker.node.machine.level(),
+        broker.node.feature_level(),
     );
     let peer = (caller.address, &*request);
     match broker.consensus().ask_member(leader, peer, deadline).await {

@@ -20,7 +20,7 @@ pub(crate) struct NameServers {
 impl Registry for NameServers {
     fn await_routes(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let newest = self.node.machine.newest_topic_change();
+            let newest = self.node.newest_topic_change();
             let told = timeout(NAMESRV_CONFIRM_TIMEOUT, self.told.until(newest)).await;
             if told.is_err() {
                 tracing::debug!("a name server has not confirmed a topic in time");

@@ -23,7 +23,7 @@ impl Gateway {
         deadline: Instant,
     ) -> Result<RemotingCommand, Failure> {
         let node = &self.broker.node;
-        let level = node.machine.level();
+        let level = node.feature_level();
         if level < LEVEL_GRPC {
             // Held like any other call: this member may only be behind.
             return Err(Failure::no_leader(format!(

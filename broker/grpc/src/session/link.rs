@@ -93,10 +93,8 @@ impl LeaderCall for Link {
             }
         }
         let policy = node
-            .machine
-            .state()
             .group(&self.profile.group)
-            .map(|group| GroupPolicy::of(group));
+            .map(|group| GroupPolicy::of(&group));
         Ok(Told { policy, commands })
     }
 }

@@ -244,15 +244,14 @@ async fn join(session: &Session, profile: &Profile) -> Result<Option<GroupPolicy
     if profile.group.is_empty() {
         return Ok(None);
     }
-    let state = || session.gateway.broker.node.machine.state();
+    let node = &session.gateway.broker.node;
     let told = answers
         .iter()
         .flatten()
         .find_map(|told| told.policy.clone());
     let Some(policy) = told.or_else(|| {
-        state()
-            .group(&profile.group)
-            .map(|group| GroupPolicy::of(group))
+        node.group(&profile.group)
+            .map(|group| GroupPolicy::of(&group))
     }) else {
         let unknown = || {
             Failure::new(

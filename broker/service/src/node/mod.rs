@@ -6,6 +6,7 @@ pub mod live_config;
 mod peer_logs;
 mod problems;
 pub mod purged;
+pub mod queries;
 mod search;
 pub(crate) mod time;
 
