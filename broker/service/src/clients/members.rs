@@ -2,11 +2,14 @@
 
 use std::{fmt::Debug, time::Duration};
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::ClientService;
-use crate::access::{Action, Authorized, Operation, Permission};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    node::members::ask_each,
+};
 
 /// Time after its start in which a node may not know all its clients, whose heartbeats come every 30 s. Unit: ms.
 const FIRST_HEARTBEATS_MS: u64 = 45_000;
@@ -68,8 +71,9 @@ impl ClientService {
         if is_young || self.node.config().addresses.leader_moves() {
             let deadline = Instant::now() + MEMBERS_TIMEOUT;
             let ask = |member| self.peers.consumers(member, group, deadline);
-            let lists = join_all(self.node.other_members().into_iter().map(ask)).await;
-            ids.extend(lists.into_iter().flatten().flatten());
+            // The consumers of a silent member count as gone, or their queues would stand still.
+            let lists = ask_each(&self.node.other_members(), ask).await.heard;
+            ids.extend(lists.into_iter().flat_map(|(_, ids)| ids));
             ids.sort_unstable();
             ids.dedup();
         }

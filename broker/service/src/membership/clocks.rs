@@ -3,7 +3,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::join_all;
 use raftmq_host::process::blocking;
 use raftmq_state::level::LEVEL_CLOCKS;
 use raftmq_store::{ClockStep, Disk};
@@ -15,6 +14,7 @@ use crate::{
     access::{Action, Authorized, Operation, Permission},
     node::{
         Node,
+        members::ask_each,
         time::{Witness, agree},
     },
 };
@@ -171,8 +171,10 @@ fn witnesses(node: &Node) -> Vec<u64> {
 /// Has the time judged by these members. Returns those of the majority, if that overrules the machine's clock.
 async fn compare(node: &Node, peers: &dyn MemberPeers, members: &[u64]) -> Vec<u64> {
     let time = &node.time;
-    let heard = join_all(members.iter().map(|member| ask(node, peers, *member))).await;
-    let witnesses: Vec<Witness> = heard.iter().copied().flatten().collect();
+    let heard = ask_each(members, |member| ask(node, peers, member))
+        .await
+        .heard;
+    let witnesses: Vec<Witness> = heard.iter().map(|(_, witness)| *witness).collect();
     let was_skewed = time.is_skewed();
     let majority = time.compare(&witnesses);
     if time.is_skewed() != was_skewed {
@@ -186,10 +188,8 @@ async fn compare(node: &Node, peers: &dyn MemberPeers, members: &[u64]) -> Vec<u
         }
     }
     let agrees = |witness: &Witness| majority.is_some_and(|majority| agree(witness.wall, majority));
-    let of_members = members.iter().zip(heard);
-    of_members
-        .filter_map(|(member, heard)| heard.filter(agrees).map(|_| *member))
-        .collect()
+    let agreeing = heard.iter().filter(|(_, witness)| agrees(witness));
+    agreeing.map(|(member, _)| *member).collect()
 }
 
 async fn ask(node: &Node, peers: &dyn MemberPeers, member: u64) -> Option<Witness> {

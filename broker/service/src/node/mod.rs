@@ -3,6 +3,7 @@
 
 pub mod disk_queue;
 pub mod live_config;
+pub(crate) mod members;
 mod peer_logs;
 mod problems;
 pub mod purged;

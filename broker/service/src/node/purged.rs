@@ -6,11 +6,12 @@
 
 use std::{fmt::Debug, sync::Arc, time::Duration};
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use raftmq_replica::raft::ForwardError;
 use raftmq_telemetry::status::RaftStatus;
 use tokio::time::{Instant, sleep};
 
+use super::members::ask_each;
 use crate::{
     access::{Action, Authorized, Operation, Permission},
     node::Node,
@@ -86,15 +87,13 @@ pub async fn may_skip(node: &Arc<Node>, topic: &str, queue_id: u32, below: u64) 
     }
     let others = status.voters.iter().map(|voter| voter.id);
     let others: Vec<u64> = others.filter(|id| *id != status.node_id).collect();
-    let asked = others.iter().map(|id| ask(node, &status, *id, &key));
-    let answers = join_all(asked).await;
-    let offsets = answers.iter().zip(others);
-    let longest = offsets.filter_map(|(min, id)| Some(((*min)?, id))).min();
+    let answers = ask_each(&others, |id| ask(node, &status, id, &key)).await;
+    let longest = answers.heard.iter().map(|&(id, min)| (min, id)).min();
     if let Some((_, voter)) = longest.filter(|(min, _)| *min < below) {
         hand_over(node, voter);
         return false;
     }
-    if answers.contains(&None) {
+    if !answers.silent.is_empty() {
         return false;
     }
     logs.with(&status, |known| known.gone_below.insert(key, below));

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, fmt::Debug, io, sync::Arc, time::Duration};
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use raftmq_replica::raft::ForwardError;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::broadcast::error::RecvError, time::Instant};
@@ -12,7 +12,10 @@ use super::{
     TransactionService,
     checks::{Addressee, Check, Pending, addressee, ask_all, read},
 };
-use crate::access::{Action, Authorized, Operation, Permission};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    node::members::ask_each,
+};
 
 /// Timeout for a member's answer. It gives its producers a second to read.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -67,23 +70,27 @@ impl TransactionService {
         };
         let mut members = self.node.other_members();
         members.retain(|member| !halves.is_empty() && !silent.contains(member));
-        let (deadline, peers) = (Instant::now() + ANSWER_TIMEOUT, self.peers.transactions());
-        let ask = |member: &u64| Some(peers?.check(*member, &request, deadline));
-        let answers = join_all(members.iter().filter_map(ask)).await;
-        let mut results = vec![CheckResult::NoProducer; halves.len()];
-        for (member, answer) in members.into_iter().zip(answers) {
-            match answer {
-                Ok(own) if own.len() == results.len() => {
-                    for (result, own) in results.iter_mut().zip(own) {
-                        *result = own.max(*result);
-                    }
-                }
+        let (deadline, request) = (Instant::now() + ANSWER_TIMEOUT, &request);
+        let nobody = || vec![CheckResult::NoProducer; halves.len()];
+        let ask = |member| async move {
+            let Some(peers) = self.peers.transactions() else {
+                return Some(nobody());
+            };
+            match peers.check(member, request, deadline).await {
+                Ok(own) => (own.len() == halves.len()).then_some(own),
                 // No process runs there, so no producer is connected.
-                Err(ForwardError::Unreachable(error))
-                    if error.kind() == io::ErrorKind::ConnectionRefused => {}
-                Ok(_) | Err(_) => {
-                    silent.insert(member);
+                Err(ForwardError::Unreachable(error)) => {
+                    (error.kind() == io::ErrorKind::ConnectionRefused).then(nobody)
                 }
+                Err(_) => None,
+            }
+        };
+        let answers = ask_each(&members, ask).await;
+        silent.extend(answers.silent);
+        let mut results = nobody();
+        for (_, own) in answers.heard {
+            for (result, own) in results.iter_mut().zip(own) {
+                *result = own.max(*result);
             }
         }
         for result in results.iter_mut().filter(|_| !silent.is_empty()) {
