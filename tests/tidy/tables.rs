@@ -310,7 +310,12 @@ pub(crate) struct Seam {
     pub(crate) allowed: &'static [(&'static str, &'static str)],
 }
 
-pub(crate) const SEAMS: [Seam; 6] = [
+pub(crate) const SEAMS: [Seam; 7] = [
+    Seam {
+        name: "machine",
+        within: "broker/console/src/page/",
+        allowed: &[],
+    },
     Seam {
         name: "machine",
         within: "broker/grpc/",

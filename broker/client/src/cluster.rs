@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use raftmq_host::net::Net;
 use raftmq_remoting::body::{ClusterInfo, TopicConfig};
-use raftmq_remoting::{RemotingCommand, RequestCode};
+use raftmq_remoting::{RemotingCommand, request};
 
 use crate::{Answered, ClientError, Connection, Connector, MASTER_ID, NameServers, is_transient};
 
@@ -184,21 +184,9 @@ impl Cluster {
 /// Creates a request that creates or changes a topic. Attributes that `config` does not name stay.
 #[must_use]
 pub fn put_topic(config: &TopicConfig) -> RemotingCommand {
-    let request = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC)
-        .with_ext("topic", &config.topic_name)
-        .with_ext("defaultTopic", "TBW102")
-        .with_ext("readQueueNums", config.read_queue_nums)
-        .with_ext("writeQueueNums", config.write_queue_nums)
-        .with_ext("perm", config.perm)
-        .with_ext("topicFilterType", &config.topic_filter_type)
-        .with_ext("topicSysFlag", config.topic_sys_flag)
-        .with_ext("order", config.order);
-    if config.attributes.is_empty() {
-        return request;
-    }
     let changes = config.attributes.iter();
     let changes: Vec<String> = changes.map(|(name, value)| change(name, value)).collect();
-    request.with_ext("attributes", changes.join(","))
+    request::put_topic(config, &changes.join(","))
 }
 
 /// Returns `+name=value` to set an attribute, or `name` if it begins with the minus that removes one.

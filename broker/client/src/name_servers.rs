@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftmq_host::net::Net;
 use raftmq_remoting::body::{ClusterInfo, TopicRouteData};
-use raftmq_remoting::{RemotingCommand, RequestCode};
+use raftmq_remoting::{RemotingCommand, RequestCode, request};
 
 use crate::{Answered, ClientError, Connector};
 
@@ -85,9 +85,7 @@ impl NameServers {
     /// # Errors
     /// [`ClientError::Answer`] with TOPIC_NOT_EXIST for an unknown topic.
     pub async fn route(&self, topic: &str) -> Result<TopicRouteData, ClientError> {
-        let request = RemotingCommand::request(RequestCode::GET_ROUTEINFO_BY_TOPIC)
-            .with_ext("topic", topic)
-            .with_ext("acceptStandardJsonOnly", "true");
+        let request = request::route(topic).with_ext("acceptStandardJsonOnly", "true");
         self.ask(&request).await?.success()?.body()
     }
 

@@ -55,8 +55,8 @@ pub trait Access: Send + Sync {
     fn machine(&self) -> &Machine;
 
     /// Whether the caller may see the messages of a topic. Asked for each message read from [`Self::machine`].
-    fn may_read(&self, _topic: &str) -> bool {
-        true
+    fn may_read(&self, topic: &str) -> bool {
+        self.may(Permission::to_read(topic))
     }
 
     /// Returns who the caller is.
@@ -65,13 +65,15 @@ pub trait Access: Send + Sync {
     }
 
     /// Whether the caller has a permission. Nothing is reported, so lists can ask for each row.
+    /// By default a user has none, and only a console that knows no users is open.
     fn may(&self, _permission: Permission<'_>) -> bool {
-        true
+        self.visitor().user.is_none()
     }
 
     /// Like [`Self::may`], for what the caller has asked for: a denial is reported, and the error explains it.
-    fn require(&self, _permission: Permission<'_>) -> Result<(), String> {
-        Ok(())
+    fn require(&self, permission: Permission<'_>) -> Result<(), String> {
+        let denial = || "access denied".to_owned();
+        self.may(permission).then_some(()).ok_or_else(denial)
     }
 
     /// Waits until the caller may no longer use the console.

@@ -17,6 +17,7 @@ use raftmq_frontend::broker::Broker;
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, ClusterInfo, QueueData, TopicRouteData},
+    request,
 };
 use tokio::{
     sync::{Mutex as AsyncMutex, Semaphore},
@@ -231,8 +232,7 @@ impl Directory {
     }
 
     async fn look_up_topic(self: Arc<Self>, topic: String) -> Option<Vec<(String, QueueData)>> {
-        let request =
-            RemotingCommand::request(RequestCode::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", topic);
+        let request = request::route(&topic);
         let mut found = Vec::new();
         for answer in self.ask(request).await? {
             let route: TopicRouteData = body::decode(&answer).unwrap_or_default();

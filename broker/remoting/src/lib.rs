@@ -19,6 +19,7 @@
 //!   of messages.
 //! - [`pop`]: receipt handles of popped messages.
 //! - [`body`]: JSON bodies of requests and responses; [`config_text`]: configurations of servers.
+//! - [`request`]: administrative requests.
 //! - [`limits`]: every limit of the wire.
 //!
 //! Decoders accept untrusted bytes: they never panic and never allocate more than the input
@@ -44,6 +45,7 @@ pub mod pop;
 pub mod properties;
 #[cfg(test)]
 mod reference_tests;
+pub mod request;
 mod scan;
 pub mod sys_flag;
 pub mod tags;

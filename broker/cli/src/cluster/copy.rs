@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use clap::Args;
 use raftmq_client::{ClientError, put_topic};
 use raftmq_host::terminal::Progress;
-use raftmq_remoting::body::{self, SubscriptionGroupConfig, TopicConfig};
-use raftmq_remoting::{RemotingCommand, RequestCode, name};
+use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
+use raftmq_remoting::{RemotingCommand, name, request};
 use serde::Serialize;
 
 use crate::brokers::BrokerArgs;
@@ -121,8 +121,7 @@ fn put_group(mut config: SubscriptionGroupConfig) -> RemotingCommand {
     config.attributes = attributes
         .map(|(name, value)| (format!("+{name}"), value))
         .collect();
-    RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
-        .with_body(body::encode(&config))
+    request::put_group(&config)
 }
 
 /// Sends a request to a broker; returns the reason if the broker refuses it.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use raftmq_remoting::body::KvTable;
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
+use raftmq_remoting::{ResponseCode, request};
 use serde::Serialize;
 
 use crate::context::ConnectArgs;
@@ -86,18 +86,11 @@ impl Report for Values {
     }
 }
 
-fn request(code: RequestCode, namespace: &str, key: &str) -> RemotingCommand {
-    RemotingCommand::request(code)
-        .with_ext("namespace", namespace)
-        .with_ext("key", key)
-}
-
 pub(super) async fn run(command: &KvCommand) -> Result<(), CliError> {
     match command {
         KvCommand::List(args) => {
             let context = args.connect.context()?;
-            let request = RemotingCommand::request(RequestCode::GET_KVLIST_BY_NAMESPACE)
-                .with_ext("namespace", &args.namespace);
+            let request = request::values(&args.namespace);
             let answered = context.cluster.name_servers().ask(&request).await?;
             let table: KvTable = match answered.code() {
                 ResponseCode::QUERY_NOT_FOUND => KvTable::default(),
@@ -108,8 +101,7 @@ pub(super) async fn run(command: &KvCommand) -> Result<(), CliError> {
         KvCommand::Get(args) => show(&args.connect, &args.namespace, &args.key).await,
         KvCommand::Put(args) => {
             let context = args.connect.context()?;
-            let request = request(RequestCode::PUT_KV_CONFIG, &args.namespace, &args.key)
-                .with_ext("value", &args.value);
+            let request = request::put_value(&args.namespace, &args.key, &args.value);
             context.cluster.name_servers().tell_all(&request).await?;
             show(&args.connect, &args.namespace, &args.key).await
         }
@@ -121,7 +113,7 @@ pub(super) async fn run(command: &KvCommand) -> Result<(), CliError> {
                 return Ok(());
             }
             let context = args.connect.context()?;
-            let request = request(RequestCode::DELETE_KV_CONFIG, &args.namespace, &args.key);
+            let request = request::delete_value(&args.namespace, &args.key);
             context.cluster.name_servers().tell_all(&request).await?;
             Ok(())
         }
@@ -130,7 +122,7 @@ pub(super) async fn run(command: &KvCommand) -> Result<(), CliError> {
 
 async fn show(connect: &ConnectArgs, namespace: &str, key: &str) -> Result<(), CliError> {
     let context = connect.context()?;
-    let request = request(RequestCode::GET_KV_CONFIG, namespace, key);
+    let request = request::value(namespace, key);
     let answered = context.cluster.name_servers().ask(&request).await?;
     if answered.code() == ResponseCode::QUERY_NOT_FOUND {
         let text = format!("namespace {namespace} has no key {key}");

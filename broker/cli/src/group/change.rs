@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use raftmq_remoting::body::{self, MessageRequestMode, SubscriptionGroupConfig};
-use raftmq_remoting::{RemotingCommand, RequestCode, name};
+use raftmq_remoting::{RemotingCommand, RequestCode, name, request};
 use serde::Serialize;
 
 use super::show::{GroupRow, find, find_at, online};
@@ -181,8 +181,7 @@ async fn put(
     broker: &str,
     config: &SubscriptionGroupConfig,
 ) -> Result<(), CliError> {
-    let request = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
-        .with_body(body::encode(config));
+    let request = request::put_group(config);
     context
         .cluster
         .ask_leader(broker, &request)
@@ -253,9 +252,7 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
         note("Nothing was deleted. Repeat the command with --yes to delete.");
         return context.print(&deletion);
     }
-    let request = RemotingCommand::request(RequestCode::DELETE_SUBSCRIPTIONGROUP)
-        .with_ext("groupName", group)
-        .with_ext("cleanOffset", !args.keep_offsets);
+    let request = request::delete_group(group, !args.keep_offsets);
     for broker in &deletion.brokers {
         context
             .cluster

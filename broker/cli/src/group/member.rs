@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
+use raftmq_remoting::{ResponseCode, request};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -46,10 +46,7 @@ impl Report for RunningInfo {
 
 pub(super) async fn run(args: &MemberArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
-    let request = RemotingCommand::request(RequestCode::GET_CONSUMER_RUNNING_INFO)
-        .with_ext("consumerGroup", &args.group)
-        .with_ext("clientId", &args.client)
-        .with_ext("jstackEnable", args.stack);
+    let request = request::consumer_info(&args.group, &args.client, args.stack);
     for (broker, _) in find(&mut context, &args.group).await? {
         // The consumer may be connected to another broker, in which case this one answers with any
         // kind of error.

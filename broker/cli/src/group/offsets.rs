@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Args, ValueEnum};
 use raftmq_client::{Queue, Start};
 use raftmq_remoting::body::{MessageQueue, ResetOffsetBody};
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, SerializeType, name};
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, SerializeType, name, request};
 use serde::Serialize;
 
 use super::lag::consume_stats;
@@ -274,24 +274,17 @@ async fn apply(
 ) -> Result<(), CliError> {
     let rows = moves.iter().filter(|row| row.broker == broker);
     let own: Vec<(u32, u64)> = rows.map(|row| (row.queue, row.to_offset)).collect();
-    let request = RemotingCommand::request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET)
-        .with_ext("group", &args.group)
-        .with_ext("topic", &args.topic)
-        .with_ext("isForce", true);
+    let (group, topic) = (&args.group, &args.topic);
     let requests: Vec<RemotingCommand> = if args.queue.is_none() {
         // Each broker looks up the time for all of its queues, as it did for the preview.
-        let timestamp = match args.to.start() {
-            Start::Time(time_ms) => time_ms.to_string(),
-            Start::Last => "-1".to_owned(),
-            Start::First | Start::Offset(_) => "0".to_owned(),
+        let timestamp_ms = match args.to.start() {
+            Start::Time(time_ms) => i64::try_from(time_ms).unwrap_or(i64::MAX),
+            Start::Last => -1,
+            Start::First | Start::Offset(_) => 0,
         };
-        vec![request.with_ext("timestamp", timestamp)]
+        vec![request::reset_to_time(group, topic, timestamp_ms)]
     } else {
-        let one = |(queue_id, offset): &(u32, u64)| {
-            let request = request.clone().with_ext("timestamp", 0);
-            let request = request.with_ext("queueId", queue_id);
-            request.with_ext("offset", offset)
-        };
+        let one = |&(queue_id, offset)| request::reset_to_offset(group, topic, queue_id, offset);
         own.iter().map(one).collect()
     };
     for request in requests {

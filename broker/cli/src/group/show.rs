@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raftmq_remoting::body::{ConsumerConnection, SubscriptionGroupConfig};
 use raftmq_remoting::code::version;
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, name};
+use raftmq_remoting::{ResponseCode, name, request};
 use serde::Serialize;
 
 use super::{ListArgs, ShowArgs};
@@ -213,8 +213,7 @@ pub(super) async fn online(
     broker: &str,
     group: &str,
 ) -> Result<ConsumerConnection, CliError> {
-    let request = RemotingCommand::request(RequestCode::GET_CONSUMER_CONNECTION_LIST)
-        .with_ext("consumerGroup", group);
+    let request = request::consumers(group);
     let answered = context.cluster.ask_leader(broker, &request).await?;
     match answered.code() {
         ResponseCode::CONSUMER_NOT_ONLINE => Ok(ConsumerConnection::default()),

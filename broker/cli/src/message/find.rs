@@ -4,7 +4,7 @@ use clap::Args;
 use raftmq_client::{Pull, Queue};
 use raftmq_remoting::message::MessageRecord;
 use raftmq_remoting::properties::{PROPERTY_KEYS, PROPERTY_TAGS, PROPERTY_UNIQ_KEY};
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, SerializeType, message_id};
+use raftmq_remoting::{ResponseCode, SerializeType, message_id, request};
 
 use super::view::MessageView;
 use crate::brokers::BrokerArgs;
@@ -131,13 +131,13 @@ async fn query(
     topic: &str,
     search: &Search<'_>,
 ) -> Result<Vec<MessageRecord>, CliError> {
-    let mut request = RemotingCommand::request(RequestCode::QUERY_MESSAGE)
-        .with_ext("topic", topic)
-        .with_ext("key", search.key)
-        .with_ext("maxNum", search.max)
-        .with_ext("beginTimestamp", search.since_ms)
-        .with_ext("endTimestamp", search.until_ms)
-        .with_ext("indexType", if search.is_tag { "T" } else { "K" });
+    let mut request = request::messages_by_key(
+        topic,
+        search.key,
+        search.max as usize,
+        (search.since_ms, search.until_ms),
+    )
+    .with_ext("indexType", if search.is_tag { "T" } else { "K" });
     if search.is_unique {
         request = request.with_ext("_UNIQUE_KEY_QUERY", "true");
     }
@@ -225,9 +225,7 @@ async fn by_message_id(
     let info = context.cluster.info().await?;
     let mut brokers = info.broker_addr_table.iter();
     let owner = brokers.find(|(_, broker)| broker.broker_addrs.values().any(|at| *at == address));
-    let request = RemotingCommand::request(RequestCode::VIEW_MESSAGE_BY_ID)
-        .with_ext("topic", topic)
-        .with_ext("offset", offset);
+    let request = request::message_at(offset).with_ext("topic", topic);
     let Some(broker) = owner.map(|(name, _)| name.clone()) else {
         // The broker may have moved, or been restored elsewhere. Its messages keep the address that it had.
         for broker in context.brokers_of_topic(topic, &BrokerArgs::all()).await? {

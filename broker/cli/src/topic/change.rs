@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use raftmq_client::put_topic;
 use raftmq_remoting::body::{PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicStatsTable};
-use raftmq_remoting::{RemotingCommand, RequestCode, name};
+use raftmq_remoting::{RemotingCommand, RequestCode, name, request};
 use serde::Serialize;
 
 use super::list::{MESSAGE_TYPE, config_of, groups_of, perm_text};
@@ -344,8 +344,7 @@ pub(crate) async fn remove(
     topic: &str,
     brokers: &[String],
 ) -> Result<(), CliError> {
-    let request =
-        RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER).with_ext("topic", topic);
+    let request = request::delete_topic(topic);
     for broker in brokers {
         let answered = context.cluster.ask_leader(broker, &request).await?;
         answered.success()?;

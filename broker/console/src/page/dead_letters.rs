@@ -43,7 +43,7 @@ pub(super) async fn show(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let mut groups = console
-        .read(|access| groups::list(access.machine(), "", |group| shows_group(access, group)))
+        .read(|access| groups::list(access, "", |group| shows_group(access, group)))
         .await?;
     groups.retain(|group| group.dead > 0);
     groups.sort_by_key(|group| std::cmp::Reverse(group.dead));
@@ -58,7 +58,7 @@ pub(super) async fn show(
     if !group.is_empty() {
         console.check_readable(&topic)?;
     }
-    if !group.is_empty() && topics::config(console.access().machine(), &topic).is_some() {
+    if !group.is_empty() && topics::config(console.access(), &topic).is_some() {
         let wanted = Wanted {
             before: options.before,
             ..Wanted::default()

@@ -6,11 +6,7 @@ use axum::{
     response::Response,
 };
 use raftmq_auth::{Action, Permission};
-use raftmq_remoting::{
-    RemotingCommand, RequestCode,
-    body::{self, SubscriptionGroupConfig},
-    name,
-};
+use raftmq_remoting::{body::SubscriptionGroupConfig, name, request};
 use serde::Deserialize;
 
 use super::{Console, Frame, Problem, confirm::Confirmation, done, groups::online, requests};
@@ -39,10 +35,7 @@ pub(super) async fn put(
 ) -> Result<Response, Problem> {
     let name = form.name.trim();
     console.require(Permission::group(Action::Create, name))?;
-    let known = {
-        let state = console.access().machine().state();
-        state.group(name).map(|config| (**config).clone())
-    };
+    let known = groups::config(console.access(), name);
     if form.is_new && known.is_some() {
         return Err(Problem::exists("consumer group", name));
     }
@@ -59,8 +52,7 @@ pub(super) async fn put(
         consumes = config.consume_enable,
         "console: change a group"
     );
-    let request = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
-        .with_body(body::encode(&config));
+    let request = request::put_group(&config);
     requests::change(&console, request).await?;
     Ok(done("/group", &[("name", name), ("done", "group-put")]))
 }
@@ -77,14 +69,13 @@ pub(super) async fn question(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     console.require(Permission::group(Action::Get, &name))?;
-    if console.access().machine().state().group(&name).is_none() {
+    if groups::config(console.access(), &name).is_none() {
         return Err(Problem::not_found("consumer group", &name));
     }
     let group = name.clone();
     let read = console.read(move |access| {
-        let machine = access.machine();
-        let topics = groups::by_topic(machine, &group).len() as u64;
-        (topics, groups::dead_letters(machine, &group))
+        let topics = groups::by_topic(access, &group).len() as u64;
+        (topics, groups::dead_letters(access, &group))
     });
     let (topics, dead) = read.await?;
     let overview = console.overview().await;
@@ -134,13 +125,10 @@ pub(super) async fn delete(
     console.require(Permission::group(Action::Delete, &name))?;
     console.require(Permission::topic(Action::Delete, &name::dlq_topic(&name)))?;
     tracing::info!(group = name, "console: delete a group");
-    let request = RemotingCommand::request(RequestCode::DELETE_SUBSCRIPTIONGROUP)
-        .with_ext("groupName", &name)
-        .with_ext("cleanOffset", true);
+    let request = request::delete_group(&name, true);
     requests::change(&console, request).await?;
     for topic in [name::retry_topic(&name), name::dlq_topic(&name)] {
-        let request =
-            RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER).with_ext("topic", &topic);
+        let request = request::delete_topic(&topic);
         requests::change(&console, request).await?;
         console.access().forget_route(&topic).await;
     }

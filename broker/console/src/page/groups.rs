@@ -19,7 +19,7 @@ use raftmq_remoting::{
         self, ConnectionInfo, ConsumerConnection, ProducerInfo, ProducerTableInfo,
         SubscriptionData, SubscriptionGroupConfig,
     },
-    name,
+    name, request,
 };
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -80,9 +80,7 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     let text = options.q.clone();
     let all = console
-        .read(move |access| {
-            groups::list(access.machine(), &text, |group| shows_group(access, group))
-        })
+        .read(move |access| groups::list(access, &text, |group| shows_group(access, group)))
         .await?;
     let lag_max = all.first().map_or(1, |first| first.lag.max(1));
     let found = page_of(all, options.page);
@@ -193,23 +191,19 @@ pub(super) async fn show(
     if !topic.is_empty() {
         console.require(Permission::topic(Action::Get, &topic))?;
     }
-    let config = {
-        let state = console.access().machine().state();
-        state.group(&name).map(|config| (**config).clone())
-    };
+    let config = groups::config(console.access(), &name);
     let config = config.ok_or_else(|| Problem::not_found("consumer group", &name))?;
     let group = name.clone();
     let read = console.read(move |access| {
-        let machine = access.machine();
-        let mut topics = groups::by_topic(machine, &group);
+        let mut topics = groups::by_topic(access, &group);
         let lag: u64 = topics.iter().map(|topic| topic.lag).sum();
         topics.retain(|row| shows_topic(access, &row.topic));
         let topic = match topics.first() {
             Some(first) if topic.is_empty() => first.topic.clone(),
             _ => topic,
         };
-        let dead = groups::dead_letters(machine, &group);
-        let queues = groups::progress(machine, &group, &topic)?;
+        let dead = groups::dead_letters(access, &group);
+        let queues = groups::progress(access, &group, &topic)?;
         Ok::<_, raftmq_store::StoreError>((topics, topic, queues, lag, dead))
     });
     let (topics, topic, queues, lag, dead) = read.await??;
@@ -261,8 +255,7 @@ struct ConsumerRunningInfo {
 }
 
 async fn members(console: &Console, group: &str) -> Result<Option<Members>, String> {
-    let request = RemotingCommand::request(RequestCode::GET_CONSUMER_CONNECTION_LIST)
-        .with_ext("consumerGroup", group);
+    let request = request::consumers(group);
     let Some(answer) = requests::ask_leader(console, request).await? else {
         return Ok(None);
     };
@@ -278,10 +271,7 @@ async fn members(console: &Console, group: &str) -> Result<Option<Members>, Stri
         .iter()
         .take(ASKED_MAX)
         .map(|member| async {
-            let request = RemotingCommand::request(RequestCode::GET_CONSUMER_RUNNING_INFO)
-                .with_ext("consumerGroup", group)
-                .with_ext("clientId", &member.client_id)
-                .with_ext("jstackEnable", false);
+            let request = request::consumer_info(group, &member.client_id, false);
             let answer = timeout(ASKED_TIMEOUT, requests::ask_leader(console, request)).await;
             let info: ConsumerRunningInfo = body::decode(&answer.ok()?.ok()??.body).ok()?;
             Some(subscriptions(info.subscription_set))
@@ -407,11 +397,8 @@ pub(super) async fn reset(
     Extension(console): Extension<Console>,
     Change(reset): Change<Reset>,
 ) -> Result<Response, Problem> {
-    let request = RemotingCommand::request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET)
-        .with_ext("topic", &reset.topic)
-        .with_ext("group", &reset.group)
-        .with_ext("timestamp", reset.target()?.timestamp_ms())
-        .with_ext("isForce", true);
+    let request =
+        request::reset_to_time(&reset.group, &reset.topic, reset.target()?.timestamp_ms());
     requests::change(&console, request).await?;
     let fields = [
         ("name", reset.group.as_str()),

@@ -11,6 +11,7 @@ use raftmq_auth::{Action, Permission};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, KvTable},
+    request,
 };
 use serde::Deserialize;
 
@@ -35,8 +36,7 @@ pub(super) struct KeyRow {
 
 /// Returns the keys of a namespace. Name servers that do not respond are left out.
 pub(super) async fn keys(console: &Console, namespace: &str) -> Vec<KeyRow> {
-    let request = RemotingCommand::request(RequestCode::GET_KVLIST_BY_NAMESPACE)
-        .with_ext("namespace", namespace);
+    let request = request::values(namespace);
     let answers = console.access().ask_name_servers(request).await;
     let tables = answers.into_iter().filter_map(|(server, answer)| {
         let answer = answer?;
@@ -78,12 +78,6 @@ pub(super) struct KeyValue {
 }
 
 impl KeyValue {
-    fn request(&self, code: RequestCode) -> RemotingCommand {
-        RemotingCommand::request(code)
-            .with_ext("namespace", self.namespace.trim())
-            .with_ext("key", self.key.trim())
-    }
-
     /// Redirects to the list of values.
     fn done(&self, said: &str) -> Response {
         done(
@@ -97,8 +91,8 @@ pub(super) async fn put(
     Extension(console): Extension<Console>,
     Change(form): Change<KeyValue>,
 ) -> Result<Response, Problem> {
-    let request = form.request(RequestCode::PUT_KV_CONFIG);
-    tell_all(&console, request.with_ext("value", form.value.trim())).await?;
+    let request = request::put_value(form.namespace.trim(), form.key.trim(), form.value.trim());
+    tell_all(&console, request).await?;
     Ok(form.done("key-put"))
 }
 
@@ -143,7 +137,8 @@ pub(super) async fn delete(
     Extension(console): Extension<Console>,
     Change(form): Change<KeyValue>,
 ) -> Result<Response, Problem> {
-    tell_all(&console, form.request(RequestCode::DELETE_KV_CONFIG)).await?;
+    let request = request::delete_value(form.namespace.trim(), form.key.trim());
+    tell_all(&console, request).await?;
     Ok(form.done("key-deleted"))
 }
 

@@ -7,9 +7,7 @@ use axum::{
     response::{IntoResponse as _, Redirect, Response},
 };
 use bytes::Bytes;
-use raftmq_remoting::{
-    RemotingCommand, RequestCode, ResponseCode, message::MessageRecord, message_id,
-};
+use raftmq_remoting::{RemotingCommand, ResponseCode, message::MessageRecord, message_id, request};
 use serde::Deserialize;
 
 use super::{Console, Frame, Problem, render, requests, trace};
@@ -104,7 +102,7 @@ pub(super) async fn list(
     } else if !options.topic.is_empty() {
         let topic = options.topic.clone();
         console.check_readable(&topic)?;
-        if topics::config(console.access().machine(), &topic).is_none() {
+        if topics::config(console.access(), &topic).is_none() {
             return Err(Problem::not_found("topic", &topic));
         }
         let wanted = wanted(options)?;
@@ -139,7 +137,7 @@ fn unknown_id(broker: &str, id: &str) -> String {
 
 fn suggested(access: &dyn Access) -> Vec<String> {
     let settings = access.settings();
-    let names = topics::names(access.machine());
+    let names = topics::names(access);
     let normal =
         names.filter(|name| Kind::of(name, &settings) == Kind::Normal && access.may_read(name));
     normal.take(SUGGESTED_MAX).collect()
@@ -183,8 +181,7 @@ async fn by_key(
     key: &str,
     wanted: Wanted,
 ) -> Result<Vec<MessageRow>, Problem> {
-    let until = wanted.until_ms.and_then(|until| i64::try_from(until).ok());
-    let request = key_request(topic, key, until.unwrap_or(i64::MAX));
+    let request = key_request(topic, key, wanted.until_ms);
     let found = with_key(console, request).await?;
     // Decompression may be expensive, so keep it off the threads that serve connections.
     let rows = console.read(move |_| found.iter().map(MessageRow::of).collect::<Vec<_>>());
@@ -195,13 +192,8 @@ async fn by_key(
 }
 
 /// Builds a request for the newest messages with a key that were stored up to `until_ms`.
-pub(super) fn key_request(topic: &str, key: &str, until_ms: i64) -> RemotingCommand {
-    RemotingCommand::request(RequestCode::QUERY_MESSAGE)
-        .with_ext("topic", topic)
-        .with_ext("key", key)
-        .with_ext("maxNum", MESSAGES_MAX)
-        .with_ext("beginTimestamp", 0)
-        .with_ext("endTimestamp", until_ms)
+pub(super) fn key_request(topic: &str, key: &str, until_ms: Option<u64>) -> RemotingCommand {
+    request::messages_by_key(topic, key, MESSAGES_MAX, (0, until_ms.unwrap_or(u64::MAX)))
 }
 
 /// Returns the messages that a [`key_request`] finds on this broker.
@@ -245,8 +237,7 @@ pub(super) async fn find(
     console: &Console,
     physical_offset: u64,
 ) -> Result<MessageRecord, Problem> {
-    let request = RemotingCommand::request(RequestCode::VIEW_MESSAGE_BY_ID)
-        .with_ext("offset", physical_offset);
+    let request = request::message_at(physical_offset);
     let answer = console.access().call(Recipient::Usual, request).await;
     let answer = answer.ok_or_else(requests::unanswered)?;
     let remark = answer.remark.unwrap_or_default();

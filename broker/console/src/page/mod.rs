@@ -213,7 +213,7 @@ impl Console {
             {
                 return visible(groups);
             }
-            let groups = Arc::new(crate::read::groups::list(access.machine(), "", |_| true));
+            let groups = Arc::new(crate::read::groups::list(access, "", |_| true));
             *kept = Some((Instant::now(), Arc::clone(&groups)));
             visible(&groups)
         });

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use axum::{extract::Extension, http::StatusCode, response::Response};
 use bytes::Bytes;
 use raftmq_remoting::{
-    RemotingCommand, RequestCode, message::MessageRecord, properties::Properties, sys_flag,
+    RemotingCommand, message::MessageRecord, properties::Properties, request, sys_flag,
 };
 use serde::Deserialize;
 
@@ -24,19 +24,12 @@ pub(super) fn send_request(
     (sys_flag, now_ms): (i32, u64),
     body: Bytes,
 ) -> RemotingCommand {
-    RemotingCommand::request(RequestCode::SEND_MESSAGE)
-        .with_ext("producerGroup", PRODUCER_GROUP)
-        .with_ext("topic", topic)
-        .with_ext("defaultTopic", "")
-        .with_ext("defaultTopicQueueNums", 0)
-        .with_ext("queueId", -1)
-        .with_ext("sysFlag", sys_flag)
-        .with_ext("bornTimestamp", now_ms)
-        .with_ext("flag", 0)
-        .with_ext("properties", properties.as_str())
-        .with_ext("reconsumeTimes", 0)
-        .with_ext("batch", false)
-        .with_body(body)
+    request::send_to_any_queue(
+        (PRODUCER_GROUP, topic),
+        properties,
+        (sys_flag, now_ms),
+        body,
+    )
 }
 
 /// Builds the request to send `message` again, either to `group` alone or to its topic.

@@ -10,10 +10,9 @@ use axum::{
 };
 use raftmq_auth::{Action, Permission};
 use raftmq_remoting::{
-    RemotingCommand, RequestCode,
     body::{PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig},
-    name::AUTO_CREATE_TOPIC,
     properties::{PROPERTY_KEYS, PROPERTY_TAGS, Properties},
+    request,
 };
 use raftmq_state::limits::QUEUES_PER_TOPIC_MAX;
 use serde::Deserialize;
@@ -180,9 +179,8 @@ pub(super) async fn show(
     console.require(Permission::topic(Action::Get, &options.name))?;
     let name = options.name.clone();
     let read = console.read(move |access| {
-        let machine = access.machine();
         let (topic, groups) = topics::find(access, &name)?;
-        Some(topics::queues(machine, &name).map(|queues| (topic, queues, groups)))
+        Some(topics::queues(access, &name).map(|queues| (topic, queues, groups)))
     });
     let missing = || Problem::not_found("topic", &options.name);
     let (topic, queues, groups) = read.await?.ok_or_else(missing)??;
@@ -227,7 +225,7 @@ pub(super) async fn put(
 ) -> Result<Response, Problem> {
     let name = form.name.trim();
     console.require(Permission::topic(Action::Create, name))?;
-    let known = topics::config(console.access().machine(), name);
+    let known = topics::config(console.access(), name);
     if form.is_new && known.is_some() {
         return Err(Problem::exists("topic", name));
     }
@@ -236,18 +234,10 @@ pub(super) async fn put(
         _ => String::new(),
     };
     // Keep the settings that are not in the form.
-    let config = known.unwrap_or_else(|| TopicConfig::new(name, 0, 0));
-    let inherit = config.perm & PERM_INHERIT;
-    let request = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC)
-        .with_ext("topic", name)
-        .with_ext("defaultTopic", AUTO_CREATE_TOPIC)
-        .with_ext("readQueueNums", form.read_queues)
-        .with_ext("writeQueueNums", form.write_queues)
-        .with_ext("perm", form.perm | inherit)
-        .with_ext("topicFilterType", &config.topic_filter_type)
-        .with_ext("topicSysFlag", config.topic_sys_flag)
-        .with_ext("order", config.order)
-        .with_ext("attributes", attributes);
+    let mut config = known.unwrap_or_else(|| TopicConfig::new(name, 0, 0));
+    (config.read_queue_nums, config.write_queue_nums) = (form.read_queues, form.write_queues);
+    config.perm = form.perm | (config.perm & PERM_INHERIT);
+    let request = request::put_topic(&config, &attributes);
     requests::change(&console, request).await?;
     Ok(done("/topic", &[("name", name), ("done", "topic-put")]))
 }
@@ -269,8 +259,7 @@ pub(super) async fn delete(
             form.name
         )));
     }
-    let request =
-        RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER).with_ext("topic", &form.name);
+    let request = request::delete_topic(&form.name);
     requests::change(&console, request).await?;
     let said = match console.access().forget_route(&form.name).await {
         Some(true) => "topic-deleted",

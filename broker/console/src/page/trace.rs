@@ -10,13 +10,13 @@ use axum::{
 };
 use futures::future::join_all;
 use raftmq_remoting::{
-    RemotingCommand, RequestCode, ResponseCode,
+    RemotingCommand, ResponseCode,
     body::{self, TopicRouteData},
     message::MessageRecord,
     name::{self, SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC},
     properties::{PROPERTY_REAL_TOPIC, PROPERTY_UNIQ_KEY},
+    request,
 };
-use raftmq_replica::machine::Machine;
 use serde::Deserialize;
 use tokio::time::{Instant, timeout_at};
 
@@ -26,9 +26,9 @@ use super::{
     render,
 };
 use crate::{
-    access::Settings,
+    access::{Access, Settings},
     read::{
-        groups,
+        groups, topics,
         trace::{self, Event, Told},
     },
     text::{Latency, Span, Time, encoded},
@@ -155,7 +155,7 @@ fn why_nothing_is_told(console: &Console) -> String {
             "What clients have reported is left out: you may not read the topic {topic}."
         );
     }
-    if console.access().machine().state().topic(&topic).is_some() {
+    if topics::config(console.access(), &topic).is_some() {
         let text = "No client has reported what it did with the message. Enable message tracing in your clients.";
         return text.to_owned();
     }
@@ -167,20 +167,20 @@ fn why_nothing_is_told(console: &Console) -> String {
 
 /// Removes links to groups that do not exist. Returns whether the topic exists.
 fn link_groups(console: &Console, events: &mut [Event], topic: &str) -> bool {
-    let state = console.access().machine().state();
+    let access = console.access();
     for event in events {
-        if !event.group.is_empty() && state.group(&event.group).is_none() {
+        if !event.group.is_empty() && groups::config(access, &event.group).is_none() {
             event.text = format!("{} {}", event.group, event.text);
             event.group.clear();
         }
     }
-    state.topic(topic).is_some()
+    topics::config(access, topic).is_some()
 }
 
 /// Returns events from the copies of a message in the log, and whether the search was complete.
 async fn copies(console: &Console, topic: &str, id: &str) -> Result<(Vec<Event>, bool), Problem> {
     let asked = topic.to_owned();
-    let places = console.read(move |access| places(access.machine(), &asked));
+    let places = console.read(move |access| places(access, &asked));
     let (mut places, has_all) = places.await?;
     places.retain(|(place, _)| console.access().may_read(place));
     let delays_ms = console.access().settings().delay_levels_ms;
@@ -188,7 +188,7 @@ async fn copies(console: &Console, topic: &str, id: &str) -> Result<(Vec<Event>,
     let (mut events, mut is_whole) = (Vec::new(), has_all);
     for some in places.chunks(SEARCHES_MAX) {
         let searches = some.iter().map(|(place, _)| {
-            let request = key_request(place, id, i64::MAX);
+            let request = key_request(place, id, None);
             with_key(console, request)
         });
         let Ok(found) = timeout_at(deadline, join_all(searches)).await else {
@@ -214,8 +214,8 @@ async fn copies(console: &Console, topic: &str, id: &str) -> Result<(Vec<Event>,
 }
 
 /// Returns the topics that may contain copies of a message of `topic`, and whether the list is complete.
-fn places(machine: &Machine, topic: &str) -> (Vec<Place>, bool) {
-    let mut groups = groups::names_of_topic(machine, topic);
+fn places(access: &dyn Access, topic: &str) -> (Vec<Place>, bool) {
+    let mut groups = groups::names_of_topic(access, topic);
     groups.retain(|group| !name::is_system_group(group));
     let has_all = groups.len() <= GROUPS_MAX;
     groups.truncate(GROUPS_MAX);
@@ -231,14 +231,7 @@ fn places(machine: &Machine, topic: &str) -> (Vec<Place>, bool) {
         ];
         places.extend(of_group.map(|place| (place, Some(group.clone()))));
     }
-    let state = machine.state();
-    places.retain(|(place, _)| {
-        let mut queues = state
-            .topic(place)
-            .into_iter()
-            .flat_map(|topic| &topic.queues);
-        queues.any(|queue| queue.next_offset > 0)
-    });
+    places.retain(|(place, _)| topics::is_used(access, place));
     (places, has_all)
 }
 
@@ -248,7 +241,7 @@ async fn told(console: &Console, id: &str) -> (Vec<Told>, Vec<String>) {
     if !console.access().may_read(&settings.trace_topic) {
         return Default::default();
     }
-    let request = key_request(&settings.trace_topic, id, i64::MAX);
+    let request = key_request(&settings.trace_topic, id, None);
     let here = with_key(console, request.clone());
     let elsewhere = elsewhere(console, &settings, (request, id));
     let (here, (mut told, mut silent)) = tokio::join!(here, elsewhere);
@@ -284,8 +277,7 @@ async fn elsewhere(
     (request, id): (RemotingCommand, &str),
 ) -> (Vec<Told>, Vec<String>) {
     let access = console.access();
-    let route = RemotingCommand::request(RequestCode::GET_ROUTEINFO_BY_TOPIC)
-        .with_ext("topic", &settings.trace_topic);
+    let route = request::route(&settings.trace_topic);
     let routes = access.ask_name_servers(route).await;
     let route = routes.into_iter().find_map(|(_, answer)| {
         let answer = answer.filter(|answer| answer.code == ResponseCode::SUCCESS.0)?;

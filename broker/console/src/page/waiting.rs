@@ -40,17 +40,16 @@ struct Found {
 }
 
 fn find(access: &dyn Access) -> Result<Found, StoreError> {
-    let machine = access.machine();
     let units = access.next_timers(TIMERS_MAX).unwrap_or_else(|error| {
         // The broker rebuilds the index; the rest can still be shown.
         tracing::warn!(%error, "console: read the due index");
         Vec::new()
     });
     Ok(Found {
-        levels: waiting::levels(machine, &access.settings().delay_levels_ms)?,
+        levels: waiting::levels(access, &access.settings().delay_levels_ms)?,
         timers: waiting::timers(access, &units),
         halves: waiting::half_messages(access),
-        popped: machine.state().pops.count() as u64,
+        popped: waiting::popped(access),
     })
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use raftmq_remoting::body::SubscriptionGroupConfig;
 use raftmq_remoting::name;
-use raftmq_replica::{lag, machine::Machine};
+use raftmq_replica::lag;
 use raftmq_store::StoreError;
 
 use super::{ROWS_MAX, has_text, shows_group, topics};
@@ -32,13 +33,13 @@ pub(crate) struct GroupRow {
 
 /// Returns every group whose name contains `text` and `is_shown`, the largest lag first.
 pub(crate) fn list(
-    machine: &Machine,
+    access: &dyn Access,
     text: &str,
     is_shown: impl Fn(&str) -> bool,
 ) -> Vec<GroupRow> {
     let text = text.trim().to_ascii_lowercase();
     let names: Vec<String> = {
-        let state = machine.state();
+        let state = access.machine().state();
         let names = state.groups.iter().map(|group| &group.group_name);
         let shown = names.filter(|name| !name::is_system_group(name) && has_text(name, &text));
         shown.cloned().collect()
@@ -47,37 +48,43 @@ pub(crate) fn list(
     let mut rows: Vec<GroupRow> = names
         .into_iter()
         .filter(|name| is_shown(name))
-        .map(|name| row(machine, name, &mut left))
+        .map(|name| row(access, name, &mut left))
         .collect();
     // The names are sorted, and a stable sort keeps that order for equal lags.
     rows.sort_by_key(|row| std::cmp::Reverse(row.lag));
     rows
 }
 
+/// Returns the configuration of a group.
+pub(crate) fn config(access: &dyn Access, group: &str) -> Option<SubscriptionGroupConfig> {
+    let state = access.machine().state();
+    state.group(group).map(|config| (**config).clone())
+}
+
 /// Returns the number of a group's dead letters that have not been deleted.
-pub(crate) fn dead_letters(machine: &Machine, group: &str) -> u64 {
-    let queues = topics::numbers(machine, &name::dlq_topic(group));
+pub(crate) fn dead_letters(access: &dyn Access, group: &str) -> u64 {
+    let queues = topics::numbers(access, &name::dlq_topic(group));
     // The state does not know which of them have expired.
     let kept = queues.into_values().map(|number| {
-        let (min, end) = machine.index().bounds(number);
+        let (min, end) = access.machine().index().bounds(number);
         end.saturating_sub(min)
     });
     kept.sum()
 }
 
-fn row(machine: &Machine, name: String, left: &mut usize) -> GroupRow {
+fn row(access: &dyn Access, name: String, left: &mut usize) -> GroupRow {
     let mut row = GroupRow {
-        dead: dead_letters(machine, &name),
+        dead: dead_letters(access, &name),
         ..GroupRow::default()
     };
     let retry = name::retry_topic(&name);
     let mut counted = 0;
-    for topic in lag::topics_of(machine, &name) {
+    for topic in lag::topics_of(access.machine(), &name) {
         if counted >= QUEUES_MAX || *left == 0 {
             row.is_partial = true;
             break;
         }
-        let TopicLag { lag, queues, .. } = in_topic(machine, &name, &topic);
+        let TopicLag { lag, queues, .. } = in_topic(access, &name, &topic);
         (counted, *left) = (counted + queues, left.saturating_sub(queues));
         row.topics += usize::from(topic != retry);
         row.lag += lag;
@@ -109,15 +116,16 @@ impl Progress {
 
 /// Returns a group's progress in each queue of a topic. Reads the consume queue, which may be on disk.
 pub(crate) fn progress(
-    machine: &Machine,
+    access: &dyn Access,
     group: &str,
     topic: &str,
 ) -> Result<Vec<Progress>, StoreError> {
+    let machine = access.machine();
     if lag::parent_of(&machine.state(), group) == Some(topic) {
         // The group reads lite topics, and none of these queues.
         return Ok(Vec::new());
     }
-    let numbers = topics::numbers(machine, topic);
+    let numbers = topics::numbers(access, topic);
     let committed: BTreeMap<u32, u64> = {
         let state = machine.state();
         let offsets = numbers.keys().filter_map(|queue_id| {
@@ -153,7 +161,8 @@ pub(crate) struct TopicLag {
     pub queues: usize,
 }
 
-fn in_topic(machine: &Machine, group: &str, topic: &str) -> TopicLag {
+fn in_topic(access: &dyn Access, group: &str, topic: &str) -> TopicLag {
+    let machine = access.machine();
     let queues = lag::queues_of(machine, group, topic);
     TopicLag {
         topic: topic.to_owned(),
@@ -163,10 +172,10 @@ fn in_topic(machine: &Machine, group: &str, topic: &str) -> TopicLag {
 }
 
 /// Returns the topics in which a group has offsets, the largest lag first. Stops after [`QUEUES_MAX`] queues.
-pub(crate) fn by_topic(machine: &Machine, group: &str) -> Vec<TopicLag> {
+pub(crate) fn by_topic(access: &dyn Access, group: &str) -> Vec<TopicLag> {
     let (mut topics, mut counted) = (Vec::new(), 0);
-    for topic in lag::topics_of(machine, group) {
-        let found = in_topic(machine, group, &topic);
+    for topic in lag::topics_of(access.machine(), group) {
+        let found = in_topic(access, group, &topic);
         counted += found.queues;
         topics.push(found);
         if counted >= QUEUES_MAX {
@@ -178,8 +187,8 @@ pub(crate) fn by_topic(machine: &Machine, group: &str) -> Vec<TopicLag> {
 }
 
 /// Returns the groups with offsets in a topic, sorted by name, up to a limit.
-pub(crate) fn names_of_topic(machine: &Machine, topic: &str) -> Vec<String> {
-    let state = machine.state();
+pub(crate) fn names_of_topic(access: &dyn Access, topic: &str) -> Vec<String> {
+    let state = access.machine().state();
     let groups = state
         .offsets
         .groups_of_topic(topic)
@@ -189,11 +198,11 @@ pub(crate) fn names_of_topic(machine: &Machine, topic: &str) -> Vec<String> {
 
 /// Returns the lags of these groups in a topic. Locks the state for one group at a time. Groups
 /// beyond [`QUEUES_OF_ALL_MAX`] queues in total are left out.
-pub(crate) fn lags(machine: &Machine, topic: &str, groups: Vec<String>) -> Vec<(String, u64)> {
+pub(crate) fn lags(access: &dyn Access, topic: &str, groups: Vec<String>) -> Vec<(String, u64)> {
     let mut left = QUEUES_OF_ALL_MAX;
     let mut lags = Vec::with_capacity(groups.len());
     for group in groups {
-        let TopicLag { lag, queues, .. } = in_topic(machine, &group, topic);
+        let TopicLag { lag, queues, .. } = in_topic(access, &group, topic);
         lags.push((group, lag));
         match left.checked_sub(queues) {
             Some(rest) => left = rest,
@@ -210,11 +219,10 @@ pub(crate) fn before_message(
     topic: &str,
     (queue_id, queue_offset): (u32, u64),
 ) -> Vec<(String, u64)> {
-    let machine = access.machine();
-    let mut groups = names_of_topic(machine, topic);
+    let mut groups = names_of_topic(access, topic);
     groups.retain(|group| !name::is_system_group(group) && shows_group(access, group));
     groups.truncate(ROWS_MAX);
-    let state = machine.state();
+    let state = access.machine().state();
     let left = |group: &str| {
         let next = state.consumer_offset(group, topic, queue_id);
         (queue_offset + 1).saturating_sub(next.unwrap_or(0))
@@ -280,8 +288,7 @@ pub(crate) fn preview(
     topic: &str,
     target: Target,
 ) -> Result<Vec<Move>, StoreError> {
-    let machine = access.machine();
-    let numbers = topics::numbers(machine, topic);
+    let numbers = topics::numbers(access, topic);
     let moved = |now: Progress| {
         let number = numbers.get(&now.queue_id).copied().unwrap_or(u32::MAX);
         let then = match target {
@@ -291,7 +298,7 @@ pub(crate) fn preview(
         };
         Ok(Move { now, then })
     };
-    progress(machine, group, topic)?
+    progress(access, group, topic)?
         .into_iter()
         .map(moved)
         .collect()

@@ -89,7 +89,7 @@ pub(crate) fn newest(
     let machine = access.machine();
     let mut places: Vec<(u32, u64, IndexUnit)> = Vec::new();
     let mut has_more = false;
-    for (queue_id, number) in topics::numbers(machine, topic) {
+    for (queue_id, number) in topics::numbers(access, topic) {
         if wanted.queue_id.is_some_and(|only| only != queue_id) {
             continue;
         }

@@ -6,7 +6,6 @@ use raftmq_remoting::{
     body::{PERM_READ, PERM_WRITE, TopicConfig},
     name,
 };
-use raftmq_replica::machine::Machine;
 use raftmq_state::Topic;
 use raftmq_store::StoreError;
 
@@ -102,7 +101,7 @@ pub(crate) fn list(
     let text = text.trim().to_ascii_lowercase();
     let mut counts = [0; 4];
     let mut matching = Vec::new();
-    for name in names(machine).filter(|name| has_text(name, &text) && shows_topic(access, name)) {
+    for name in names(access).filter(|name| has_text(name, &text) && shows_topic(access, name)) {
         let of = Kind::of(&name, &settings);
         counts[of as usize] += 1;
         if of == kind {
@@ -124,11 +123,11 @@ pub(crate) fn list(
 
 /// Returns the names of all topics, sorted. Locks the state only for a batch at a time: there may
 /// be a hundred thousand.
-pub(crate) fn names(machine: &Machine) -> impl Iterator<Item = String> {
+pub(crate) fn names(access: &dyn Access) -> impl Iterator<Item = String> {
     let mut last = String::new();
     let some = from_fn(move || {
         let names: Vec<String> = {
-            let state = machine.state();
+            let state = access.machine().state();
             let topics = state.topics.after(&last).take(NAMES_AT_A_TIME);
             topics
                 .map(|topic| topic.config.topic_name.clone())
@@ -152,18 +151,27 @@ fn row(topic: &Topic) -> TopicRow {
 
 /// Returns a topic with the lag of each of its groups that the caller may see.
 pub(crate) fn find(access: &dyn Access, topic: &str) -> Option<(TopicRow, Vec<(String, u64)>)> {
-    let machine = access.machine();
-    let mut row = machine.state().topic(topic).map(row)?;
-    let mut groups = groups::names_of_topic(machine, topic);
+    let mut row = access.machine().state().topic(topic).map(row)?;
+    let mut groups = groups::names_of_topic(access, topic);
     row.groups = groups.len();
     groups.retain(|group| shows_group(access, group));
-    Some((row, groups::lags(machine, topic, groups)))
+    Some((row, groups::lags(access, topic, groups)))
 }
 
 /// Returns the configuration of a topic.
-pub(crate) fn config(machine: &Machine, topic: &str) -> Option<TopicConfig> {
-    let state = machine.state();
+pub(crate) fn config(access: &dyn Access, topic: &str) -> Option<TopicConfig> {
+    let state = access.machine().state();
     state.topic(topic).map(|topic| topic.config.clone())
+}
+
+/// Whether a message has ever been stored in a topic.
+pub(crate) fn is_used(access: &dyn Access, topic: &str) -> bool {
+    let state = access.machine().state();
+    let mut queues = state
+        .topic(topic)
+        .into_iter()
+        .flat_map(|topic| &topic.queues);
+    queues.any(|queue| queue.next_offset > 0)
 }
 
 /// A queue of a topic.
@@ -186,8 +194,9 @@ impl QueueRow {
 }
 
 /// Returns the exposed queues of a topic. Reads the consume queue, which may be on disk.
-pub(crate) fn queues(machine: &Machine, topic: &str) -> Result<Vec<QueueRow>, StoreError> {
-    let numbers = numbers(machine, topic);
+pub(crate) fn queues(access: &dyn Access, topic: &str) -> Result<Vec<QueueRow>, StoreError> {
+    let machine = access.machine();
+    let numbers = numbers(access, topic);
     let row = |(queue_id, number)| {
         let (min, end) = machine.index().bounds(number);
         let newest = match end.checked_sub(1) {
@@ -205,8 +214,8 @@ pub(crate) fn queues(machine: &Machine, topic: &str) -> Result<Vec<QueueRow>, St
 }
 
 /// Returns the exposed queues of a topic by queue id, with their numbers in the consume queue.
-pub(crate) fn numbers(machine: &Machine, topic: &str) -> BTreeMap<u32, u32> {
-    let state = machine.state();
+pub(crate) fn numbers(access: &dyn Access, topic: &str) -> BTreeMap<u32, u32> {
+    let state = access.machine().state();
     let Some(topic) = state.topic(topic) else {
         return BTreeMap::new();
     };

@@ -8,7 +8,6 @@ use raftmq_remoting::{
         PROPERTY_UNIQ_KEY,
     },
 };
-use raftmq_replica::machine::Machine;
 use raftmq_state::HalfMessage;
 use raftmq_store::{StoreError, timer::TimerUnit};
 
@@ -34,7 +33,8 @@ pub(crate) struct Level {
 }
 
 /// Returns the delay levels with waiting messages.
-pub(crate) fn levels(machine: &Machine, delays_ms: &[u64]) -> Result<Vec<Level>, StoreError> {
+pub(crate) fn levels(access: &dyn Access, delays_ms: &[u64]) -> Result<Vec<Level>, StoreError> {
+    let machine = access.machine();
     let queues: Vec<(u32, u64, u64)> = {
         let state = machine.state();
         let queues = state.topic(SCHEDULE_TOPIC).map(|topic| &topic.queues);
@@ -76,9 +76,8 @@ pub(crate) struct Half {
 
 /// Returns the oldest open transactions, and the number of all.
 pub(crate) fn half_messages(access: &dyn Access) -> (Vec<Half>, usize) {
-    let machine = access.machine();
     let (halves, total): (Vec<HalfMessage>, usize) = {
-        let state = machine.state();
+        let state = access.machine().state();
         let oldest = state.half_messages.iter_from(0).take(HALF_MESSAGES_MAX);
         let oldest = oldest.map(|(_, half)| *half).collect();
         (oldest, state.half_messages.count())
@@ -110,7 +109,6 @@ pub(crate) struct Timer {
 
 /// Returns the messages of these units of the due index, in the same order.
 pub(crate) fn timers(access: &dyn Access, units: &[TimerUnit]) -> Vec<Timer> {
-    let machine = access.machine();
     let mut records = Records::of(access);
     let timer = |unit: &TimerUnit| {
         let message = records.read(unit.physical_offset, unit.size);
@@ -124,7 +122,11 @@ pub(crate) fn timers(access: &dyn Access, units: &[TimerUnit]) -> Vec<Timer> {
             due: Time(due_ms),
             topic: topic_of(&message),
             keys: cut(property(&message, PROPERTY_KEYS)),
-            is_recalled: machine.state().timers.is_recalled(due_ms, topic, key),
+            is_recalled: access
+                .machine()
+                .state()
+                .timers
+                .is_recalled(due_ms, topic, key),
         }
     };
     let mut timers: Vec<Timer> = units.iter().map(timer).collect();
@@ -146,4 +148,9 @@ fn topic_of(message: &Read) -> String {
         Ok(_) => cut(property(message, PROPERTY_REAL_TOPIC)),
         Err(reason) => (*reason).to_owned(),
     }
+}
+
+/// Returns how many messages were popped and are not acknowledged yet.
+pub(crate) fn popped(access: &dyn Access) -> u64 {
+    access.machine().state().pops.count() as u64
 }

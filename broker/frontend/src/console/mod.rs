@@ -73,10 +73,6 @@ impl Access for ConsoleAccess {
         &self.broker.node.machine
     }
 
-    fn may_read(&self, topic: &str) -> bool {
-        self.may(Permission::to_read(topic))
-    }
-
     fn archive(&self) -> Option<ArchiveStatus> {
         let asked = self.caller.authorize(ViewCluster).ok()?;
         self.broker.services.archive.status(asked)

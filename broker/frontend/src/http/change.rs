@@ -1,7 +1,7 @@
 //! Changes of topics and subscription groups that the admin service asks for.
 
 use raftmq_remoting::body::{self, SubscriptionGroupConfig, TopicConfig};
-use raftmq_remoting::{RemotingCommand, RequestCode};
+use raftmq_remoting::{RemotingCommand, RequestCode, request};
 use raftmq_service::access::Caller;
 use raftmq_service::error::Error;
 use raftmq_service::metadata::{DeleteGroups, DeleteTopics, MetadataService, PutGroups, PutTopics};
@@ -59,18 +59,14 @@ impl MetadataChange {
 
     /// Returns RocketMQ's request with the same meaning, which is also the form in which another member takes it.
     pub(super) fn into_request(self) -> RemotingCommand {
-        let request = RemotingCommand::request;
         match self {
-            Self::PutTopic(config) => request(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST)
-                .with_body(body::encode(&json!({"topicConfigList": [config]}))),
-            Self::DeleteTopic(topic) => {
-                request(RequestCode::DELETE_TOPIC_IN_BROKER).with_ext("topic", &topic)
+            Self::PutTopic(config) => {
+                RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST)
+                    .with_body(body::encode(&json!({"topicConfigList": [config]})))
             }
-            Self::PutGroup(config) => request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
-                .with_body(body::encode(&config)),
-            Self::DeleteGroup(group) => request(RequestCode::DELETE_SUBSCRIPTIONGROUP)
-                .with_ext("groupName", &group)
-                .with_ext("cleanOffset", true),
+            Self::DeleteTopic(topic) => request::delete_topic(&topic),
+            Self::PutGroup(config) => request::put_group(&config),
+            Self::DeleteGroup(group) => request::delete_group(&group, true),
         }
     }
 }

@@ -1,0 +1,168 @@
+//! Administrative requests, built from typed arguments. Tools and the console share them, so that the fields of each
+//! are named once.
+
+use bytes::Bytes;
+
+use crate::{
+    RemotingCommand, RequestCode,
+    body::{self, SubscriptionGroupConfig, TopicConfig},
+    name::AUTO_CREATE_TOPIC,
+    properties::Properties,
+};
+
+/// Times in requests are signed.
+const TIME_MAX_MS: u64 = i64::MAX.cast_unsigned();
+
+/// Creates or changes a topic. `attribute_changes` has the form `+set=value,-removed`; other attributes stay.
+#[must_use]
+pub fn put_topic(config: &TopicConfig, attribute_changes: &str) -> RemotingCommand {
+    let request = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC)
+        .with_ext("topic", &config.topic_name)
+        .with_ext("defaultTopic", AUTO_CREATE_TOPIC)
+        .with_ext("readQueueNums", config.read_queue_nums)
+        .with_ext("writeQueueNums", config.write_queue_nums)
+        .with_ext("perm", config.perm)
+        .with_ext("topicFilterType", &config.topic_filter_type)
+        .with_ext("topicSysFlag", config.topic_sys_flag)
+        .with_ext("order", config.order);
+    match attribute_changes {
+        "" => request,
+        changes => request.with_ext("attributes", changes),
+    }
+}
+
+/// Deletes a topic at a broker.
+#[must_use]
+pub fn delete_topic(topic: &str) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER).with_ext("topic", topic)
+}
+
+/// Creates or changes a consumer group. Its attributes are changes: `+name` is set and `-name` removed.
+#[must_use]
+pub fn put_group(config: &SubscriptionGroupConfig) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
+        .with_body(body::encode(config))
+}
+
+/// Deletes a consumer group, and its offsets too if `clean_offsets`.
+#[must_use]
+pub fn delete_group(group: &str, clean_offsets: bool) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::DELETE_SUBSCRIPTIONGROUP)
+        .with_ext("groupName", group)
+        .with_ext("cleanOffset", clean_offsets)
+}
+
+/// Moves a group to a time in all queues of a topic. Unit: ms since 1970; -1 is the end.
+#[must_use]
+pub fn reset_to_time(group: &str, topic: &str, timestamp_ms: i64) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET)
+        .with_ext("group", group)
+        .with_ext("topic", topic)
+        .with_ext("isForce", true)
+        .with_ext("timestamp", timestamp_ms)
+}
+
+/// Moves a group to an offset in one queue.
+#[must_use]
+pub fn reset_to_offset(group: &str, topic: &str, queue_id: u32, offset: u64) -> RemotingCommand {
+    reset_to_time(group, topic, 0)
+        .with_ext("queueId", queue_id)
+        .with_ext("offset", offset)
+}
+
+/// Lists the connections of a group's consumers.
+#[must_use]
+pub fn consumers(group: &str) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::GET_CONSUMER_CONNECTION_LIST)
+        .with_ext("consumerGroup", group)
+}
+
+/// Has a broker ask a consumer for its state, with the stacks of its threads if `with_stacks`.
+#[must_use]
+pub fn consumer_info(group: &str, client_id: &str, with_stacks: bool) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::GET_CONSUMER_RUNNING_INFO)
+        .with_ext("consumerGroup", group)
+        .with_ext("clientId", client_id)
+        .with_ext("jstackEnable", with_stacks)
+}
+
+/// Finds the newest messages with a key that were stored between two times. Unit: ms since 1970.
+#[must_use]
+pub fn messages_by_key(
+    topic: &str,
+    key: &str,
+    most: usize,
+    (since_ms, until_ms): (u64, u64),
+) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::QUERY_MESSAGE)
+        .with_ext("topic", topic)
+        .with_ext("key", key)
+        .with_ext("maxNum", most)
+        .with_ext("beginTimestamp", since_ms.min(TIME_MAX_MS))
+        .with_ext("endTimestamp", until_ms.min(TIME_MAX_MS))
+}
+
+/// Reads the message at a physical offset.
+#[must_use]
+pub fn message_at(physical_offset: u64) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::VIEW_MESSAGE_BY_ID).with_ext("offset", physical_offset)
+}
+
+/// Sends a message to any queue of a topic that exists. `sys_flag` contains the compression of the body.
+#[must_use]
+pub fn send_to_any_queue(
+    (producer_group, topic): (&str, &str),
+    properties: &Properties,
+    (sys_flag, born_ms): (i32, u64),
+    body: Bytes,
+) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::SEND_MESSAGE)
+        .with_ext("producerGroup", producer_group)
+        .with_ext("topic", topic)
+        .with_ext("defaultTopic", "")
+        .with_ext("defaultTopicQueueNums", 0)
+        .with_ext("queueId", -1)
+        .with_ext("sysFlag", sys_flag)
+        .with_ext("bornTimestamp", born_ms)
+        .with_ext("flag", 0)
+        .with_ext("properties", properties.as_str())
+        .with_ext("reconsumeTimes", 0)
+        .with_ext("batch", false)
+        .with_body(body)
+}
+
+/// Asks a name server for the route of a topic.
+#[must_use]
+pub fn route(topic: &str) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", topic)
+}
+
+/// Asks a name server for all values of a namespace.
+#[must_use]
+pub fn values(namespace: &str) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::GET_KVLIST_BY_NAMESPACE).with_ext("namespace", namespace)
+}
+
+/// Asks a name server for a value.
+#[must_use]
+pub fn value(namespace: &str, key: &str) -> RemotingCommand {
+    of_key(RequestCode::GET_KV_CONFIG, namespace, key)
+}
+
+/// Sets a value at a name server.
+#[must_use]
+pub fn put_value(namespace: &str, key: &str, value: &str) -> RemotingCommand {
+    of_key(RequestCode::PUT_KV_CONFIG, namespace, key).with_ext("value", value)
+}
+
+/// Deletes a value at a name server.
+#[must_use]
+pub fn delete_value(namespace: &str, key: &str) -> RemotingCommand {
+    of_key(RequestCode::DELETE_KV_CONFIG, namespace, key)
+}
+
+fn of_key(code: RequestCode, namespace: &str, key: &str) -> RemotingCommand {
+    RemotingCommand::request(code)
+        .with_ext("namespace", namespace)
+        .with_ext("key", key)
+}
