@@ -24,12 +24,15 @@ from java_proxy import Proxy
 
 MIB = 1024 * 1024
 REMOTING, LEADER, ALL, PROXY = "remoting", "gRPC, leader", "gRPC, all members", "proxy and DLedger"
+FOLLOWER = "gRPC, follower"
 LOADS = ("send", "receive and ack")
 
 # The least rate against the proxy.
 RATE_MIN = 4
 # The most CPU time against remoting for each load, and the goal of both.
 CPU_MAX, CPU_GOAL = dict(zip(LOADS, (2.5, 5.5), strict=True)), 2
+# The most CPU time of a send at a follower against one at the leader.
+RELAY_MAX = 1.5
 # The memory of a broker with idle consumers. Unit: MiB.
 MEMORY_MAX, MEMORY_GOAL = 300, 250
 
@@ -83,6 +86,7 @@ def raftmq() -> Iterator[dict[str, Target]]:
         leader = group.await_leader()
         endpoints = {name: group.status(name)["addresses"]["grpc"] for name in group.all_nodes}
         flags = {REMOTING: (), LEADER: ("--grpc", endpoints[leader]), ALL: ("--grpc", ";".join(endpoints.values()))}
+        flags[FOLLOWER] = ("--grpc", next(endpoint for name, endpoint in endpoints.items() if name != leader))
         pids = [process.pid for process in group.processes.values()]
         yield {label: Target(label, group.name_server(), pids, own) for label, own in flags.items()}
 
@@ -152,6 +156,9 @@ def judge(checks: e2e.Checks, samples: list[Sample]) -> None:
             print(f"{label}, {load}: {rate:.1f} times the rate of the proxy")
             if label == LEADER:
                 checks.speed(rate >= RATE_MIN, f"{load}: at least {RATE_MIN} times the proxy's rate", f"{rate:.1f}")
+    relay = median(FOLLOWER, "send", "cpu") / median(LEADER, "send", "cpu")
+    print(f"{FOLLOWER}, send: {relay:.2f} times the CPU time at the leader")
+    checks.speed(relay <= RELAY_MAX, f"a send at a follower: at most {RELAY_MAX} times the CPU time", f"{relay:.2f}")
     failed = sum(each.failed for each in samples if each.label != PROXY)
     checks.check(failed == 0, "no call to RaftMQ fails", f"{failed} did")
 

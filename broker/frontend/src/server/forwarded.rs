@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, OnceLock, Weak},
 };
 
-use futures::future::BoxFuture;
+use futures::{FutureExt as _, future::BoxFuture};
 use raftmq_host::{
     budget::{Account, Holder, NoRoom},
     framing::intake::REQUEST_COST_BYTES,
@@ -18,7 +18,7 @@ use raftmq_service::{
     context::Context,
     leader::Tried,
 };
-use tokio::{runtime::Handle, task::JoinSet, time::Instant};
+use tokio::{runtime::Handle, time::Instant};
 
 use super::dispatch::serve;
 use crate::{
@@ -117,17 +117,10 @@ impl ForwardHandler for ForwardedRequests {
                 client: peer,
                 deadline,
             };
-            // Unlike a handle, a set ends its task when the member's connection does.
-            let mut task = JoinSet::new();
-            task.spawn_on(
-                self.relayed.answer(broker.grpc.get(), sender, command),
-                &self.runtime,
-            );
-            return Box::pin(async move {
-                ForwardOutcome::Handled(task.join_next().await.and_then(Result::ok).map(Box::new))
-            });
+            let answer = self.relayed.answer(broker.grpc.get(), sender, command);
+            return Box::pin(answer.map(|answer| ForwardOutcome::Handled(Some(Box::new(answer)))));
         }
-        // On the broker's runtime: handlers must not run on Raft's own thread.
+        // Unlike a relayed call, it goes on when the member's connection ends.
         let task = self.runtime.spawn(async move {
             if Instant::now() >= deadline {
                 return ForwardOutcome::Late;
@@ -173,6 +166,10 @@ impl ForwardHandler for ForwardedRequests {
 
     fn may_wait(&self, command: &RemotingCommand) -> bool {
         grpc_relay::may_wait(command)
+    }
+
+    fn runtime(&self) -> Option<Handle> {
+        Some(self.runtime.clone())
     }
 
     fn account(&self) -> Option<Arc<Account>> {

@@ -16,6 +16,7 @@
 
 mod clock;
 mod frames;
+mod gather;
 mod serve;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ use tokio::{
 use self::{
     clock::LeaderClock,
     frames::{put_command, too_long},
+    gather::{Gatherer, joined},
     waiting::Waiting,
 };
 use super::{
@@ -53,7 +55,7 @@ pub(super) use self::{
     frames::{
         decode_answer, decode_clock, decode_request, encode_answer, encode_clock, encode_request,
     },
-    serve::serve,
+    serve::serve_on_its_runtime,
 };
 
 /// Maximum number of requests waiting to be written to the leader.
@@ -281,16 +283,20 @@ async fn read_answers(
 
 async fn write_requests(
     mut writer: PeerWriter,
-    mut requests: mpsc::Receiver<Outgoing>,
+    requests: mpsc::Receiver<Outgoing>,
     waiting: &Waiting,
     clock: &LeaderClock,
 ) -> Result<(), io::Error> {
-    while let Some(request) = requests.recv().await {
-        if waiting.begin_write(request.id) {
+    let mut requests = Gatherer::new(requests, |request| request.frame.len());
+    while let Some(some) = requests.next().await {
+        let wanted = some
+            .iter()
+            .filter(|request| waiting.begin_write(request.id));
+        let encode = |request: &Outgoing| {
             let deadline = clock.at(request.deadline);
-            let frame = encode_request(request.id, deadline, request.peer, &request.frame);
-            writer.send(&frame).await?;
-        }
+            encode_request(request.id, deadline, request.peer, &request.frame)
+        };
+        writer.send(&joined(wanted.map(encode).collect())).await?;
     }
     Ok(())
 }

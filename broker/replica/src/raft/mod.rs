@@ -187,6 +187,7 @@ impl Consensus {
         let newest_vote = store.newest_vote.clone();
         let raft = start_raft(&runtime, config, &transport, store, machine).await?;
         check_addresses(&runtime, &transport, &parts.raft);
+        let links = parts.forwards.runtime().unwrap_or_else(|| runtime.clone());
         let guard = VoteGuard::start(&runtime, &raft, &transport, &parts);
         let candidate = Candidate::new(local.id, &raft, &guard, &log, &parts.metrics);
         let server = RaftServer {
@@ -225,7 +226,7 @@ impl Consensus {
             log,
             machine: applied,
             guard,
-            forwarder: Forwarder::new(transport, runtime.clone()),
+            forwarder: Forwarder::new(transport, links),
             runtime: runtime.clone(),
             role: watched.role,
             status: watched.status,

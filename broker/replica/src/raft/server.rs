@@ -139,7 +139,9 @@ impl RaftServer {
                     self.append_stream(connection, &hello, heard).await
                 }
                 Channel::Control => self.control(connection, &hello).await,
-                Channel::Forward => forward::serve(connection, &*self.forwards).await,
+                Channel::Forward => {
+                    forward::serve_on_its_runtime(connection, Arc::clone(&self.forwards)).await
+                }
                 Channel::Repair => self.repair(connection, &hello).await,
             }
         };

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use raftmq_host::budget::{Account, Holder, Permit};
 use raftmq_remoting::RemotingCommand;
 use tokio::{
+    runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     task::JoinSet,
     time::{Instant, timeout_at},
@@ -15,6 +16,7 @@ use tokio::{
 use super::{
     clock::{self, millis},
     frames::{decode_request, encode_answer, encode_clock},
+    gather::{Gatherer, joined},
 };
 use crate::raft::{
     peer::{PeerConnection, PeerReader, PeerWriter},
@@ -54,6 +56,12 @@ pub trait ForwardHandler: Send + Sync {
         false
     }
 
+    /// Returns the runtime that handles and forwards requests. Links run there, so that a request changes no thread.
+    /// By default they run on Raft's.
+    fn runtime(&self) -> Option<Handle> {
+        None
+    }
+
     /// Returns the account that is charged for answers until they are written, once there is one.
     fn account(&self) -> Option<Arc<Account>>;
 }
@@ -61,9 +69,20 @@ pub trait ForwardHandler: Send + Sync {
 /// An answer to be written, and what it holds until then: the place of its request, and its memory.
 type Outgoing = (Bytes, (OwnedSemaphorePermit, Option<Permit>));
 
+/// Runs [`serve`] on the handler's runtime, until the future is dropped.
+pub(in crate::raft) async fn serve_on_its_runtime(
+    connection: PeerConnection,
+    handler: Arc<dyn ForwardHandler>,
+) -> Result<(), io::Error> {
+    let runtime = handler.runtime().unwrap_or_else(Handle::current);
+    let mut task = JoinSet::new();
+    task.spawn_on(async move { serve(connection, &*handler).await }, &runtime);
+    task.join_next().await.unwrap_or(Ok(Ok(())))?
+}
+
 /// Handles forwarded requests concurrently until the connection ends. Answers carry the id of their
 /// request. The reader may wait for the writer, which waits only for the peer.
-pub(in crate::raft) async fn serve(
+pub(super) async fn serve(
     connection: PeerConnection,
     handler: &dyn ForwardHandler,
 ) -> Result<(), io::Error> {
@@ -79,17 +98,19 @@ pub(in crate::raft) async fn serve(
 
 async fn write_answers(
     mut writer: PeerWriter,
-    mut ready: mpsc::Receiver<Outgoing>,
+    ready: mpsc::Receiver<Outgoing>,
     begun: Instant,
 ) -> Result<(), io::Error> {
+    let mut ready = Gatherer::new(ready, |(answer, _)| answer.len());
     loop {
         writer.send(&encode_clock(millis(begun.elapsed()))).await?;
         let clock_due = Instant::now() + clock::INTERVAL;
         // Under load an answer is always ready; the clock must be sent all the same.
         while Instant::now() < clock_due {
-            match timeout_at(clock_due, ready.recv()).await {
-                Ok(Some((answer, held))) => {
-                    writer.send(&answer).await?;
+            match timeout_at(clock_due, ready.next()).await {
+                Ok(Some(some)) => {
+                    let (answers, held): (Vec<_>, Vec<_>) = some.into_iter().unzip();
+                    writer.send(&joined(answers)).await?;
                     drop(held);
                 }
                 Ok(None) => return Ok(()),

@@ -77,7 +77,7 @@ async fn lead(net: &MemoryNet, handler: &Arc<Handler>) -> JoinHandle<()> {
             let handler = Arc::clone(&handler);
             links.spawn(async move {
                 let accepted = peer::accept(accepted.stream, &Local::of_test(1)).await;
-                serve(accepted.unwrap().0, &*handler).await
+                serve::serve(accepted.unwrap().0, &*handler).await
             });
         }
     })
