@@ -21,7 +21,7 @@ def rate(group, load, seconds):
     command = [e2e.binary(), "bench", "produce", "-b", group.all_nodes[group.await_leader()]["address"], "-t", TOPIC]
     command += ["-c", str(load[0]), "-i", str(load[1]), "-s", seconds, "--property", "DEDUP_KEY={key}"]
     result = json.loads(subprocess.check_output([*command, "--format", "json", "--interval", "0"], timeout=300))
-    return result["messages_per_second"]
+    return result["messagesPerSecond"]
 
 
 def run(checks):

@@ -1,6 +1,6 @@
 //! When two messages are the same one.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{DefaultHasher, Hasher as _};
 
 use raftmq_remoting::{
     message::{MessageRecord, MessageView},
@@ -56,10 +56,15 @@ impl Keys {
     pub(crate) fn of(topic: &str, command: &EncodedCommand) -> Result<Option<Box<Self>>, Error> {
         let hash = |record| {
             let view = MessageView::new(record).ok()?;
-            let is_copy =
-                iter_properties(view.properties()).any(|(name, _)| OF_A_COPY.contains(&name));
-            let is_first = !is_copy && view.reconsume_times() == 0 && topic_of(&view) == topic;
-            hash_of_key(&view).filter(|_| is_first)
+            let mut key = None;
+            for (name, value) in iter_properties(view.properties()) {
+                match name {
+                    PROPERTY_DEDUP_KEY => key = Some(value),
+                    _ if OF_A_COPY.contains(&name) => return None,
+                    _ => {}
+                }
+            }
+            hash_of(key?).filter(|_| view.reconsume_times() == 0 && topic_of(&view) == topic)
         };
         let hashes: Option<Vec<u64>> = command.records().into_iter().map(hash).collect();
         let is_of_group = name::is_retry_topic(topic) || name::is_dlq_topic(topic);
@@ -85,12 +90,14 @@ pub(super) fn topic_of<'a>(message: &MessageView<'a>) -> &'a str {
 }
 
 pub(super) fn hash_of_key(message: &MessageView<'_>) -> Option<u64> {
-    let key = message
-        .property(PROPERTY_DEDUP_KEY)
-        .filter(|key| !key.is_empty())?;
+    hash_of(message.property(PROPERTY_DEDUP_KEY)?)
+}
+
+/// An empty key is none.
+fn hash_of(key: &str) -> Option<u64> {
     let mut hasher = DefaultHasher::new();
-    key.hash(&mut hasher);
-    Some(hasher.finish())
+    hasher.write(key.as_bytes());
+    (!key.is_empty()).then(|| hasher.finish())
 }
 
 fn views(command: &EncodedCommand) -> Vec<MessageView<'_>> {

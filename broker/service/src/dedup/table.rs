@@ -2,7 +2,9 @@
 //!
 //! Keys are kept in generations, which are dropped whole, so a key needs no time or place in a list of its own.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+
+use foldhash::{HashMap, HashSet};
 
 use super::Keys;
 
@@ -54,7 +56,7 @@ struct Generation {
 impl Generation {
     fn new(at_ms: u64) -> Self {
         Self {
-            addresses: HashMap::new(),
+            addresses: HashMap::default(),
             oldest_ms: at_ms,
             newest_ms: at_ms,
         }
@@ -114,7 +116,7 @@ impl KeyTable {
 
     pub(super) fn forget_pending(&mut self) {
         for topic in self.topics.values_mut() {
-            topic.pending = HashSet::new();
+            topic.pending = HashSet::default();
         }
     }
 
@@ -130,7 +132,14 @@ impl KeyTable {
                 .back()
                 .is_some_and(|last| last.takes(*seen, topic.window_ms, keys_max))
             {
-                topic.generations.push_back(Generation::new(seen.stored_ms));
+                // A table that grows moves all of its keys.
+                let expected = topic
+                    .generations
+                    .back()
+                    .map_or(0, |last| last.addresses.len());
+                let mut next = Generation::new(seen.stored_ms);
+                next.addresses.reserve(expected);
+                topic.generations.push_back(next);
             }
             if let Some(last) = topic.generations.back_mut() {
                 last.addresses.insert(seen.hash, seen.address);
