@@ -22,7 +22,8 @@ def open_node_ports(cluster):
 
 def node_ports(scene):
     """a listener's node port leads to the leader from every node"""
-    port = open_node_ports(scene.cluster).rsplit(":", 1)[1]
+    open_node_ports(scene.cluster)
+    port = scene.cluster.group().leader_outside().rsplit(":", 1)[1]
     fleet.create_topic(scene.cluster.name_server(), "ports")
     entrances = [f"{host(machine.addresses[0])}:{port}" for machine in machines.BY_NAME.values()]
     for address in entrances:

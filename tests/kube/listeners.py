@@ -57,11 +57,13 @@ def bootstrap(cluster):
 
 
 def judge_node_port(checks, cluster, group):
-    """Checks that a client needs only one external address; returns that address."""
+    """Checks that a client needs only one external address; returns that of the leader."""
     begin = time.monotonic()
     set_listeners(cluster, {"name": "outside", "type": "NodePort"})
-    address = e2e.await_that("an address outside", SOON, lambda: bootstrap(cluster))
-    e2e.await_that(f"a route that names {address}", SOON, lambda: remoting.master(address, TOPIC) == address)
+    name_servers = e2e.await_that("an address outside", SOON, lambda: bootstrap(cluster))
+    address = group.leader_outside()
+    for one in name_servers.split(";"):
+        e2e.await_that(f"a route to {address} at {one}", SOON, lambda one=one: remoting.master(one, TOPIC) == address)
     print(f"a route outside {time.monotonic() - begin:.1f} s after its listener was asked for")
     inside = remoting.master(cluster.name_server(), TOPIC)
     expected = f"{group.service_address()}:{mq.PORT_REMOTING}"

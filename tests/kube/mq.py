@@ -159,6 +159,12 @@ class Group:
         """Returns the cluster IP of the leader's Service."""
         return self.client.get(self.core("services", self.leader_service))["spec"]["clusterIP"]
 
+    def leader_outside(self, listener="outside"):
+        """Returns the address that routes name for a NodePort listener, if all brokers are on one node."""
+        ports = self.client.get(self.core("services", f"{self.base}-{listener}"))["spec"]["ports"]
+        node = self.cluster.status()["listeners"][0]["bootstrap"].split(";")[0].rsplit(":", 1)[0]
+        return f"{node}:{next(port['nodePort'] for port in ports if port['name'] == 'leader')}"
+
     def broker_status(self, pod):
         """Returns a pod's answer to GET /status, or None if it does not answer or no longer exists."""
         address = self.pods().get(pod, {"status": {}})["status"].get("podIP")

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """outside.py [--kills N]: stock Java clients that are not in a pod and cannot reach pods or Services.
 
-They have a network of their own, from which only the address of the node is reachable, and know one NodePort of a
+They have a network of their own, from which only the address of the node is reachable, and know the NodePorts of a
 listener. A producer and a push consumer with default settings run while N leaders get SIGKILL (5 by default) and all
 brokers are rolled. Nothing acknowledged may be lost. Sends may fail after the client's own retries only in the second
 after a kill: kube-proxy changes its rules at most once a second, and those for clients inside come first. Prints every
@@ -87,14 +87,15 @@ def judge(checks, cluster, kills):
     reached = [one for one in hidden if outside(["ip", "route", "get", one]).returncode == 0]
     checks.check(not reached, "neither pods nor Services can be reached from outside", reached)
     remoting.create_topic(f"{group.service_address()}:{mq.PORT_REMOTING}", TOPIC, 4)
-    e2e.await_that(f"a route that names {address}", SOON, lambda: remoting.master(address, TOPIC) == address)
+    leader, first = group.leader_outside(), address.split(";")[0]
+    e2e.await_that(f"a route that names {leader}", SOON, lambda: remoting.master(first, TOPIC) == leader)
     with java_clients.Traffic(cluster, TOPIC, name_server=address, enter=enter()) as traffic:
         rounds = [kill(group, traffic, number) for number in range(kills)]
         if rounds:
             gaps = [gap for _, gap in rounds]
             print(e2e.gap_line("kill -9 of the leader: longest time without an acknowledgement", gaps))
         roll(cluster, traffic)
-        judge_mqadmin(checks, traffic, address)
+        judge_mqadmin(checks, traffic, address, leader)
         traffic.check_nothing_lost(checks)
         judge_failures(checks, traffic, [at for at, _ in rounds])
 
@@ -136,12 +137,12 @@ def judge_failures(checks, traffic, kills):
     checks.check(not other, "no other send failed after the client's retries", e2e.summary(other))
 
 
-def judge_mqadmin(checks, traffic, address):
+def judge_mqadmin(checks, traffic, address, leader):
     """Runs commands of an administrator from the outside network."""
     environment = {"COMPAT_LOGS": str(traffic.folder / "mqadmin"), "COMPAT_HEAP": "192m"}
     for command, expected in [
         (["clusterList"], f" {address.split(':')[0]}:"),
-        (["topicRoute", "-t", TOPIC], f'"{address}"'),
+        (["topicRoute", "-t", TOPIC], f'"{leader}"'),
         (["sendMessage", "-t", TOPIC, "-p", "by mqadmin"], "SEND_OK"),
         (["consumerProgress", "-g", f"CG_{TOPIC}"], "Consume Diff Total"),
     ]:

@@ -79,8 +79,8 @@ def judge_routes(checks, cluster, name_server):
     def master():
         return (java.registered(name_server) or {}).get((sites.BROKER_NAME, 0))
 
-    bootstrap = cluster.status()["listeners"][0]["bootstrap"]
-    checks.check(master() in bootstrap, "the old name server has the address of the listener", (master(), bootstrap))
+    outside = cluster.group().leader_outside()
+    checks.check(master() == outside, "the old name server has the address of the listener", (master(), outside))
     clusters = sites.ask_table(name_server, java.CLUSTER_INFO)["clusterAddrTable"]
     checks.check(clusters == {sites.CLUSTER: [sites.BROKER_NAME]}, "under the old names", clusters)
     inside = remoting.master(cluster.name_server(), live.ORDERED)
