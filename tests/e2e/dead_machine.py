@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""dead_machine.py RECIPE [ROUNDS]: the leader's machine loses power, with `keepalived` or `haproxy` in front of the group.
+"""dead_machine.py RECIPE [ROUNDS]: the leader's machine loses power, behind `keepalived` or `haproxy`.
 
 Three machines are network namespaces on a bridge; the Java 5.5 producer and HAProxy are on a fourth. The configurations
 are those of broker/debian/examples, unchanged. Needs root.
@@ -84,7 +84,8 @@ class Brokers(configured.Brokers):
             host = self.machines[name].address
             node |= {"address": f"{host}:10911", "raftAddress": f"{host}:40911", "httpAddress": f"{host}:5557"}
             node["nameServerPort"] = 9876
-        self.settings = {"bindAddress": "0.0.0.0", "leaderPort": 10910, "namesrvAddr": self.name_server(), **KEYS[recipe]}
+        self.settings = {"bindAddress": "0.0.0.0", "leaderPort": 10910, "namesrvAddr": self.name_server()}
+        self.settings |= KEYS[recipe]
 
     def name_server(self):
         return ";".join(f"{machine.address}:9876" for machine in self.machines.values())
@@ -134,12 +135,14 @@ def run(checks):
     java.prepare()
     faults.private_network()
     run_tool("ip", "link", "add", "switch", "up", "address", "02:00:00:00:00:01", "type", "bridge")
-    run_tool("ip", "address", "add", f"{SHARED_ADDRESS if options.recipe == 'haproxy' else CLIENT_ADDRESS}/24", "dev", "switch")
+    own = SHARED_ADDRESS if options.recipe == "haproxy" else CLIENT_ADDRESS
+    run_tool("ip", "address", "add", f"{own}/24", "dev", "switch")
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
         brokers = Brokers(folder, options.recipe)
         stack.callback(brokers.stop)
         if options.recipe == "haproxy":
-            brokers.daemons["balancer"] = start("haproxy", "-db", "-f", EXAMPLES / "haproxy.cfg", log=folder / "haproxy")
+            recipe = EXAMPLES / "haproxy.cfg"
+            brokers.daemons["balancer"] = start("haproxy", "-db", "-f", recipe, log=folder / "haproxy")
         brokers.start()
         leading = [name for name, node in brokers.all_nodes.items() if e2e.http_get(node["httpAddress"], "/leader")]
         checks.check(leading == [brokers.leader()], "/leader succeeds only at the leader", leading)

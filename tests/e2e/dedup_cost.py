@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""dedup_cost.py [ROUNDS] [SECONDS]: the rate of sends with a DEDUP_KEY to a topic with a window, against the same sends to
-a topic without one. Each kind has a group of its own, and they take turns."""
+"""dedup_cost.py [ROUNDS] [SECONDS]: the rate of sends with a DEDUP_KEY to a topic with a window, against the same
+sends to a topic without one. Each kind has a group of its own, and they take turns."""
 
 import json
 import statistics
@@ -37,8 +37,8 @@ def run(checks):
             print(f"{load[0]} connections, {load[1]} in flight on each: {shown}")
             checks.speed(ratio >= RATIO_MIN, f"{load}: a window costs at most a tenth of the rate", shown)
         leader = keyed.await_leader()
-        is_measured = keyed.metric(leader, "raftmq_dedup_keys") > 0 == keyed.metric(leader, "raftmq_dedup_repeats_total")
-        checks.check(is_measured, "the keys were remembered, and no send was taken for a repeat")
+        keys, repeats = (keyed.metric(leader, f"raftmq_dedup_{name}") for name in ("keys", "repeats_total"))
+        checks.check(keys > 0 and not repeats, "the keys were remembered, and no send was taken for a repeat")
 
 
 if __name__ == "__main__":

@@ -10,8 +10,8 @@ With `raftmq local` the messages have a DEDUP_KEY and must be stored once, and a
 
 The client asks its name server for the leader's address every 30 s, and not when a connection is refused. So without a
 port keeper the gap mostly depends on when within these 30 s the leader died; kills happen at random moments spread over
-that time. With `--through-followers` brokers have sendThroughFollowers=true instead of a keeper. In this mode a topic has queues under three broker names, so the client first
-sends in order, in transactions, and looks up messages by id.
+that time. With `--through-followers` brokers have sendThroughFollowers=true instead of a keeper. In this mode a topic
+has queues under three broker names, so the client first sends in order, in transactions, and looks up messages by id.
 """
 
 import argparse

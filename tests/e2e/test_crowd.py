@@ -67,7 +67,8 @@ def test_transactions_without_a_producer_are_given_up_while_a_member_is_down():
         with remoting.Connection(address, 30) as admin:
             crowd.store_halves(admin, ["gone"] * 10)
             crowd.set_transaction_timeout(admin, 1)
-        e2e.await_that("all to be given up", 60, lambda: brokers.metric(leader, "raftmq_transactions_ended_total") == 10)
+        ended = "raftmq_transactions_ended_total"
+        e2e.await_that("all to be given up", 60, lambda: brokers.metric(leader, ended) == 10)
 
 
 def test_the_groups_of_a_heartbeat_are_created_together():

@@ -1,5 +1,5 @@
-"""A message that is sent again with its DEDUP_KEY is stored once, and no other message is dropped. The simulation has the
-failovers."""
+"""A message that is sent again with its DEDUP_KEY is stored once, and no other message is dropped. The simulation has
+the failovers."""
 
 import concurrent.futures
 import itertools
@@ -162,7 +162,8 @@ def test_of_several_half_messages_one_is_committed_whichever_is_rolled_back(topi
 def test_messages_that_are_sent_back_or_resent_are_never_dropped(topic):
     sent = topic.send("a")
     for _ in range(2):
-        fields = {"group": topic.name, "offset": remoting.read_id(sent["msgId"])[1], "delayLevel": 1, "unitMode": "false"}
+        offset = remoting.read_id(sent["msgId"])[1]
+        fields = {"group": topic.name, "offset": offset, "delayLevel": 1, "unitMode": "false"}
         assert topic.call(SEND_BACK, fields)["code"] == 0
     topic.await_count(2, f"%RETRY%{topic.name}", 1)
     of_a_batch = topic.send_batch("b")["extFields"]
