@@ -58,17 +58,37 @@ def test_no_transaction_is_given_up_before_its_producer_at_a_follower_is_asked(h
                 asked.add(producer.read()[0]["extFields"]["tranStateTableOffset"])
 
 
-def test_transactions_without_a_producer_are_given_up_while_a_member_is_down():
+def test_transactions_without_a_producer_are_given_up_once_every_member_has_said_so():
     with configured.running_brokers({**crowd.SETTINGS, "transactionCheckMax": 1}) as brokers:
         leader = brokers.await_leader()
-        brokers.kill(next(name for name in brokers.all_nodes if name != leader))
+        follower = next(name for name in brokers.all_nodes if name != leader)
+        brokers.kill(follower)
         address = brokers.all_nodes[leader]["address"]
         remoting.create_topic(address, crowd.TOPIC, 4)
         with remoting.Connection(address, 30) as admin:
             crowd.store_halves(admin, ["gone"] * 10)
             crowd.set_transaction_timeout(admin, 1)
         ended = "raftmq_transactions_ended_total"
+        # Time for a leader that takes a refused connection for an answer to give them up.
+        time.sleep(5)
+        assert not brokers.metric(leader, ended)
+        brokers.restart(follower)
         e2e.await_that("all to be given up", 60, lambda: brokers.metric(leader, ended) == 10)
+
+
+def test_a_producer_at_a_follower_is_asked_when_that_of_the_leader_does_not_answer():
+    with configured.running_brokers({**crowd.SETTINGS, "transactionCheckMax": 2}) as brokers:
+        leader = brokers.await_leader()
+        address = brokers.all_nodes[leader]["address"]
+        beside = next(one for one in brokers.addresses() if one != address)
+        remoting.create_topic(address, crowd.TOPIC, 4)
+        with remoting.Connection(address, 30) as near, remoting.Connection(beside, 30) as far:
+            crowd.store_halves(near, ["both"])
+            for producer in (near, far):
+                crowd.succeed(producer, remoting.HEART_BEAT, {}, crowd.heartbeat("p", [], [], ["both"]))
+            crowd.set_transaction_timeout(near, 1)
+            for producer in (near, far):
+                assert producer.read()[0]["extFields"]["tranStateTableOffset"] == "0"
 
 
 def test_the_groups_of_a_heartbeat_are_created_together():

@@ -4,8 +4,8 @@
 //! The leader scans all pending half messages every `transactionCheckInterval`. For each one that is old
 //! enough it first counts the check in the replicated state and then asks the producer, so that a new leader
 //! continues where the old one stopped. If the leader has no producer of the group, the members ask theirs
-//! (`for_leader.rs`), and the check counts if one has sent it or none has a producer. After `transactionCheckMax` checks without an answer, the half message
-//! moves to `TRANS_CHECK_MAX_TIME_TOPIC`; its producer can still end the transaction.
+//! (`for_leader.rs`), and the check counts if one has sent it or none has a producer. After `transactionCheckMax` checks
+//! without an answer, the half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`; its producer can still end the transaction.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -22,10 +22,11 @@ use raftmq_remoting::{
 };
 use raftmq_state::{Command, HalfMessage, Reply, Waiting, level::LEVEL_DEDUP};
 use raftmq_store::StoreError;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     CheckResult, TransactionService,
+    ages::Ages,
     records::{end_command, read_half, real, real_topic},
 };
 use crate::{
@@ -45,11 +46,14 @@ const CHECK_MAX: usize = 128;
 const CHECK_BYTES_MAX: usize = 1 << 20;
 /// How long producers get to read the checks of one batch before the next one.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// How far the store time of a half message may be ahead of the clock. Unit: ms.
-const AHEAD_MAX_MS: u64 = 60_000;
+/// Longest interval between notes of the half messages, which their first check may come late by.
+const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A pending half message and its offset in the half queue.
 pub(super) type Pending = (u64, HalfMessage);
+
+/// Returns the age of the half message at an offset, if it is known.
+type AgeOf<'a> = &'a (dyn Fn(u64) -> Option<Duration> + Sync);
 
 /// Whom to ask about a half message.
 #[derive(Debug)]
@@ -72,27 +76,50 @@ impl TransactionService {
     /// Checks half messages for as long as the process runs. Idle while this node does not lead.
     pub async fn run(self: Arc<Self>) {
         let node = &self.node;
+        let (mut ages, mut paused_since) = (Ages::default(), Instant::now());
         loop {
-            node.until_serving().await;
-            let interval = node.config().transactions.check_interval_ms;
-            sleep(Duration::from_millis(interval)).await;
-            round(&self).await;
+            let interval = Duration::from_millis(node.config().transactions.check_interval_ms);
+            let left = interval.saturating_sub(paused_since.elapsed());
+            sleep(match node.is_serving() {
+                true => left.min(node.until_tick(NOTE_INTERVAL)),
+                false => node.until_tick(NOTE_INTERVAL),
+            })
+            .await;
+            // Followers too, so that a failover delays no check.
+            note(node, &mut ages);
+            if node.is_serving() {
+                if paused_since.elapsed() < interval {
+                    continue;
+                }
+                round(&self, &ages).await;
+            }
+            paused_since = Instant::now();
         }
     }
 }
 
+fn note(node: &Node, ages: &mut Ages) {
+    let state = node.machine.state();
+    let topic = state.topic(TRANSACTION_HALF_TOPIC);
+    let end = topic
+        .and_then(|topic| topic.queues.first())
+        .map_or(0, |queue| queue.next_offset);
+    let first = state.half_messages.iter_from(0).next();
+    ages.note(first.map_or(end, |(at, _)| at), end, Instant::now());
+}
+
 /// Scans all pending half messages once.
-async fn round(service: &TransactionService) {
+async fn round(service: &TransactionService, ages: &Ages) {
     let TransactionService { node, sessions, .. } = service;
     let mut silent = BTreeSet::new();
-    let began_ms = node.clock.now_ms();
+    let began = Instant::now();
     let mut from = Some(0);
     while let Some(at) = from {
         if !node.is_serving() {
             return;
         }
         let due;
-        (due, from) = due_from(node, at, began_ms);
+        (due, from) = due_from(node, at, &|at| ages.of(at, began));
         let (mut known, mut unknown, mut over) = (Vec::new(), Vec::new(), Vec::new());
         for (pending, found) in read(node, due).await {
             match found {
@@ -116,6 +143,18 @@ async fn round(service: &TransactionService) {
                     tracing::error!(offset = pending.1.physical_offset, %error, "failed to read a half message");
                 }
             }
+        }
+        if node.machine.level() >= LEVEL_DEDUP {
+            // The leader's producers have not answered, so those of the members get every second check.
+            let turn = known.iter().map(|check| check.pending);
+            let mut turn = Vec::from_iter(turn.filter(|(_, half)| half.checks % 2 == 1));
+            let mut results = service
+                .check_at_members(&turn, &mut silent)
+                .await
+                .into_iter();
+            turn.retain(|_| results.next() == Some(CheckResult::Sent));
+            count(node, &turn, false).await;
+            known.retain(|check| turn.iter().all(|(at, _)| *at != check.pending.0));
         }
         let asked: Vec<Pending> = known.iter().map(|check| check.pending).collect();
         if count(node, &asked, false).await {
@@ -145,23 +184,23 @@ async fn round(service: &TransactionService) {
 }
 
 /// Returns the half messages from `at` on that are due, and where to continue. Holds the state lock.
-fn due_from(node: &Node, at: u64, began_ms: u64) -> (Vec<Pending>, Option<u64>) {
+fn due_from(node: &Node, at: u64, age_of: AgeOf<'_>) -> (Vec<Pending>, Option<u64>) {
     let timeout_ms = node.config().transactions.timeout_ms;
     let state = node.machine.state();
-    first_due(state.half_messages.iter_from(at), timeout_ms, began_ms)
+    first_due(state.half_messages.iter_from(at), timeout_ms, age_of)
 }
 
 fn first_due<'a>(
     halves: impl Iterator<Item = (u64, &'a HalfMessage)>,
     timeout_ms: u64,
-    now_ms: u64,
+    age_of: AgeOf<'_>,
 ) -> (Vec<Pending>, Option<u64>) {
     let (mut due, mut bytes) = (Vec::new(), 0);
     for (looked, (half_offset, half)) in halves.enumerate() {
         if looked >= LOOK_MAX || due.len() >= CHECK_MAX || bytes >= CHECK_BYTES_MAX {
             return (due, Some(half_offset));
         }
-        if is_due(half, timeout_ms, now_ms) {
+        if age_of(half_offset).is_some_and(|age| is_due(half, timeout_ms, age)) {
             bytes += half.size as usize;
             due.push((half_offset, *half));
         }
@@ -169,14 +208,12 @@ fn first_due<'a>(
     (due, None)
 }
 
-fn is_due(half: &HalfMessage, timeout_ms: u64, now_ms: u64) -> bool {
+fn is_due(half: &HalfMessage, timeout_ms: u64, age: Duration) -> bool {
     let immunity_ms = match half.immunity_ms {
         0 => timeout_ms,
         own => own,
     };
-    // A message stored while the clock was ahead has no known age, and would not be due for a long time.
-    let is_of_later = half.stored_ms > now_ms.saturating_add(AHEAD_MAX_MS);
-    is_of_later || now_ms.saturating_sub(half.stored_ms) > immunity_ms
+    age >= Duration::from_millis(immunity_ms)
 }
 
 /// Whether a half message was checked often enough, or has outlived the retention time. Its store time may be wrong,
@@ -378,28 +415,22 @@ mod tests {
 
     #[test]
     fn a_half_message_is_due_after_its_own_time_or_that_of_the_broker() {
-        assert!(!is_due(&half(0), 6_000, 7_000));
-        assert!(is_due(&half(0), 6_000, 7_001));
-        assert!(is_due(&half(1), 6_000, 1_002), "asked for no immunity");
-        assert!(!is_due(&half(60_000), 6_000, 61_000));
-        assert!(is_due(&half(60_000), 6_000, 61_001));
-        assert!(!is_due(&half(0), 6_000, 0), "the clock went back");
-        let of_tomorrow = HalfMessage {
-            stored_ms: 86_400_000,
-            ..half(0)
-        };
-        assert!(is_due(&of_tomorrow, 6_000, 7_000), "it was ahead before");
+        let is_due_at =
+            |own_ms, age_ms| is_due(&half(own_ms), 6_000, Duration::from_millis(age_ms));
+        assert!(!is_due_at(0, 5_999) && is_due_at(0, 6_000));
+        assert!(is_due_at(1, 1), "asked for no immunity");
+        assert!(!is_due_at(60_000, 59_999) && is_due_at(60_000, 60_000));
     }
 
     #[test]
     fn as_many_are_read_together_as_a_producer_reads_at_a_time() {
         let halves = [half(0); 9];
         let from = |at: u64| (at..).zip(&halves[at as usize..]);
-        let (due, next) = first_due(from(0), 6_000, 9_000);
+        let (due, next) = first_due(from(0), 6_000, &|_| Some(Duration::MAX));
         assert_eq!((due.len(), next), (4, Some(4)));
-        let (due, next) = first_due(from(8), 6_000, 9_000);
+        let (due, next) = first_due(from(8), 6_000, &|_| Some(Duration::MAX));
         assert_eq!((due.len(), next), (1, None));
-        assert_eq!(first_due(from(0), 6_000, 1_000), (vec![], None));
+        assert_eq!(first_due(from(0), 6_000, &|_| None), (vec![], None));
     }
 
     /// Returns sessions with this many producers, and the properties of a half message of their group.

@@ -99,7 +99,12 @@ impl TransactionService {
         let decided = self
             .dedup
             .decide(&mut prepared.command, prepared.keys, None, started);
-        let outcome = match decided.await {
+        let verdict = decided.await;
+        let without_message = match verdict {
+            Ok(Verdict::Repeat(_)) => "again",
+            _ => "rolled_back",
+        };
+        let outcome = match verdict {
             Ok(Verdict::New(ticket)) => ticket.propose(node, prepared.command).await,
             // A producer that repeats a send leaves two half messages, and a check may commit the second.
             Ok(Verdict::Repeat(_)) => {
@@ -114,7 +119,7 @@ impl TransactionService {
             Err(error) => return Err(error),
         };
         let wanted = Wanted::of(prepared.replicas, &outcome, started);
-        self.complete(prepared.stored, outcome)?;
+        self.complete(prepared.stored, outcome, without_message)?;
         if let Some(wanted) = wanted {
             self.in_sync.held(node, wanted).await;
         }
@@ -150,7 +155,7 @@ impl TransactionService {
         let this = Arc::clone(self);
         self.node.proposer.submit(command, move |outcome| {
             let wanted = Wanted::of(replicas, &outcome, started);
-            match (this.complete(stored, outcome), wanted) {
+            match (this.complete(stored, outcome, "rolled_back"), wanted) {
                 (Ok(()), Some(wanted)) => {
                     this.in_sync.hold(&this.node, wanted, move |_| done(Ok(())))
                 }
@@ -212,7 +217,12 @@ impl TransactionService {
     }
 
     /// Turns the outcome of a proposal into a result, and counts it.
-    fn complete(&self, (topic, bytes): (String, usize), outcome: Outcome) -> Result<(), Error> {
+    fn complete(
+        &self,
+        (topic, bytes): (String, usize),
+        outcome: Outcome,
+        without_message: &str,
+    ) -> Result<(), Error> {
         let results = &self.node.metrics.transactions.ended_total;
         match outcome?.reply {
             Reply::Appended { .. } => {
@@ -224,7 +234,7 @@ impl TransactionService {
                 reason: Reject::NotPending,
             } => results.with_label_values(&["again"]).inc(),
             Reply::Rejected { reason } => return Err(Error::rejected(reason, &topic)),
-            _ => results.with_label_values(&["rolled_back"]).inc(),
+            _ => results.with_label_values(&[without_message]).inc(),
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Checks for which the leader has no producer. Producers stay connected where they are when the leadership moves, so
 //! the other members ask theirs, and tell the leader whether they have.
 
-use std::{collections::BTreeSet, fmt::Debug, io, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use raftmq_replica::raft::ForwardError;
@@ -76,14 +76,9 @@ impl TransactionService {
             let Some(peers) = self.peers.transactions() else {
                 return Some(nobody());
             };
-            match peers.check(member, request, deadline).await {
-                Ok(own) => (own.len() == halves.len()).then_some(own),
-                // No process runs there, so no producer is connected.
-                Err(ForwardError::Unreachable(error)) => {
-                    (error.kind() == io::ErrorKind::ConnectionRefused).then(nobody)
-                }
-                Err(_) => None,
-            }
+            // A refused connection is no answer either: a firewall may refuse it for a member that runs.
+            let own = peers.check(member, request, deadline).await.ok();
+            own.filter(|own| own.len() == halves.len())
         };
         let answers = ask_each(&members, ask).await;
         silent.extend(answers.silent);

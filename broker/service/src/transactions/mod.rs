@@ -4,6 +4,7 @@
 //! single command ends it: it removes the pending record and stores the message. So it is committed or rolled back
 //! exactly once, however often and at whichever leader that is requested.
 
+mod ages;
 mod checks;
 mod end;
 mod for_leader;
