@@ -14,7 +14,7 @@ use raftmq_tests::sim::history::Outcome;
 use raftmq_tests::sim::image::Crash;
 use raftmq_tests::sim::master_slave::master;
 use raftmq_tests::sim::net::Way;
-use raftmq_tests::sim::node::{End, Node, NodeSettings};
+use raftmq_tests::sim::node::{BEGIN_MS, End, Node, NodeSettings};
 
 /// Time limit for any operation of a healthy group. Unit: ms.
 const SOON_MS: u64 = 30_000;
@@ -579,4 +579,25 @@ fn a_moment_stays_restorable_and_the_same_when_the_clocks_are_set_back() {
         passes(restore.finish());
         group.restored(&restore, sent);
     }
+}
+
+#[test]
+fn a_restore_goes_past_messages_that_were_stamped_ahead() {
+    let mut group = Group::new(32);
+    for clock_ms in [0, 86_400_000, 0] {
+        for node in &group.cluster.nodes {
+            node.set_clock(clock_ms);
+        }
+        group.wait(MARKED_MS);
+        group.send(10);
+        group.wait(MARKED_MS);
+    }
+    let (moment, sent) = (BEGIN_MS + group.cluster.now_ms, group.sent);
+    group.wait(MARKED_MS);
+    group.send(5);
+    group.wait(MARKED_MS);
+    let id = group.catch_up();
+    let mut restore = Restore::begin(&group.bucket.frozen(), &id, Goal::Time(moment), 1);
+    passes(restore.finish());
+    group.restored(&restore, sent);
 }

@@ -7,7 +7,7 @@ use raftmq_store::{Boundary, EntryKind, StoredEntry};
 use crate::{
     choice::choose,
     error::{ArchiveError, LastPoint},
-    object::Base,
+    object::{Base, Slice},
     outline::Outline,
     repository::Archive,
 };
@@ -117,10 +117,14 @@ impl Source {
         // A slice that is gone has been merged, and the next listing has the result.
         for _ in 0..3 {
             let chain = self.archive.chain(id, base.at, limit).await?;
+            // From the end, because a clock that was ahead for a while has left later times on the way.
             let mut slices = chain.slices.iter();
-            let last = slices
-                .position(|slice| slice.end.physical >= limit || slice.until_ms() > latest_ms);
-            let last = last.ok_or_else(|| self.archive.missing(id, &chain))?;
+            let is_before =
+                |slice: &Slice| slice.end.physical < limit && slice.until_ms() <= latest_ms;
+            let last = slices.rposition(is_before).map_or(0, |before| before + 1);
+            if last == chain.slices.len() {
+                return Err(self.archive.missing(id, &chain));
+            }
             let (slice, before) = (chain.slices[last], chain.point_before(last));
             let read = self.archive.read_slice(id, slice).await;
             let Some(entries) = read.map_err(|error| error.after(before))? else {
@@ -130,17 +134,17 @@ impl Source {
                 at: slice.start,
                 time_ms: before.map_or(base.newest_ms, |LastPoint { time_ms, .. }| time_ms),
             };
+            let mut time_ms = end.time_ms;
             for (entry, at) in entries {
-                let time_ms = time_of(&entry).unwrap_or(end.time_ms);
+                time_ms = time_of(&entry).unwrap_or(time_ms);
                 let is_needed = at.physical
                     <= base
                         .at
                         .physical
                         .max(before.map_or(0, |point| point.physical));
-                if !is_needed && (at.physical > limit || time_ms > latest_ms) {
-                    break;
+                if is_needed || (at.physical <= limit && time_ms <= latest_ms) {
+                    end = End { at, time_ms };
                 }
-                end = End { at, time_ms };
             }
             if end.at.next_index == 0 {
                 return Err(ArchiveError::Refused(
