@@ -23,6 +23,9 @@ pub struct ClockStep {
     /// Otherwise it may have been downtime. Unit: ms since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     seen_ms: Option<(u64, u64)>,
+    /// For how long the broker has run since. Unit: ms.
+    #[serde(default)]
+    age_ms: u64,
 }
 
 impl ClockStep {
@@ -31,6 +34,7 @@ impl ClockStep {
             until_ms,
             behind_ms,
             seen_ms: None,
+            age_ms: 0,
         }
     }
 
@@ -46,6 +50,23 @@ impl ClockStep {
     #[must_use]
     pub fn is_seen(&self) -> bool {
         self.seen_ms.is_some()
+    }
+
+    /// Whether the clock was behind until this step, and not after it.
+    #[must_use]
+    pub fn is_correction(&self) -> bool {
+        self.seen_ms.is_some_and(|(_, end_ms)| end_ms < u64::MAX)
+    }
+
+    /// Sets for how long the broker has run since the step.
+    #[must_use]
+    pub fn of_age(self, age_ms: u64) -> Self {
+        Self { age_ms, ..self }
+    }
+
+    #[must_use]
+    pub fn age_ms(&self) -> u64 {
+        self.age_ms
     }
 
     /// Returns the earliest store time of a message that was really stored at `time_ms` or later.

@@ -130,16 +130,27 @@ struct SavedSteps {
 impl SavedSteps {
     /// Differences that are not worth a write. Unit: ms.
     const SLACK_MS: u64 = 60_000;
+    const AGE_SLACK_MS: u64 = 600_000;
 
     async fn update(&mut self, node: &Node) {
-        let mut steps = node.time.steps(node.message_life_ms());
+        let (life_ms, now_ms) = (node.message_life_ms(), node.clock.now_ms());
+        let mut steps = node.time.steps(life_ms);
+        // The next start measures its downtime from the newest message, which must not hide a clock that is ahead again.
+        let ahead_ms = node
+            .machine
+            .last_store_timestamp_ms()
+            .saturating_sub(now_ms);
+        if ahead_ms > Self::SLACK_MS {
+            steps.insert(0, ClockStep::new(now_ms, ahead_ms));
+        }
         steps.retain(|step| step.behind_ms > Self::SLACK_MS || step.is_seen());
         let is_saved = |(step, saved): (&ClockStep, &ClockStep)| {
             let moved_ms = step.until_ms.abs_diff(saved.until_ms);
             let differs_ms = moved_ms.max(step.behind_ms.abs_diff(saved.behind_ms));
             // A search relies on a step that was seen, so its end must not be too early.
             let is_enough = !step.is_seen() || (saved.is_seen() && step.until_ms <= saved.until_ms);
-            differs_ms <= Self::SLACK_MS && is_enough
+            let aged_ms = step.age_ms().min(life_ms).saturating_sub(saved.age_ms());
+            differs_ms <= Self::SLACK_MS && is_enough && aged_ms <= Self::AGE_SLACK_MS
         };
         if steps.len() == self.steps.len() && steps.iter().zip(&self.steps).all(is_saved) {
             return;

@@ -6,44 +6,66 @@ use raftmq_store::StoreError;
 
 use super::{Node, time::TOLERANCE_MS};
 
+/// The messages before a result that are heard as witnesses, and how often a result may move on their word.
+const WITNESSES_MAX: u64 = 64;
+const WITNESS_BYTES_MAX: u32 = 1 << 20;
+const MOVES_MAX: usize = 16;
+
 impl Node {
     /// Returns the offset at which a group gets all messages since `time_ms`. May wait for the disk.
     pub fn offset_since(&self, queue: u32, time_ms: u64) -> Result<u64, StoreError> {
         let index = self.machine.index();
         let stamp_ms = self.time.earliest_stamp(time_ms, self.message_life_ms());
-        let offset = index.offset_by_time(queue, stamp_ms)?;
+        let mut offset = index.offset_by_time(queue, stamp_ms)?;
         if self.time.agreed_ms().is_some() {
             return Ok(offset);
         }
         // No other broker vouches for the clock, so producers are its witnesses: nothing is stored before it is born.
-        match self.times_before(queue, offset)? {
-            Some((born_ms, stored_ms))
-                if born_ms >= time_ms && born_ms > stored_ms + TOLERANCE_MS =>
-            {
-                let behind_ms = born_ms - stored_ms + TOLERANCE_MS;
-                index.offset_by_time(queue, time_ms.saturating_sub(behind_ms).min(stamp_ms))
-            }
-            _ => Ok(offset),
+        for _ in 0..MOVES_MAX {
+            let Some(behind_ms) = self.behind_before(queue, offset, time_ms)? else {
+                break;
+            };
+            let stamp_ms = time_ms.saturating_sub(behind_ms + TOLERANCE_MS);
+            offset = offset.min(index.offset_by_time(queue, stamp_ms)?);
         }
+        Ok(offset)
     }
 
-    /// Returns when the message before an offset was born and stored, if the log has it. Unit: ms since 1970.
-    fn times_before(&self, queue: u32, offset: u64) -> Result<Option<(u64, u64)>, StoreError> {
-        let before = offset
-            .checked_sub(1)
-            .map(|before| self.machine.index().read(queue, before, 1));
-        let Some(unit) = before.transpose()?.and_then(|units| units.first().copied()) else {
-            return Ok(None);
-        };
-        // A message that is purged or damaged is no witness.
-        let record = self
-            .machine
-            .read_record(unit.physical_offset, unit.size)
-            .ok();
-        let view = record
-            .as_ref()
-            .and_then(|record| MessageView::new(record).ok());
-        let born_ms = view.and_then(|view| u64::try_from(view.born_timestamp_ms()).ok());
-        Ok(born_ms.map(|born_ms| (born_ms, unit.store_timestamp_ms)))
+    /// Returns how far the clock was behind that of a producer, if one of the messages before an offset was born at
+    /// `time_ms` or later. One is too few: it may have waited for a timer, or come from the broker's own machine.
+    fn behind_before(
+        &self,
+        queue: u32,
+        offset: u64,
+        time_ms: u64,
+    ) -> Result<Option<u64>, StoreError> {
+        let index = self.machine.index();
+        let from = offset
+            .saturating_sub(WITNESSES_MAX)
+            .max(index.bounds(queue).0);
+        let mut left = WITNESS_BYTES_MAX;
+        for unit in index
+            .read(queue, from, offset.saturating_sub(from) as usize)?
+            .iter()
+            .rev()
+        {
+            // A message that is purged or damaged is no witness.
+            let record = self
+                .machine
+                .read_record(unit.physical_offset, unit.size)
+                .ok();
+            let view = record
+                .as_ref()
+                .and_then(|record| MessageView::new(record).ok());
+            let born_ms = view.map_or(0, |view| view.born_timestamp_ms().max(0).cast_unsigned());
+            if born_ms >= time_ms && born_ms > unit.store_timestamp_ms + TOLERANCE_MS {
+                return Ok(Some(born_ms - unit.store_timestamp_ms));
+            }
+            left = left.saturating_sub(unit.size);
+            if left == 0 {
+                break;
+            }
+        }
+        Ok(None)
     }
 }

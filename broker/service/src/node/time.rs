@@ -126,7 +126,7 @@ impl GroupTime {
         // A member that is gone no longer takes its steps back.
         let expired_ms = self.expired_on_request_ms(span_ms);
         for steps in heard.values_mut() {
-            steps.retain(|step| step.until_ms > expired_ms);
+            steps.retain(|step| step.until_ms > expired_ms || step.is_correction());
         }
         let of_others = heard.values().map(|steps| before_steps(time_ms, steps));
         of_others.fold(own_ms, u64::min)

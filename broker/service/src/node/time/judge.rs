@@ -171,11 +171,6 @@ impl Judge {
         if is_step || stamping == offset || stamping < self.stamped {
             self.stamped = stamping;
         }
-        // A clock that was ahead must not hold up retention until its time has come.
-        let now_ms = uptime_ms.saturating_add_signed(stamping);
-        for step in self.recalled.iter_mut().filter(|_| stamping == offset) {
-            step.until_ms = step.until_ms.min(now_ms);
-        }
     }
 
     /// The time goes on as before, unless a jump has lasted and nobody shows the old time.
@@ -264,20 +259,21 @@ impl Judge {
         possible.fold(self.stamped, |lowest, (_, offset)| lowest.min(offset))
     }
 
-    /// Returns the steps of earlier runs that may lie within the last `span_ms`.
-    fn recalled(&self, uptime_ms: u64, span_ms: u64) -> impl Iterator<Item = ClockStep> {
-        let now_ms = uptime_ms.saturating_add_signed(self.lowest_possible(uptime_ms, span_ms));
-        let recalled = self.recalled.iter().copied();
-        recalled.filter(move |step| step.until_ms.saturating_add(span_ms) > now_ms)
+    /// Returns the steps of earlier runs. They age only while the broker runs, so no clock can make it forget one.
+    fn recalled(&self, uptime_ms: u64) -> impl Iterator<Item = ClockStep> {
+        let aged = move |step: &ClockStep| step.of_age(step.age_ms().saturating_add(uptime_ms));
+        self.recalled.iter().map(aged)
     }
 
     /// Returns the steps within the last `span_ms` after which store times may be too early, the newest first: those
     /// forward, and those back that no majority has confirmed. Downtime that is no longer than a later step is left out.
+    /// Corrections are returned for longer, as a quiet broker keeps its messages beyond their time.
     pub(super) fn steps(&self, uptime_ms: u64, span_ms: u64) -> Vec<ClockStep> {
         let stamping = self.stamping(uptime_ms);
         let step = |(ended_ms, offset): (i64, Offset)| {
             let shown_ms = |offset| u64::try_from(ended_ms.saturating_add(offset)).ok();
             let step = ClockStep::new(shown_ms(stamping)?, stamping.abs_diff(offset));
+            let step = step.of_age(uptime_ms.saturating_sub(ended_ms.cast_unsigned()));
             let is_step = !agree(offset, stamping);
             if offset > stamping {
                 return (is_step && !self.is_agreed)
@@ -290,15 +286,19 @@ impl Judge {
                 step
             })
         };
-        let own = self.possible(uptime_ms, span_ms).filter_map(step);
-        let mut steps: Vec<_> = own.chain(self.recalled(uptime_ms, span_ms)).collect();
-        steps.sort_by_key(|step| Reverse(step.until_ms));
+        let own = self.possible(uptime_ms, u64::MAX).filter_map(step);
+        let all = own.chain(self.recalled(uptime_ms));
+        let counts = |step: &ClockStep| step.age_ms() < span_ms || step.is_correction();
+        let mut steps = Vec::from_iter(all.filter(counts));
+        steps.sort_by_key(|step| (step.age_ms(), Reverse(step.until_ms)));
         let mut largest_ms = 0;
         steps.retain(|step| {
             let is_larger = step.behind_ms > largest_ms;
             largest_ms = largest_ms.max(step.behind_ms);
             is_larger || step.is_seen()
         });
+        let mut newer = 0..;
+        steps.retain(|step| newer.next() < Some(FORMER_MAX) || step.age_ms() < span_ms);
         steps
     }
 
@@ -327,7 +327,8 @@ impl Judge {
             .before_start
             .filter(|_| uptime_ms < span_ms.min(PROBATION_MS));
         let behind_ms = self
-            .recalled(uptime_ms, span_ms)
+            .recalled(uptime_ms)
+            .filter(|step| step.age_ms() < span_ms)
             .map(|step| step.behind_ms)
             .max();
         let lowest = self
@@ -462,6 +463,28 @@ mod tests {
                 saved = judge.steps(PROBATION_MS, KEPT);
             }
         }
+    }
+
+    #[test]
+    fn a_clock_that_is_wrong_at_every_second_start_makes_nothing_older() {
+        for (first, second) in [(NOW, NOW + 5 * DAY), (NOW - 5 * DAY, NOW)] {
+            let mut judge = restarted(&Judge::new(first, None), second, first);
+            for own in [first, second] {
+                judge = restarted(&judge, own + DAY / 24, second);
+            }
+            let lowest = judge.lowest_offset(PROBATION_MS, KEPT).unwrap();
+            assert!(lowest <= first + DAY / 24);
+            assert_eq!(judge.lowest_offset(KEPT, KEPT), Some(second + DAY / 24));
+        }
+    }
+
+    #[test]
+    fn a_correction_counts_for_searches_beyond_the_retention() {
+        let mut judge = Judge::new(NOW - DAY, None);
+        set(&mut judge, NOW);
+        assert_eq!(earliest(&judge, 9 * KEPT, NOW), NOW - DAY);
+        let next = restarted(&judge, NOW + 30 * DAY, NOW + DAY);
+        assert_eq!(earliest(&next, 9 * KEPT, NOW), NOW - DAY);
     }
 
     #[test]
