@@ -7,6 +7,7 @@ import socket
 import pytest
 
 import cluster as e2e
+import configured
 import remoting
 
 pytestmark = pytest.mark.e2e
@@ -28,7 +29,7 @@ def cluster():
 def await_keepers(cluster):
     def knows_both(name):
         members = cluster.data / name / "keeper.members"
-        return members.exists() and len(members.read_text().split()) == 2
+        return members.exists() and len(members.read_text().splitlines()) == 3
 
     e2e.await_that("the keepers", 30, lambda: all(map(knows_both, cluster.nodes())))
 
@@ -74,3 +75,31 @@ def test_without_a_leader_the_port_closes_and_the_broker_gets_another_keeper(clu
     await_keepers(cluster)
     cluster.kill("n1")
     assert send(address) == 0
+
+
+def test_no_client_is_relayed_to_another_cluster_at_the_address_of_a_member(cluster):
+    address = cluster.nodes()["n1"]["address"]
+    with configured.running_brokers({}, count=1) as other:
+        remoting.create_topic(other.addresses()[0], TOPIC, 1)
+        members = cluster.data / "n1" / "keeper.members"
+        members.write_text(f"{members.read_text().splitlines()[0]}\n{other.addresses()[0]}")
+        cluster.kill("n1")
+        with pytest.raises((OSError, remoting.Failed)):
+            send(address)
+        assert remoting.queue_bounds(other.addresses()[0], TOPIC, 0)[1] == 0
+
+
+def test_the_port_closes_when_the_socket_of_its_keeper_is_deleted(cluster):
+    address = cluster.nodes()["n1"]["address"]
+    cluster.kill("n1")
+    assert send(address) == 0
+    (cluster.data / "n1" / "keeper").unlink()
+    e2e.await_that("the port to close", 10, lambda: is_closed(address))
+
+
+def test_a_broker_leaves_the_keeper_of_another_alone(cluster):
+    address = cluster.nodes()["n1"]["address"]
+    with configured.running_brokers({"listenPortKeeper": cluster.data / "n1" / "keeper"}, count=1) as other:
+        assert "another broker has the same listenPortKeeper" in other.log_of("n1").read_text()
+        cluster.kill("n1")
+        assert send(address) == 0

@@ -26,7 +26,7 @@ def node():
         user = remoting.create_user(node["address"], "shop", "password", credentials=ROOT)
         remoting.grant(node["address"], "shop", {f"Topic:{TOPIC}": "Pub"}, source_ips=[ALLOWED], credentials=ROOT)
         e2e.await_that("a route", 30, lambda: remoting.master(group.name_server(), TOPIC, credentials=ROOT))
-        yield node | {"user": user}
+        yield node | {"user": user, "log": group.log_of("n1")}
 
 
 def copy(source, sink):
@@ -66,3 +66,4 @@ def test_a_header_from_another_address_ends_the_connection(node):
     producer = remoting.Client([balanced(node["address"], STRANGER, ALLOWED)], credentials=node["user"])
     with pytest.raises((OSError, remoting.Failed)):
         producer.try_send(TOPIC, 0, "K")
+    e2e.await_that("a warning", 10, lambda: "proxyProtocolFrom lacks its sender" in node["log"].read_text())

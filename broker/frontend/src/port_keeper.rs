@@ -35,11 +35,14 @@ use tokio::{
 };
 
 pub use self::{listen_port::ListenPortKeeper, preamble::Preamble};
+use crate::broker::Broker;
 
 /// Request code that asks a member to take a relayed connection. Not one of RocketMQ's.
 pub(crate) const RELAY: RequestCode = RequestCode(0x5262);
 /// Response field: whether that member leads.
 pub(crate) const LEADS: &str = "leads";
+/// Response field: see [`group_of`].
+pub(crate) const GROUP: &str = "group";
 /// Request field: the client has connected to the own address of the broker that is down.
 pub(crate) const ABSENT: &str = "absent";
 
@@ -69,6 +72,19 @@ pub(crate) fn is_used(config: &BrokerConfig) -> bool {
     config.addresses.leader_port.keeper.is_some() || config.keeper_socket().is_some()
 }
 
+/// Names the group of a broker. Another broker may have got the address of a member, and must not get its messages.
+pub(crate) fn group_of(broker: &Broker) -> String {
+    let (config, formation) = (broker.config(), broker.consensus().formation());
+    format!(
+        "{:?}",
+        (
+            &config.cluster_name,
+            &config.broker_name,
+            formation.unwrap_or_default()
+        )
+    )
+}
+
 /// Keeps the ports of the broker that connects to `door`, for as long as the process lives. `members` are the
 /// host names of its group; all addresses of each are tried.
 pub async fn run(door: SocketListener, net: Arc<dyn Net>, members: Vec<String>) -> io::Result<()> {
@@ -96,22 +112,26 @@ pub async fn run_for_listen_port(
     net: Arc<dyn Net>,
     socket: &Path,
 ) -> io::Result<()> {
-    let mut relays = Relays::new(net, Members::Addresses(Arc::new([])));
+    let mut relays = Relays::new(net, Members::Addresses(Arc::default(), Arc::default()));
     let mut sockets = Vec::new();
     loop {
         let link = tokio::select! {
             biased;
             link = door.accept() => link?,
             () = relays.in_vain.notified() => break,
+            () = listen_port::until_removed(socket) => break,
             _ = timeout(KEPT, relays.stand_in(&sockets)) => break,
         };
         sockets = share(&door, link, sockets).await?;
-        let members = listen_port::read_members(socket).unwrap_or_default();
+        let (group, members) = listen_port::read_members(socket).unwrap_or_default();
         if sockets.is_empty() || members.is_empty() {
             break;
         }
         tracing::info!("port keeper: the broker has ended; relaying its clients to the leader");
-        (relays.members, relays.in_vain) = (Members::Addresses(members.into()), Arc::default());
+        (relays.members, relays.in_vain) = (
+            Members::Addresses(group.into(), members.into()),
+            Arc::default(),
+        );
     }
     // The next broker starts another keeper.
     listen_port::remove_files(socket);
@@ -157,8 +177,8 @@ async fn share(
 enum Members {
     /// Any member, at the port above the one that the client has used.
     Hosts(Arc<[String]>),
-    /// The leader among these.
-    Addresses(Arc<[String]>),
+    /// The leader of this group among these.
+    Addresses(Arc<str>, Arc<[String]>),
 }
 
 /// Clones share the limit on relayed connections.
@@ -210,7 +230,7 @@ impl Relays {
     async fn relay(&self, mut client: Stream, peer: SocketAddr, port: u16) {
         let limit = match self.members {
             Members::Hosts(_) => SEARCH_TIMEOUT,
-            Members::Addresses(_) => LEADER_TIMEOUT,
+            Members::Addresses(..) => LEADER_TIMEOUT,
         };
         let Ok(mut member) = timeout(limit, self.find(peer, port)).await else {
             self.in_vain.notify_one();
@@ -224,23 +244,20 @@ impl Relays {
 
     /// Connects to a member that responds, preferably to the leader.
     async fn find(&self, client: SocketAddr, port: u16) -> Stream {
-        let (names, needs_leader): (Vec<String>, bool) = match &self.members {
+        let (names, group): (Vec<String>, Option<&str>) = match &self.members {
             Members::Hosts(hosts) => (
                 hosts.iter().map(|name| format!("{name}:{port}")).collect(),
-                false,
+                None,
             ),
-            Members::Addresses(addresses) => (addresses.to_vec(), true),
+            Members::Addresses(group, addresses) => (addresses.to_vec(), Some(group)),
         };
+        let needs_leader = group.is_some();
         loop {
             let addresses = join_all(names.iter().map(|name| resolve_all(name))).await;
             let addresses = addresses.into_iter().flatten().flatten();
             let asked = addresses.map(|address| async move {
                 let address = address.to_string();
-                let asked = timeout(
-                    ANSWER_TIMEOUT,
-                    ask(&*self.net, &address, client, needs_leader),
-                )
-                .await;
+                let asked = timeout(ANSWER_TIMEOUT, ask(&*self.net, &address, client, group)).await;
                 asked.ok()?.ok()
             });
             let (mut answers, mut other) = (FuturesUnordered::from_iter(asked), None);
@@ -265,21 +282,25 @@ impl Relays {
 }
 
 /// Connects to a member, asks it to take a client, and returns whether it leads. A member of an earlier
-/// release does not know the request, but takes the client too.
+/// release does not know the request, but takes the client too. With a `group`, no other leader counts.
 async fn ask(
     net: &dyn Net,
     address: &str,
     client: SocketAddr,
-    is_absent: bool,
+    group: Option<&str>,
 ) -> io::Result<(Stream, bool)> {
     let mut member = net.connect(address).await?;
-    let mut bytes = Preamble::encode_for(client, is_absent);
+    let mut bytes = Preamble::encode_for(client, group.is_some());
     member.write_all(&bytes).await?;
     bytes.clear();
     loop {
         // The member sends nothing else before the client does.
         if let Some(answer) = frame::decode(&mut bytes).map_err(io::Error::other)? {
-            return Ok((member, answer.ext_fields.get(LEADS) == Some("true")));
+            let is_own = group.is_none() || answer.ext_fields.get(GROUP) == group;
+            return Ok((
+                member,
+                is_own && answer.ext_fields.get(LEADS) == Some("true"),
+            ));
         }
         if member.read_buf(&mut bytes).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());

@@ -3,15 +3,20 @@
 //! It is believed only from the addresses of `proxyProtocolFrom`. There it may be missing, because brokers and tools often
 //! share a machine with the balancer. It cannot be mistaken for a remoting frame, a TLS record or HTTP/2.
 
-use std::{io, net::SocketAddr};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{LazyLock, Mutex, PoisonError},
+};
 
 use proxy_header::{Error, ParseConfig, ProxyHeader};
 use raftmq_host::{
+    framing::frame_io::Refusals,
     limits::{CONNECTION_IDLE_TIMEOUT, FRAME_TIMEOUT},
     net::Accepted,
 };
 use raftmq_tls::Peeked;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::broker::Broker;
 
@@ -28,6 +33,26 @@ pub fn is_balancer(broker: &Broker, sender: SocketAddr) -> bool {
         .any(|network| network.contains(sender.ip()))
 }
 
+fn is_header(start: &[u8]) -> bool {
+    BEGINNINGS
+        .iter()
+        .any(|beginning| start.starts_with(beginning))
+}
+
+/// Says why a connection is about to end, if it begins with a header that is not believed.
+pub(crate) fn warn_of_header(start: &[u8], sender: SocketAddr) {
+    static REFUSALS: LazyLock<Mutex<Refusals>> = LazyLock::new(Mutex::default);
+    let due = || {
+        REFUSALS
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .count(Instant::now())
+    };
+    if let Some(count) = is_header(start).then(due).flatten() {
+        tracing::warn!(%sender, count, "a header of the PROXY protocol is refused: proxyProtocolFrom lacks its sender");
+    }
+}
+
 /// Returns a connection from a balancer as that of its client; `None` if it ends, stalls or has a broken header.
 pub async fn of_client(accepted: Accepted) -> Option<Accepted> {
     let mut stream = Peeked::new(accepted.stream);
@@ -42,10 +67,7 @@ pub(crate) async fn read(stream: &mut Peeked, sender: SocketAddr) -> Option<Sock
         .await
         .ok()?
         .ok()?;
-    if !BEGINNINGS
-        .iter()
-        .any(|beginning| start.starts_with(beginning))
-    {
+    if !is_header(start) {
         return Some(sender);
     }
     match timeout(FRAME_TIMEOUT, read_header(stream)).await.ok()? {

@@ -80,14 +80,10 @@ type Clients = (Box<dyn Listener>, Option<Box<dyn Listener>>);
 impl ClosedPorts {
     pub(super) async fn bind(config: &BrokerConfig, net: &Arc<dyn Net>) -> Result<Self, RunError> {
         let address = SocketAddr::new(config.addresses.bind_address, config.addresses.listen_port);
-        let is_kept = match config.keeper_socket() {
-            Some(socket) => {
-                ListenPortKeeper::meet(socket)
-                    .await
-                    .has_or_releases(address)
-                    .await
-            }
-            None => false,
+        let keeper = OptionFuture::from(config.keeper_socket().map(ListenPortKeeper::meet)).await;
+        let is_kept = match keeper {
+            Some(Ok(mut keeper)) => keeper.has_or_releases(address).await,
+            Some(Err(_)) | None => false,
         };
         Ok(Self {
             clients: match is_kept {
@@ -106,8 +102,11 @@ impl ClosedPorts {
         config: &BrokerConfig,
         net: &Arc<dyn Net>,
     ) -> Result<OpenPorts, RunError> {
-        let mut keeper =
-            OptionFuture::from(config.keeper_socket().map(ListenPortKeeper::meet)).await;
+        let keeper = OptionFuture::from(config.keeper_socket().map(ListenPortKeeper::meet)).await;
+        if let Some(Err(error)) = &keeper {
+            tracing::warn!(%error, "no port keeper: listenPort closes with this process");
+        }
+        let mut keeper = keeper.and_then(Result::ok);
         let fresh = self
             .clients
             .filter(|_| self.since.elapsed() < CLIENT_PATIENCE);

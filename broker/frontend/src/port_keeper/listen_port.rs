@@ -37,9 +37,18 @@ fn members_path(socket: &Path) -> PathBuf {
     socket.with_added_extension("members")
 }
 
-pub(super) fn read_members(socket: &Path) -> io::Result<Vec<String>> {
+/// Returns the [group](super::group_of) and the addresses of its members.
+pub(super) fn read_members(socket: &Path) -> io::Result<(String, Vec<String>)> {
     let text = fs::read_to_string(members_path(socket))?;
-    Ok(text.lines().map(str::to_owned).collect())
+    let mut lines = text.lines().map(str::to_owned);
+    Ok((lines.next().unwrap_or_default(), lines.collect()))
+}
+
+/// Waits until no broker can find the keeper any more, and so could not get its port back.
+pub(super) async fn until_removed(socket: &Path) {
+    while socket.exists() {
+        sleep(ANSWER_TIMEOUT).await;
+    }
 }
 
 /// Neither file does harm if it stays.
@@ -58,18 +67,27 @@ pub struct ListenPortKeeper {
     /// What the keeper had, and what this broker listens on.
     kept: Vec<TcpListener>,
     shared: Vec<TcpListener>,
+    /// Keeps other brokers from this keeper.
+    _lock: fs::File,
 }
 
 impl ListenPortKeeper {
     /// Takes the sockets over from the keeper, if one runs. It relays again when the result is dropped.
-    pub async fn meet(socket: &Path) -> Self {
+    ///
+    /// # Errors
+    /// When another broker uses this path, or its folder cannot be written.
+    pub async fn meet(socket: &Path) -> io::Result<Self> {
+        let lock = fs::File::create(socket.with_added_extension("lock"))?;
+        let taken = |_| io::Error::other("another broker has the same listenPortKeeper");
+        lock.try_lock().map_err(taken)?;
         let (link, kept) = connect(socket).await.ok().unzip();
-        Self {
+        Ok(Self {
             socket: socket.to_owned(),
             link,
             kept: kept.unwrap_or_default(),
             shared: Vec::new(),
-        }
+            _lock: lock,
+        })
     }
 
     fn position(&self, address: SocketAddr) -> Option<usize> {
@@ -123,12 +141,12 @@ impl ListenPortKeeper {
             let addresses = members.addresses(broker).await;
             // Until the others have answered, those of the last run are the best guess.
             let is_known = !addresses.is_empty() || !members.has_others;
+            let news = (super::group_of(broker), addresses);
             if is_known
-                && (told.as_ref() != Some(&addresses)
-                    || (self.link.is_none() && members.has_others))
+                && (told.as_ref() != Some(&news) || (self.link.is_none() && members.has_others))
             {
-                match self.tell(&addresses).await {
-                    Ok(()) => (told, is_reported) = (Some(addresses), false),
+                match self.tell(&news.0, &news.1).await {
+                    Ok(()) => (told, is_reported) = (Some(news), false),
                     Err(error) if !std::mem::replace(&mut is_reported, true) => {
                         let socket = self.socket.display();
                         tracing::warn!(%socket, %error, "no port keeper: listenPort closes with this process");
@@ -148,7 +166,7 @@ impl ListenPortKeeper {
         }
     }
 
-    async fn tell(&mut self, addresses: &[String]) -> io::Result<()> {
+    async fn tell(&mut self, group: &str, addresses: &[String]) -> io::Result<()> {
         if addresses.is_empty() {
             self.give(false).await;
             self.link = None;
@@ -157,7 +175,10 @@ impl ListenPortKeeper {
         if self.link.is_none() {
             self.link = Some(start(&self.socket).await?);
         }
-        let (path, text) = (members_path(&self.socket), addresses.join("\n"));
+        let (path, text) = (
+            members_path(&self.socket),
+            format!("{group}\n{}", addresses.join("\n")),
+        );
         let write = move || {
             let new = path.with_added_extension("new");
             fs::write(&new, text)?;

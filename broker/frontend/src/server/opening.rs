@@ -27,7 +27,7 @@ use tokio::{
 
 use crate::{
     broker::Broker,
-    port_keeper::{self, ABSENT, LEADS, Preamble},
+    port_keeper::{self, ABSENT, GROUP, LEADS, Preamble},
     proxy_protocol,
 };
 
@@ -83,7 +83,10 @@ async fn answer_preamble(
     let (request, client) = loop {
         let ahead = stream.peek(wanted).await?;
         match Preamble::parse(ahead) {
-            Preamble::Absent => return Ok(None),
+            Preamble::Absent => {
+                proxy_protocol::warn_of_header(ahead, sender);
+                return Ok(None);
+            }
             Preamble::Undecided => wanted = ahead.len() + 1,
             Preamble::Present {
                 bytes,
@@ -102,6 +105,7 @@ async fn answer_preamble(
         _ => sender,
     };
     let response = RemotingCommand::response_to(&request, ResponseCode::SUCCESS);
+    let response = response.with_ext(GROUP, port_keeper::group_of(broker));
     let mut bytes = BytesMut::new();
     frame::encode(&response.with_ext(LEADS, broker.is_serving()), &mut bytes);
     stream.write_all(&bytes).await?;
