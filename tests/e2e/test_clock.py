@@ -10,6 +10,7 @@ import pytest
 
 import cluster as e2e
 import configured
+import crowd
 import remoting
 
 pytestmark = pytest.mark.e2e
@@ -69,10 +70,10 @@ class Machine:
 
 
 @contextlib.contextmanager
-def started(tmp_path, days):
+def started(tmp_path, days, **settings):
     machine = Machine(tmp_path / "clock")
     machine.set_clock(days)
-    with configured.running_brokers({}, machine.prepare, count=1):
+    with configured.running_brokers(settings, machine.prepare, count=1):
         remoting.create_topic(machine.address, TOPIC, 1)
         yield machine
 
@@ -105,13 +106,40 @@ def test_a_search_believes_producers_if_no_broker_has_seen_the_clock_corrected(t
         time.sleep(6)
         during = now_ms()
         machine.send(4)
+        # From a producer on the broker's machine.
+        fields = remoting.send_fields(TOPIC, "", bornTimestamp=now_ms() - 5 * DAY_MS)
+        remoting.ask(machine.address, remoting.SEND_MESSAGE, fields, body=b"paid")
         assert machine.search(during) == 3
         machine.group.stop()
         machine.set_clock(0)
         machine.group.start()
         after = now_ms()
         machine.send(2)
-        assert (machine.search(during), machine.search(after)) == (3, 7)
+        assert (machine.search(during), machine.search(after)) == (3, 8)
+
+
+def test_a_jump_of_the_clock_has_no_transaction_checked_early(tmp_path):
+    with started(tmp_path, days=0, transactionCheckInterval=200, transactionTimeOut=4000) as machine:
+        remoting.create_topic(machine.address, crowd.TOPIC, 4)
+        machine.set_clock(1)
+        machine.await_skew(True)
+        with remoting.Connection(machine.address, TIMEOUT) as producer:
+            crowd.succeed(producer, remoting.HEART_BEAT, {}, crowd.heartbeat("p", [], [], ["running"]))
+            begin = time.monotonic()
+            crowd.store_halves(producer, ["running"])
+            assert producer.read()[0]["extFields"]["tranStateTableOffset"] == "0"
+            assert time.monotonic() - begin >= 4
+
+
+def test_a_key_that_was_stamped_ahead_drops_nothing_after_its_window(tmp_path):
+    with started(tmp_path, days=1) as machine:
+        remoting.create_topic(machine.address, "keyed", 1, attributes="+dedup.window=1")
+        for _ in range(2):
+            fields = remoting.send_fields("keyed", "DEDUP_KEY\1k\2")
+            remoting.ask(machine.address, remoting.SEND_MESSAGE, fields, body=b"paid")
+            machine.set_clock(0)
+            time.sleep(2.5)
+        assert remoting.queue_bounds(machine.address, "keyed", 0)[1] == 2
 
 
 def test_an_export_by_time_reads_past_messages_of_another_time(tmp_path):

@@ -59,10 +59,10 @@ class Topic:
         assert answer["code"] == 0, answer
         return answer["extFields"]
 
-    def send_batch(self, *keys):
+    def send_batch(self, *keys, **more):
         body = b""
         for key in keys:
-            properties = encoded({"DEDUP_KEY": key}).encode()
+            properties = encoded({"DEDUP_KEY": key, **more}).encode()
             item = struct.pack(">iiii", 0, 0, 0, 3) + b"pay" + struct.pack(">h", len(properties)) + properties
             body += struct.pack(">i", 4 + len(item)) + item
         return self.call(remoting.SEND_MESSAGE, remoting.send_fields(self.name, "", batch="true"), body)
@@ -136,7 +136,7 @@ def test_a_batch_is_dropped_only_as_a_whole(topic):
     assert topic.count() == 4
 
 
-@pytest.mark.parametrize("delay", [{"DELAY": 1}, {"TIMER_DELAY_MS": 1000}], ids=str)
+@pytest.mark.parametrize("delay", [{"DELAY": 1}, {"TIMER_DELAY_MS": 1000}, {"TIMER_DELAY_MS": 0}], ids=str)
 def test_a_message_that_a_consumer_sends_again_with_a_delay_is_never_dropped(topic, delay):
     topic.send("a")
     for count in (2, 3):
@@ -171,6 +171,37 @@ def test_messages_that_are_sent_back_or_resent_are_never_dropped(topic):
         command = [e2e.binary(), "message", "resend", topic.name, message["msgId"], "-n", topic.group.name_server()]
         subprocess.run(command, check=True, timeout=30)
     assert topic.count() == 6
+
+
+def test_a_stored_message_of_a_batch_that_is_sent_on_is_never_dropped(topic):
+    topic.send_batch("a")
+    with remoting.Connection(topic.node()["address"]) as connection:
+        assert b"CLUSTER\x01E2eCluster" in remoting.pull(connection, topic.name, 0, 0)[1]
+    for _ in range(2):
+        topic.send("a", CLUSTER="E2eCluster")
+        topic.send_batch("a", CLUSTER="E2eCluster")
+    topic.end(topic.send("a", CLUSTER="E2eCluster", TRAN_MSG="true", PGROUP="p"), COMMIT)
+    topic.end(topic.send("a", CLUSTER="E2eCluster", TRAN_MSG="true", PGROUP="p"), COMMIT)
+    assert topic.count() == 7
+
+
+def test_a_message_that_a_grpc_consumer_sends_on_is_never_dropped(topic):
+    remoting.create_group(topic.node()["address"], topic.name)
+    for queue in range(QUEUES):
+        remoting.commit_offset(topic.node()["address"], topic.name, topic.name, queue, 0)
+    with messaging.Client(topic.node()["grpcAddress"]) as client:
+        e2e.await_that("a route", 30, lambda: client.route(topic.name).message_queues)
+        properties = {"DEDUP_KEY": "a"}
+        for _ in range(3):
+            messaging.ok(client.send(messaging.message(topic.name, properties=properties)))
+            (received,) = client.receive(topic.name, topic.name).messages
+            properties = dict(received.user_properties)
+
+
+def test_a_message_in_a_queue_that_is_no_longer_read_has_no_repeat(topic):
+    topic.send("a", queue=1)
+    remoting.create_topic(topic.node()["address"], topic.name, 1)
+    assert topic.send("a")["queueId"] == "0"
 
 
 def test_a_grpc_batch_stores_what_is_new_in_its_order(topic):

@@ -268,6 +268,7 @@ impl BrokerConfig {
         hash_of(&keys::text_of(&entries))
     }
 
+    #[expect(clippy::too_many_lines, reason = "one line for each field")]
     pub(super) fn defaults(host_info: &HostInfo) -> Self {
         Self {
             cluster_name: "DefaultCluster".to_owned(),

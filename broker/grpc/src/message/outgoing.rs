@@ -108,6 +108,10 @@ fn split_properties(
             }
         }
     }
+    if user.contains_key(names::PROPERTY_DEDUP_KEY) {
+        // A consumer sees nothing else that tells it from a repeat, should it send the message on.
+        user.insert(names::PROPERTY_DEDUP_SKIP.to_owned(), "true".to_owned());
+    }
     if is_delayed {
         let due = view
             .property(names::PROPERTY_TIMER_DELIVER_MS)

@@ -3,15 +3,18 @@
 use std::hash::{DefaultHasher, Hasher as _};
 
 use raftmq_remoting::{
+    body::TopicConfig,
     message::{MessageRecord, MessageView},
     name::{self, SCHEDULE_TOPIC, TIMER_TOPIC},
-    properties::{self, PROPERTY_DEDUP_KEY, PROPERTY_REAL_TOPIC, iter_properties},
+    properties::{self, PROPERTY_DEDUP_KEY, PROPERTY_REAL_TOPIC, Properties, iter_properties},
+    sys_flag,
 };
 use raftmq_state::EncodedCommand;
 
 use crate::{
     error::{Cause, Error},
-    node::Node,
+    node::{Node, time::TOLERANCE_MS},
+    timers::delay,
 };
 
 /// A message with one of these has been at a broker before, so it is sent again on purpose.
@@ -21,8 +24,8 @@ const OF_A_COPY: [&str; 3] = [
     properties::PROPERTY_ORIGIN_MESSAGE_ID,
 ];
 
-/// Properties that clients, tracers or the broker set anew for each attempt, in any case of their letters.
-const OF_ONE_ATTEMPT: [&str; 16] = [
+/// Properties that clients, tracers or the broker set anew for each attempt.
+const OF_ONE_ATTEMPT: [&str; 17] = [
     properties::PROPERTY_UNIQ_KEY,
     properties::PROPERTY_WAIT_STORE_MSG_OK,
     properties::PROPERTY_CLUSTER,
@@ -39,9 +42,10 @@ const OF_ONE_ATTEMPT: [&str; 16] = [
     "traceparent",
     "tracestate",
     "b3",
+    "sw8",
 ];
-/// The same, by their beginning: Zipkin, SkyWalking, Jaeger, Datadog.
-const OF_TRACERS: [&str; 4] = ["x-b3-", "sw8", "uber-trace-id", "x-datadog-"];
+/// The same, by their beginning in any case of its letters: Zipkin, SkyWalking, Jaeger, Datadog.
+const OF_TRACERS: [&str; 4] = ["x-b3-", "sw8-", "uber-trace-id", "x-datadog-"];
 
 /// The keys of all messages of a command.
 #[derive(Debug)]
@@ -78,6 +82,16 @@ impl Keys {
         let topic = topic.to_owned();
         Ok(Some(Box::new(Self { topic, hashes })))
     }
+}
+
+/// Gives a message the name of the cluster that stores it. One with a key that has such a name already is a copy of a stored
+/// message, and is sent again on purpose, for example by `mqadmin`.
+pub(crate) fn mark_stored(message: &mut Properties, cluster: &str) {
+    let has = |name| message.get(name).is_some();
+    if has(properties::PROPERTY_CLUSTER) && has(PROPERTY_DEDUP_KEY) {
+        message.set(properties::PROPERTY_DEDUP_SKIP, "true");
+    }
+    message.set(properties::PROPERTY_CLUSTER, cluster);
 }
 
 /// Returns the topic in whose window a stored message counts. A half message counts only once it is committed: a repeat
@@ -139,6 +153,11 @@ pub(super) fn compare(
         let counts = |stored: &MessageRecord| {
             stored.properties.get(PROPERTY_DEDUP_KEY) == key
                 && stored.store_timestamp_ms.saturating_add(window_ms) >= now_ms
+                // One that was stamped by a clock that is ahead has no known age.
+                && stored.store_timestamp_ms <= now_ms + TOLERANCE_MS
+                // Bodies that are compressed differently cannot be compared.
+                && compression_of(stored.sys_flag) == compression_of(sent.sys_flag())
+                && is_readable(node, topic_of(sent), stored)
                 && !has_ceased_to_wait(node, stored)
         };
         match candidate.filter(counts) {
@@ -168,14 +187,26 @@ fn lasting(encoded: &str) -> Vec<(&str, &str)> {
             name.get(..prefix.len())
                 .is_some_and(|start| start.eq_ignore_ascii_case(prefix))
         };
-        OF_ONE_ATTEMPT
-            .iter()
-            .any(|known| known.eq_ignore_ascii_case(name))
-            || OF_TRACERS.iter().any(begins)
+        OF_ONE_ATTEMPT.contains(&name) || OF_TRACERS.iter().any(begins)
     };
     let mut pairs = Vec::from_iter(iter_properties(encoded).filter(|(name, _)| !changes(name)));
     pairs.sort_unstable();
     pairs
+}
+
+fn compression_of(flags: i32) -> Option<i32> {
+    sys_flag::has(flags, sys_flag::COMPRESSED).then_some(flags & sys_flag::COMPRESSION_MASK)
+}
+
+/// Whether consumers still read the queue of a message: its topic may have fewer now.
+fn is_readable(node: &Node, topic: &str, stored: &MessageRecord) -> bool {
+    let later = stored.properties.get(properties::PROPERTY_REAL_QUEUE_ID);
+    let later = later
+        .filter(|_| stored.topic != topic)
+        .and_then(|id| id.parse().ok());
+    let has_queue =
+        |config: &TopicConfig| later.unwrap_or(stored.queue_id) < config.read_queue_nums;
+    node.topic(topic, has_queue).unwrap_or(false)
 }
 
 /// Whether this is a delayed message that will not be delivered any more, because it was, or is recalled.
@@ -184,7 +215,7 @@ fn has_ceased_to_wait(node: &Node, stored: &MessageRecord) -> bool {
         return stored.queue_offset < node.machine.state().schedule.get(stored.queue_id + 1);
     }
     if stored.topic != TIMER_TOPIC {
-        return false;
+        return delay::asks(&stored.properties) || delay::has_level(&stored.properties);
     }
     let property = |name| stored.properties.get(name).unwrap_or_default();
     let due_ms = property(properties::PROPERTY_TIMER_OUT_MS)
@@ -240,6 +271,13 @@ mod tests {
         assert_eq!(keys("%RETRY%g", &[record("%RETRY%g", &pairs)]), Ok(0));
         for mark in OF_A_COPY {
             assert_eq!(keys("T", &[record("T", &[pairs[0], (mark, "1")])]), Ok(0));
+        }
+    }
+
+    #[test]
+    fn properties_of_users_count_although_they_resemble_those_of_brokers() {
+        for name in ["cluster", "wait", "B3", "sw8000"] {
+            assert_eq!(lasting(&format!("{name}\u{1}1\u{2}")), [(name, "1")]);
         }
     }
 

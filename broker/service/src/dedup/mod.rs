@@ -22,7 +22,7 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-pub(crate) use self::identity::Keys;
+pub(crate) use self::identity::{Keys, mark_stored};
 use self::{
     identity::Likeness,
     table::{KeyTable, Lookup},

@@ -7,7 +7,8 @@ use raftmq_remoting::{
     message::{Content, MessageRecord},
     name,
     properties::{
-        PROPERTY_POP_CK, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, Properties, retain_properties,
+        PROPERTY_DEDUP_KEY, PROPERTY_POP_CK, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, Properties,
+        retain_properties,
     },
     tags::tags_code,
 };
@@ -18,6 +19,7 @@ use super::{
     prepared::{Prepared, Summary},
 };
 use crate::{
+    dedup::mark_stored,
     error::{Cause, Error},
     node::Node,
     timers::delay,
@@ -50,9 +52,10 @@ pub(super) fn prepare(
         topic: request.topic.to_owned(),
         ..MessageRecord::default()
     };
+    let cluster = &node.config().cluster_name;
     let sent: Result<Vec<_>, _> = contents(request.body).collect();
     let sent = sent.map_err(|error| illegal(format!("the batch is illegal: {error}")))?;
-    let records: Vec<_> = sent.iter().map(stored_form).collect();
+    let records: Vec<_> = sent.iter().map(|sent| stored_form(sent, cluster)).collect();
     if records.is_empty() {
         return Err(illegal("the batch has no message".into()));
     }
@@ -76,14 +79,21 @@ pub(super) fn prepare(
 }
 
 /// Returns the tags code of a message and what is stored of it: like one that is sent alone, it loses its receipt.
-fn stored_form<'a>(sent: &'a Content<'_>) -> (i64, Content<'a>) {
-    let mut tag = None;
-    let properties = retain_properties(&sent.properties, |name, value| {
-        if name == PROPERTY_TAGS {
-            tag = Some(value);
+fn stored_form<'a>(sent: &'a Content<'_>, cluster: &str) -> (i64, Content<'a>) {
+    let (mut tag, mut has_key) = (None, false);
+    let mut properties = retain_properties(&sent.properties, |name, value| {
+        match name {
+            PROPERTY_TAGS => tag = Some(value),
+            PROPERTY_DEDUP_KEY => has_key = true,
+            _ => {}
         }
         name != PROPERTY_POP_CK
     });
+    if has_key {
+        let mut marked = Properties::parse(&properties);
+        mark_stored(&mut marked, cluster);
+        properties = marked.as_str().to_owned().into();
+    }
     (
         tags_code(tag),
         Content {

@@ -10,10 +10,7 @@ use raftmq_remoting::{
     batch::items,
     message::MessageRecord,
     name,
-    properties::{
-        PROPERTY_CLUSTER, PROPERTY_REAL_QUEUE_ID, PROPERTY_REAL_TOPIC, PROPERTY_UNIQ_KEY,
-        find_property,
-    },
+    properties::{PROPERTY_REAL_QUEUE_ID, PROPERTY_REAL_TOPIC, PROPERTY_UNIQ_KEY, find_property},
 };
 use raftmq_replica::proposer::{Outcome, SubmitError};
 use raftmq_state::Reply;
@@ -287,8 +284,7 @@ impl ProduceService {
         };
         if let Preparation::Ready(prepared) = &mut preparation {
             prepared.summary.replicas = replicas;
-            // A message that a broker has marked is sent again on purpose, for example by `mqadmin`.
-            if has_window && find_property(request.properties, PROPERTY_CLUSTER).is_none() {
+            if has_window {
                 prepared.keys = Keys::of(request.topic, &prepared.command)?;
             }
             let amount = Amount::new(prepared.summary.messages, prepared.summary.bytes);

@@ -12,6 +12,7 @@ use raftmq_remoting::{
 
 use super::{Preparation, ProduceService, SendMessage, half, prepared::prepare_record, priority};
 use crate::{
+    dedup::mark_stored,
     error::{Cause, Error},
     timers::delay,
 };
@@ -102,7 +103,7 @@ impl ProduceService {
 /// Sets the properties that a broker adds to every message.
 fn mark(config: &BrokerConfig, properties: &mut Properties) {
     let traced = if config.trace_on { "true" } else { "false" };
-    properties.set(properties::PROPERTY_CLUSTER, &config.cluster_name);
+    mark_stored(properties, &config.cluster_name);
     properties.set(properties::PROPERTY_MSG_REGION, &config.region_id);
     properties.set(properties::PROPERTY_TRACE_SWITCH, traced);
 }

@@ -99,7 +99,8 @@ pub(in crate::raft) fn decode_request(mut body: Bytes) -> Result<ForwardedReques
 
 /// Encodes the answer to request `id`.
 pub(in crate::raft) fn encode_answer(id: u64, answer: ForwardOutcome) -> Bytes {
-    let mut out = BytesMut::new();
+    // Enough for the answer to a send.
+    let mut out = BytesMut::with_capacity(512);
     put_frame(&mut out, Kind::ForwardResult, |out| {
         out.put_u64_le(id);
         match answer {
