@@ -353,11 +353,8 @@ async fn serve_until(
     servers.spawn(tls::follow_config(Arc::clone(&broker)));
     role::keep(&mut servers, &broker.services.membership);
     let (unregister, unregistering) = watch::channel(false);
-    let registrar = tokio::spawn(register(
-        Arc::clone(&broker),
-        (Arc::clone(&net), plain_net),
-        unregistering.clone(),
-    ));
+    let nets = (Arc::clone(&net), plain_net);
+    let registrar = tokio::spawn(register(Arc::clone(&broker), nets, unregistering.clone()));
     let (served, leaving) = (Arc::clone(&broker), clients_leaving.clone());
     let further = tokio::spawn(serve_further_ports(served, Arc::clone(&net), leaving));
     let send_only = config.send_through_followers.then(|| {

@@ -199,6 +199,8 @@ fn change(name: &str, value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use raftmq_remoting::RequestCode;
+
     use raftmq_host::net::memory::MemoryNet;
     use raftmq_remoting::ResponseCode;
     use raftmq_remoting::body;

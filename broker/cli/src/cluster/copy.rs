@@ -140,6 +140,8 @@ async fn put(
 
 #[cfg(test)]
 mod tests {
+    use raftmq_remoting::body;
+
     use super::*;
     use crate::output::assert_documented;
 

@@ -189,7 +189,6 @@ impl Consensus {
         check_addresses(&runtime, &transport, &parts.raft);
         let links = parts.forwards.runtime().unwrap_or_else(|| runtime.clone());
         let guard = VoteGuard::start(&runtime, &raft, &transport, &parts);
-        let candidate = Candidate::new(local.id, &raft, &guard, &log, &parts.metrics);
         let server = RaftServer {
             raft: raft.clone(),
             local: local.clone(),
@@ -197,7 +196,7 @@ impl Consensus {
             boundary,
             snapshots: SnapshotIntake::default(),
             guard: Arc::clone(&guard),
-            candidate,
+            candidate: Candidate::new(local.id, &raft, &guard, &log, &parts.metrics),
             forwards: parts.forwards,
             heard: heard.clone(),
             log: Arc::clone(&log),

@@ -10,7 +10,7 @@ use raftmq_remoting::{
     batch::items,
     message::MessageRecord,
     name,
-    properties::{PROPERTY_REAL_QUEUE_ID, PROPERTY_REAL_TOPIC, PROPERTY_UNIQ_KEY, find_property},
+    properties::{PROPERTY_REAL_QUEUE_ID, PROPERTY_REAL_TOPIC, PROPERTY_UNIQ_KEY},
 };
 use raftmq_replica::proposer::{Outcome, SubmitError};
 use raftmq_state::Reply;

@@ -145,16 +145,7 @@ async fn round(service: &TransactionService, ages: &Ages) {
             }
         }
         if node.machine.level() >= LEVEL_DEDUP {
-            // The leader's producers have not answered, so those of the members get every second check.
-            let turn = known.iter().map(|check| check.pending);
-            let mut turn = Vec::from_iter(turn.filter(|(_, half)| half.checks % 2 == 1));
-            let mut results = service
-                .check_at_members(&turn, &mut silent)
-                .await
-                .into_iter();
-            turn.retain(|_| results.next() == Some(CheckResult::Sent));
-            count(node, &turn, false).await;
-            known.retain(|check| turn.iter().all(|(at, _)| *at != check.pending.0));
+            share_with_members(service, &mut known, &mut silent).await;
         }
         let asked: Vec<Pending> = known.iter().map(|check| check.pending).collect();
         if count(node, &asked, false).await {
@@ -181,6 +172,20 @@ async fn round(service: &TransactionService, ages: &Ages) {
         }
         give_up_all(node, over).await;
     }
+}
+
+/// Gives every second check to the producers at other members, if there are any: those of the leader have not answered.
+async fn share_with_members(
+    service: &TransactionService,
+    known: &mut Vec<Check>,
+    silent: &mut BTreeSet<u64>,
+) {
+    let turn = known.iter().map(|check| check.pending);
+    let mut turn = Vec::from_iter(turn.filter(|(_, half)| half.checks % 2 == 1));
+    let mut results = service.check_at_members(&turn, silent).await.into_iter();
+    turn.retain(|_| results.next() == Some(CheckResult::Sent));
+    count(&service.node, &turn, false).await;
+    known.retain(|check| turn.iter().all(|(at, _)| *at != check.pending.0));
 }
 
 /// Returns the half messages from `at` on that are due, and where to continue. Holds the state lock.
