@@ -12,7 +12,7 @@ import remoting
 
 pytestmark = pytest.mark.e2e
 
-TOPIC, UPDATE_CONFIG, VIP_DISTANCE = "kept", 25, 2
+TOPIC, UPDATE_CONFIG, GET_CONFIG, VIP_DISTANCE = "kept", 25, 26, 2
 
 
 @pytest.fixture
@@ -61,6 +61,15 @@ def test_no_send_to_a_leader_is_refused_while_it_is_down_or_starts_again(cluster
             offsets.append(send(node["address"]))
         remoting.ask(node["address"], UPDATE_CONFIG, body=b"brokerPermission=6")
     assert offsets == list(range(len(offsets)))
+
+
+def test_the_connections_of_a_killed_broker_are_reset(cluster):
+    """Java 4.9 waits for its timeout if they are closed in order."""
+    with remoting.Connection(cluster.nodes()["n1"]["address"]) as connection:
+        connection.call(GET_CONFIG, {})
+        cluster.kill("n1")
+        with pytest.raises(ConnectionResetError):
+            connection.read()
 
 
 def test_without_a_leader_the_port_closes_and_the_broker_gets_another_keeper(cluster):

@@ -25,8 +25,9 @@ use tokio::time::{Instant, timeout};
 use crate::framing::frame_io::Refusals;
 use crate::limits::{ACCEPT_BACKLOG, CONNECT_TIMEOUT, WRITE_STALL_TIMEOUT};
 
-use self::{hosts::HostsFile, resolver::Resolver};
+use self::{accepted::AcceptedStream, hosts::HostsFile, resolver::Resolver};
 
+mod accepted;
 mod hosts;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;
@@ -178,10 +179,8 @@ impl Listener for TcpAcceptor {
                     Ok((stream, mut peer)) => {
                         // A socket for both IP families shows IPv4 clients at mapped IPv6 addresses.
                         peer.set_ip(peer.ip().to_canonical());
-                        // Fails when the peer has reset the connection already, which its first read reports.
-                        let _ = stream.set_nodelay(true);
                         return Ok(Accepted {
-                            stream: Box::new(stream),
+                            stream: Box::new(AcceptedStream::new(stream)),
                             peer,
                         });
                     }
