@@ -601,3 +601,22 @@ fn a_restore_goes_past_messages_that_were_stamped_ahead() {
     passes(restore.finish());
     group.restored(&restore, sent);
 }
+
+#[test]
+fn a_restore_does_not_go_on_to_messages_that_were_stamped_behind() {
+    let mut group = Group::new(33);
+    group.send(10);
+    group.wait(MARKED_MS);
+    let (moment, sent) = (BEGIN_MS + group.cluster.now_ms, group.sent);
+    for clock_ms in [0, -86_400_000, 0, 0, 0] {
+        for node in &group.cluster.nodes {
+            node.set_clock(clock_ms);
+        }
+        group.wait(MARKED_MS);
+        group.send(10);
+    }
+    let id = group.catch_up();
+    let mut restore = Restore::begin(&group.bucket.frozen(), &id, Goal::Time(moment), 1);
+    passes(restore.finish());
+    group.restored(&restore, sent);
+}

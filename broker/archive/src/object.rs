@@ -156,6 +156,11 @@ impl Slice {
         self.end.physical - self.start.physical
     }
 
+    /// Whether a time in it is clearly later than its upload, by the bucket's clock.
+    pub(crate) fn is_too_late(&self, time_ms: u64) -> bool {
+        time_ms > self.stored_ms.saturating_add(SKEW_MS)
+    }
+
     /// Returns the moment up to which it reaches.
     pub(crate) fn until_ms(&self) -> u64 {
         plausible(self.time_ms, self.stored_ms)

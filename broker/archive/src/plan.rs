@@ -63,6 +63,27 @@ pub(crate) fn time_of(entry: &StoredEntry) -> Option<u64> {
         .flatten()
 }
 
+/// Returns the slice in which a restore ends. It goes past later times only if the bucket's clock contradicts them, and
+/// both clocks put the slice after them before the goal.
+fn last_slice(slices: &[Slice], limit: u64, latest_ms: u64) -> Option<usize> {
+    let mut first_late = None;
+    for (at, slice) in slices.iter().enumerate() {
+        let is_late = slice.end.physical >= limit || slice.until_ms() > latest_ms;
+        if slice.is_too_late(slice.time_ms) && slice.end.physical < limit {
+            first_late = first_late.or(is_late.then_some(at));
+        } else if is_late {
+            // The goal may lie within it.
+            let is_reached = first_late.is_none() || slices[at - 1].stored_ms <= latest_ms;
+            return first_late.filter(|_| !is_reached).or(Some(at));
+        } else if first_late.is_some() && slice.stored_ms > latest_ms {
+            break;
+        } else {
+            first_late = None;
+        }
+    }
+    first_late
+}
+
 impl Source {
     /// Returns what the keys of a configuration ask for.
     ///
@@ -117,14 +138,8 @@ impl Source {
         // A slice that is gone has been merged, and the next listing has the result.
         for _ in 0..3 {
             let chain = self.archive.chain(id, base.at, limit).await?;
-            // From the end, because a clock that was ahead for a while has left later times on the way.
-            let mut slices = chain.slices.iter();
-            let is_before =
-                |slice: &Slice| slice.end.physical < limit && slice.until_ms() <= latest_ms;
-            let last = slices.rposition(is_before).map_or(0, |before| before + 1);
-            if last == chain.slices.len() {
-                return Err(self.archive.missing(id, &chain));
-            }
+            let last = last_slice(&chain.slices, limit, latest_ms);
+            let last = last.ok_or_else(|| self.archive.missing(id, &chain))?;
             let (slice, before) = (chain.slices[last], chain.point_before(last));
             let read = self.archive.read_slice(id, slice).await;
             let Some(entries) = read.map_err(|error| error.after(before))? else {
@@ -144,6 +159,8 @@ impl Source {
                         .max(before.map_or(0, |point| point.physical));
                 if is_needed || (at.physical <= limit && time_ms <= latest_ms) {
                     end = End { at, time_ms };
+                } else if at.physical > limit || !slice.is_too_late(time_ms) {
+                    break;
                 }
             }
             if end.at.next_index == 0 {
