@@ -1,14 +1,16 @@
 //! Finds the first message of a queue that was really stored at a time or later, although the clock that stamped it may have
 //! been behind.
 
-use raftmq_remoting::message::MessageView;
+use raftmq_remoting::{message::MessageView, properties::PROPERTY_REAL_TOPIC};
 use raftmq_store::StoreError;
 
 use super::{Node, time::TOLERANCE_MS};
 
-/// The messages before a result that are heard as witnesses, and how often a result may move on their word.
-const WITNESSES_MAX: u64 = 64;
-const WITNESS_BYTES_MAX: u32 = 1 << 20;
+/// The messages before a result that are heard as witnesses, and the most that are read to find them.
+const WITNESSES_MAX: usize = 64;
+const READ_MAX: u64 = 4_096;
+const READ_BYTES_MAX: u32 = 64 << 20;
+/// How often a result may move on their word.
 const MOVES_MAX: usize = 16;
 
 impl Node {
@@ -32,7 +34,7 @@ impl Node {
     }
 
     /// Returns how far the clock was behind that of a producer, if one of the messages before an offset was born at
-    /// `time_ms` or later. One is too few: it may have waited for a timer, or come from the broker's own machine.
+    /// `time_ms` or later. One is too few: it may come from the broker's own machine.
     fn behind_before(
         &self,
         queue: u32,
@@ -40,10 +42,8 @@ impl Node {
         time_ms: u64,
     ) -> Result<Option<u64>, StoreError> {
         let index = self.machine.index();
-        let from = offset
-            .saturating_sub(WITNESSES_MAX)
-            .max(index.bounds(queue).0);
-        let mut left = WITNESS_BYTES_MAX;
+        let from = offset.saturating_sub(READ_MAX).max(index.bounds(queue).0);
+        let (mut left, mut heard) = (READ_BYTES_MAX, 0);
         for unit in index
             .read(queue, from, offset.saturating_sub(from) as usize)?
             .iter()
@@ -57,12 +57,17 @@ impl Node {
             let view = record
                 .as_ref()
                 .and_then(|record| MessageView::new(record).ok());
+            // One that has waited, as a timer or in a transaction, was born too early to tell.
+            heard += usize::from(
+                view.as_ref()
+                    .is_some_and(|view| view.property(PROPERTY_REAL_TOPIC).is_none()),
+            );
             let born_ms = view.map_or(0, |view| view.born_timestamp_ms().max(0).cast_unsigned());
             if born_ms >= time_ms && born_ms > unit.store_timestamp_ms + TOLERANCE_MS {
                 return Ok(Some(born_ms - unit.store_timestamp_ms));
             }
             left = left.saturating_sub(unit.size);
-            if left == 0 {
+            if left == 0 || heard == WITNESSES_MAX {
                 break;
             }
         }

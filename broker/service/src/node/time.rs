@@ -16,8 +16,10 @@ use raftmq_host::clock::Clock;
 use raftmq_store::ClockStep;
 use tokio::{sync::watch, time::Instant};
 
-use self::judge::{Judge, before_steps};
+use self::judge::{Judge, before_steps, total_ms};
 pub(crate) use self::judge::{Offset, TOLERANCE_MS, Witness, agree};
+
+type Heard = BTreeMap<u64, (u64, Vec<ClockStep>)>;
 
 /// A wall clock that one wrong machine does not mislead.
 #[derive(Debug)]
@@ -32,8 +34,8 @@ pub(crate) struct GroupTime {
     later: AtomicI64,
     /// Whether the other members have had their say since the start.
     is_checked: watch::Sender<bool>,
-    /// The steps that other members have seen, by member.
-    heard: Mutex<BTreeMap<u64, Vec<ClockStep>>>,
+    /// The steps that other members have seen, by member, with the uptime at which they were heard.
+    heard: Mutex<Heard>,
 }
 
 impl GroupTime {
@@ -122,22 +124,35 @@ impl GroupTime {
     pub(crate) fn earliest_stamp(&self, time_ms: u64, span_ms: u64) -> u64 {
         let uptime_ms = self.uptime_ms(Instant::now());
         let own_ms = self.judge().earliest_stamp(uptime_ms, span_ms, time_ms);
-        let mut heard = self.heard();
-        // A member that is gone no longer takes its steps back.
-        let expired_ms = self.expired_on_request_ms(span_ms);
-        for steps in heard.values_mut() {
-            steps.retain(|step| step.until_ms > expired_ms || step.is_correction());
-        }
-        let of_others = heard.values().map(|steps| before_steps(time_ms, steps));
+        let by_member = |mut steps: Vec<ClockStep>| {
+            // A member that is gone no longer takes its steps back.
+            steps.retain(|step| step.age_ms() < span_ms || step.is_correction());
+            before_steps(time_ms, &steps)
+        };
+        let of_others = self.heard_steps(uptime_ms).into_iter().map(by_member);
         of_others.fold(own_ms, u64::min)
     }
 
     /// Takes note of the steps that another member knows. This one may have been down then.
     pub(crate) fn hear(&self, member: u64, steps: Vec<ClockStep>) {
-        self.heard().insert(member, steps);
+        self.heard()
+            .insert(member, (self.uptime_ms(Instant::now()), steps));
     }
 
-    fn heard(&self) -> MutexGuard<'_, BTreeMap<u64, Vec<ClockStep>>> {
+    /// Returns the steps of each other member, as old as they are now.
+    fn heard_steps(&self, uptime_ms: u64) -> Vec<Vec<ClockStep>> {
+        let of_member = |(heard_ms, steps): &(u64, Vec<ClockStep>)| {
+            let since_ms = uptime_ms.saturating_sub(*heard_ms);
+            Vec::from_iter(
+                steps
+                    .iter()
+                    .map(|step| step.of_age(step.age_ms().saturating_add(since_ms))),
+            )
+        };
+        self.heard().values().map(of_member).collect()
+    }
+
+    fn heard(&self) -> MutexGuard<'_, Heard> {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -182,8 +197,17 @@ impl GroupTime {
     pub(crate) fn expired_on_request_ms(&self, span_ms: u64) -> u64 {
         let uptime_ms = self.uptime_ms(Instant::now());
         let lowest = self.judge().lowest_offset(uptime_ms, span_ms);
+        // This member may have been down during a step, and taken it for downtime.
+        let heard = self.heard_steps(uptime_ms).into_iter();
+        let behind_ms = heard
+            .map(|steps| total_ms(steps.into_iter(), span_ms))
+            .max();
+        let by_others = self
+            .offset
+            .load(Ordering::Relaxed)
+            .saturating_sub_unsigned(behind_ms.unwrap_or(0));
         lowest.map_or(0, |offset| {
-            let now_ms = uptime_ms.saturating_add_signed(offset);
+            let now_ms = uptime_ms.saturating_add_signed(offset.min(by_others));
             now_ms.saturating_sub(span_ms)
         })
     }

@@ -32,6 +32,12 @@ pub(super) fn before_steps(time_ms: u64, steps: &[ClockStep]) -> u64 {
     })
 }
 
+/// Returns by how much the steps within the last `span_ms` can make a message look older than it is.
+pub(super) fn total_ms(steps: impl Iterator<Item = ClockStep>, span_ms: u64) -> u64 {
+    let recent = steps.filter(|step| step.age_ms() < span_ms);
+    recent.fold(0, |sum_ms, step| sum_ms.saturating_add(step.behind_ms))
+}
+
 /// What another member has told.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Witness {
@@ -266,7 +272,7 @@ impl Judge {
     }
 
     /// Returns the steps within the last `span_ms` after which store times may be too early, the newest first: those
-    /// forward, and those back that no majority has confirmed. Downtime that is no longer than a later step is left out.
+    /// forward, and those back that no majority has confirmed.
     /// Corrections are returned for longer, as a quiet broker keeps its messages beyond their time.
     pub(super) fn steps(&self, uptime_ms: u64, span_ms: u64) -> Vec<ClockStep> {
         let stamping = self.stamping(uptime_ms);
@@ -288,17 +294,18 @@ impl Judge {
         };
         let own = self.possible(uptime_ms, u64::MAX).filter_map(step);
         let all = own.chain(self.recalled(uptime_ms));
-        let counts = |step: &ClockStep| step.age_ms() < span_ms || step.is_correction();
-        let mut steps = Vec::from_iter(all.filter(counts));
+        let now_ms = uptime_ms.saturating_add_signed(stamping) + TOLERANCE_MS;
+        let is_lasting = |step: &ClockStep| step.is_correction() && step.until_ms <= now_ms;
+        let mut steps =
+            Vec::from_iter(all.filter(|step| step.age_ms() < span_ms || is_lasting(step)));
         steps.sort_by_key(|step| (step.age_ms(), Reverse(step.until_ms)));
-        let mut largest_ms = 0;
-        steps.retain(|step| {
-            let is_larger = step.behind_ms > largest_ms;
-            largest_ms = largest_ms.max(step.behind_ms);
-            is_larger || step.is_seen()
-        });
-        let mut newer = 0..;
-        steps.retain(|step| newer.next() < Some(FORMER_MAX) || step.age_ms() < span_ms);
+        // Of the oldest, only their sum is kept.
+        let oldest = steps.split_off(FORMER_MAX.min(steps.len()));
+        let sum_ms = total_ms(oldest.iter().copied(), span_ms);
+        let first = oldest.first().filter(|_| sum_ms > 0);
+        steps.extend(
+            first.map(|first| ClockStep::new(first.until_ms, sum_ms).of_age(first.age_ms())),
+        );
         steps
     }
 
@@ -326,14 +333,10 @@ impl Judge {
         let on_probation = self
             .before_start
             .filter(|_| uptime_ms < span_ms.min(PROBATION_MS));
-        let behind_ms = self
-            .recalled(uptime_ms)
-            .filter(|step| step.age_ms() < span_ms)
-            .map(|step| step.behind_ms)
-            .max();
+        let behind_ms = total_ms(self.recalled(uptime_ms), span_ms);
         let lowest = self
             .lowest_possible(uptime_ms, span_ms)
-            .saturating_sub_unsigned(behind_ms.unwrap_or(0));
+            .saturating_sub_unsigned(behind_ms);
         (!self.is_skewed).then(|| on_probation.map_or(lowest, |newest| newest.min(lowest)))
     }
 }
@@ -445,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn doubts_do_not_add_up_over_restarts() {
+    fn doubts_add_up_over_restarts_only_within_the_retention() {
         // An idle broker, and one whose clock is behind at each boot.
         for (boots_behind, is_idle) in [(0, true), (100 * DAY, false)] {
             let mut saved = Vec::new();
@@ -459,8 +462,8 @@ mod tests {
                     judge.compare(uptime_ms, now, &[]);
                 }
                 let lowest = judge.lowest_offset(PROBATION_MS, KEPT).unwrap();
-                assert!((now - 2 * DAY..=now - DAY).contains(&lowest), "day {day}");
-                saved = judge.steps(PROBATION_MS, KEPT);
+                assert_eq!(lowest, now - day.min(3) * DAY, "day {day}");
+                saved = judge.steps(DAY.cast_unsigned(), KEPT);
             }
         }
     }
@@ -476,6 +479,24 @@ mod tests {
             assert!(lowest <= first + DAY / 24);
             assert_eq!(judge.lowest_offset(KEPT, KEPT), Some(second + DAY / 24));
         }
+    }
+
+    #[test]
+    fn steps_of_many_runs_make_nothing_older() {
+        let mut judge = Judge::new(NOW, None);
+        for run in 1..=70 {
+            judge = restarted(&judge, NOW + run * DAY, NOW + (run - 1) * DAY);
+        }
+        assert_eq!(judge.lowest_offset(PROBATION_MS, KEPT), Some(NOW));
+        assert_eq!(judge.steps(PROBATION_MS, KEPT).len(), FORMER_MAX + 1);
+    }
+
+    #[test]
+    fn a_jump_ahead_that_was_taken_back_does_not_count_for_good() {
+        let mut ahead = Judge::new(NOW, None);
+        set(&mut ahead, NOW + 365 * DAY);
+        let (right, later) = (restarted(&ahead, NOW + DAY, NOW), NOW + 9 * DAY);
+        assert_eq!(earliest(&right, 3 * KEPT, later), later);
     }
 
     #[test]
