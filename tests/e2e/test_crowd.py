@@ -76,17 +76,23 @@ def test_transactions_without_a_producer_are_given_up_once_every_member_has_said
         e2e.await_that("all to be given up", 60, lambda: brokers.metric(leader, ended) == 10)
 
 
-def test_a_producer_at_a_follower_is_asked_when_that_of_the_leader_does_not_answer():
+@pytest.mark.parametrize("pause", [0, 12])
+def test_a_producer_at_a_follower_is_asked_when_that_of_the_leader_does_not_answer(pause):
     with configured.running_brokers({**crowd.SETTINGS, "transactionCheckMax": 2}) as brokers:
         leader = brokers.await_leader()
         address = brokers.all_nodes[leader]["address"]
-        beside = next(one for one in brokers.addresses() if one != address)
+        follower = next(name for name in brokers.all_nodes if name != leader)
+        beside = brokers.all_nodes[follower]["address"]
         remoting.create_topic(address, crowd.TOPIC, 4)
         with remoting.Connection(address, 30) as near, remoting.Connection(beside, 30) as far:
             crowd.store_halves(near, ["both"])
             for producer in (near, far):
                 crowd.succeed(producer, remoting.HEART_BEAT, {}, crowd.heartbeat("p", [], [], ["both"]))
+            brokers.signal([follower], signal.SIGSTOP)
             crowd.set_transaction_timeout(near, 1)
+            time.sleep(pause)
+            assert not brokers.metric(leader, "raftmq_transactions_ended_total")
+            brokers.signal([follower], signal.SIGCONT)
             for producer in (near, far):
                 assert producer.read()[0]["extFields"]["tranStateTableOffset"] == "0"
 

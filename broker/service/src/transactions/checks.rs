@@ -72,6 +72,14 @@ pub(super) struct Check {
     pub producer: Arc<dyn ClientChannel>,
 }
 
+impl Check {
+    /// Gives it the number of the check that is about to be sent.
+    fn next(mut self) -> Self {
+        self.pending.1.checks = self.pending.1.checks.saturating_add(1);
+        self
+    }
+}
+
 impl TransactionService {
     /// Checks half messages for as long as the process runs. Idle while this node does not lead.
     pub async fn run(self: Arc<Self>) {
@@ -121,6 +129,7 @@ async fn round(service: &TransactionService, ages: &Ages) {
         let due;
         (due, from) = due_from(node, at, &|at| ages.of(at, began));
         let (mut known, mut unknown, mut over) = (Vec::new(), Vec::new(), Vec::new());
+        let mut busy = Vec::new();
         for (pending, found) in read(node, due).await {
             match found {
                 Ok(Some(record)) if is_over(node, &pending.1) => over.push((pending, Some(record))),
@@ -130,7 +139,7 @@ async fn round(service: &TransactionService, ages: &Ages) {
                         record,
                         producer,
                     }),
-                    Addressee::Busy => {}
+                    Addressee::Busy => busy.push(pending),
                     Addressee::Absent => unknown.push(pending),
                 },
                 Ok(None) => {
@@ -145,17 +154,11 @@ async fn round(service: &TransactionService, ages: &Ages) {
             }
         }
         if node.machine.level() >= LEVEL_DEDUP {
-            share_with_members(service, &mut known, &mut silent).await;
+            share_with_members(service, &mut known, busy, &mut silent).await;
         }
         let asked: Vec<Pending> = known.iter().map(|check| check.pending).collect();
         if count(node, &asked, false).await {
-            for Check {
-                pending: (_, half), ..
-            } in &mut known
-            {
-                half.checks = half.checks.saturating_add(1);
-            }
-            ask_all(node, known).await;
+            ask_all(node, known.into_iter().map(Check::next).collect()).await;
         }
         if node.machine.level() >= LEVEL_DEDUP {
             let mut results = service
@@ -174,18 +177,31 @@ async fn round(service: &TransactionService, ages: &Ages) {
     }
 }
 
-/// Gives every second check to the producers at other members, if there are any: those of the leader have not answered.
+/// Gives the producers at other members the checks for which those of the leader are `busy`, and every second one of the
+/// others. While such a producer may be out of reach, the leader's are asked without counting.
 async fn share_with_members(
     service: &TransactionService,
     known: &mut Vec<Check>,
+    mut turn: Vec<Pending>,
     silent: &mut BTreeSet<u64>,
 ) {
-    let turn = known.iter().map(|check| check.pending);
-    let mut turn = Vec::from_iter(turn.filter(|(_, half)| half.checks % 2 == 1));
-    let mut results = service.check_at_members(&turn, silent).await.into_iter();
-    turn.retain(|_| results.next() == Some(CheckResult::Sent));
-    count(&service.node, &turn, false).await;
-    known.retain(|check| turn.iter().all(|(at, _)| *at != check.pending.0));
+    let own = known.iter().map(|check| check.pending);
+    turn.extend(own.filter(|(_, half)| half.checks % 2 == 1));
+    let results = service.check_at_members(&turn, silent).await;
+    let (mut sent, mut uncounted) = (Vec::new(), Vec::new());
+    for (pending, result) in turn.into_iter().zip(results) {
+        let is_it = |check: &mut Check| check.pending.0 == pending.0;
+        match result {
+            CheckResult::NoProducer => {}
+            CheckResult::NotSent => uncounted.extend(known.extract_if(.., is_it).map(Check::next)),
+            CheckResult::Sent => {
+                known.retain_mut(|check| !is_it(check));
+                sent.push(pending);
+            }
+        }
+    }
+    count(&service.node, &sent, false).await;
+    ask_all(&service.node, uncounted).await;
 }
 
 /// Returns the half messages from `at` on that are due, and where to continue. Holds the state lock.
