@@ -151,6 +151,13 @@ def test_a_timer_counts_while_it_waits_and_not_once_it_is_recalled(topic):
     assert topic.send("a", TIMER_DELAY_SEC=600)["msgId"] != first["msgId"]
 
 
+def test_a_timer_that_would_be_taken_for_a_recalled_one_is_refused(topic):
+    same = {"UNIQ_KEY": "AB" * 16, "TIMER_DELIVER_MS": int(time.time() * 1000) + 600_000}
+    first = topic.send("a", **same)
+    assert topic.call(RECALL, {"topic": topic.name, "recallHandle": first["recallHandle"]})["code"] == 0
+    assert topic.try_send("a", **same)["code"] == MESSAGE_ILLEGAL
+
+
 def test_of_several_half_messages_one_is_committed_whichever_is_rolled_back(topic):
     halves = [topic.send("a", TRAN_MSG="true", PGROUP="p") for _ in range(3)]
     for half, outcome, count in zip(halves, (ROLLBACK, COMMIT, COMMIT), (0, 1, 1), strict=True):
@@ -183,6 +190,8 @@ def test_a_stored_message_of_a_batch_that_is_sent_on_is_never_dropped(topic):
     topic.end(topic.send("a", CLUSTER="E2eCluster", TRAN_MSG="true", PGROUP="p"), COMMIT)
     topic.end(topic.send("a", CLUSTER="E2eCluster", TRAN_MSG="true", PGROUP="p"), COMMIT)
     assert topic.count() == 7
+    topic.send_batch("a")
+    assert topic.count() == 7, "a copy is no original"
 
 
 def test_a_message_that_a_grpc_consumer_sends_on_is_never_dropped(topic):

@@ -210,6 +210,8 @@ impl LeaderCall for Store {
     type Response = SendMessageResponse;
     const METHOD: &'static str = "SendMessage";
     const REPEAT: Repeat = Repeat::ByToken;
+    /// The name stems from a route, which has lost it since.
+    const UNKNOWN_NAME: Code = Code::InternalServerError;
 
     async fn serve(
         &self,

@@ -25,10 +25,11 @@ const OF_A_COPY: [&str; 3] = [
 ];
 
 /// Properties that clients, tracers or the broker set anew for each attempt.
-const OF_ONE_ATTEMPT: [&str; 17] = [
+const OF_ONE_ATTEMPT: [&str; 18] = [
     properties::PROPERTY_UNIQ_KEY,
     properties::PROPERTY_WAIT_STORE_MSG_OK,
     properties::PROPERTY_CLUSTER,
+    properties::PROPERTY_PRODUCER_GROUP,
     properties::PROPERTY_MSG_REGION,
     properties::PROPERTY_TRACE_SWITCH,
     properties::PROPERTY_BORN_HOST,
@@ -60,15 +61,7 @@ impl Keys {
     pub(crate) fn of(topic: &str, command: &EncodedCommand) -> Result<Option<Box<Self>>, Error> {
         let hash = |record| {
             let view = MessageView::new(record).ok()?;
-            let mut key = None;
-            for (name, value) in iter_properties(view.properties()) {
-                match name {
-                    PROPERTY_DEDUP_KEY => key = Some(value),
-                    _ if OF_A_COPY.contains(&name) => return None,
-                    _ => {}
-                }
-            }
-            hash_of(key?).filter(|_| view.reconsume_times() == 0 && topic_of(&view) == topic)
+            hash_of_key(&view).filter(|_| topic_of(&view) == topic)
         };
         let hashes: Option<Vec<u64>> = command.records().into_iter().map(hash).collect();
         let is_of_group = name::is_retry_topic(topic) || name::is_dlq_topic(topic);
@@ -103,15 +96,19 @@ pub(super) fn topic_of<'a>(message: &MessageView<'a>) -> &'a str {
     }
 }
 
+/// Returns `None` for a copy or a retry, which neither has an original nor is one.
 pub(super) fn hash_of_key(message: &MessageView<'_>) -> Option<u64> {
-    hash_of(message.property(PROPERTY_DEDUP_KEY)?)
-}
-
-/// An empty key is none.
-fn hash_of(key: &str) -> Option<u64> {
+    let mut key = "";
+    for (name, value) in iter_properties(message.properties()) {
+        match name {
+            PROPERTY_DEDUP_KEY => key = value,
+            _ if OF_A_COPY.contains(&name) => return None,
+            _ => {}
+        }
+    }
     let mut hasher = DefaultHasher::new();
     hasher.write(key.as_bytes());
-    (!key.is_empty()).then(|| hasher.finish())
+    (!key.is_empty() && message.reconsume_times() == 0).then(|| hasher.finish())
 }
 
 fn views(command: &EncodedCommand) -> Vec<MessageView<'_>> {

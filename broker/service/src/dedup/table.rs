@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use foldhash::{HashMap, HashSet};
 
 use super::Keys;
+use crate::node::time::TOLERANCE_MS;
 
 /// A generation takes this part of the most keys, or of its topic's window.
 const GENERATIONS: usize = 8;
@@ -182,6 +183,14 @@ impl KeyTable {
     pub(super) fn trim(&mut self, now_ms: u64, keys_max: usize) -> bool {
         for topic in self.topics.values_mut() {
             let since_ms = now_ms.saturating_sub(topic.window_ms);
+            // Stamped by a clock that was ahead: they would count again when their time has come.
+            let before = topic.generations.len();
+            topic
+                .generations
+                .retain(|one| one.newest_ms <= now_ms + TOLERANCE_MS);
+            if topic.generations.len() < before || topic.complete_since_ms > now_ms {
+                topic.complete_since_ms = now_ms;
+            }
             while topic
                 .generations
                 .front()
@@ -313,6 +322,15 @@ mod tests {
         assert_eq!(table.lookup(1, &key("busy", 1)), found(Some(50_001)));
         assert_eq!(table.lookup(1, &key("busy", 2)), found(Some(11)));
         assert!(!table.trim(WINDOW_MS + 12, 100));
+        assert_eq!(table.lookup(1, &key("busy", 2)), found(None));
+    }
+
+    #[test]
+    fn keys_that_were_stamped_ahead_are_forgotten() {
+        let mut table = table();
+        table.add_newer("busy", &[seen(1, 10), seen(2, 3_600_000)], 100);
+        table.trim(20, 100);
+        assert_eq!(table.lookup(1, &key("busy", 1)), found(Some(10)));
         assert_eq!(table.lookup(1, &key("busy", 2)), found(None));
     }
 

@@ -7,7 +7,7 @@ use raftmq_remoting::{
     properties::{
         PROPERTY_DELAY_TIME_LEVEL, PROPERTY_REAL_QUEUE_ID, PROPERTY_REAL_TOPIC,
         PROPERTY_TIMER_DEL_UNIQKEY, PROPERTY_TIMER_DELAY_MS, PROPERTY_TIMER_DELAY_SEC,
-        PROPERTY_TIMER_DELIVER_MS, PROPERTY_TIMER_OUT_MS, Properties,
+        PROPERTY_TIMER_DELIVER_MS, PROPERTY_TIMER_OUT_MS, PROPERTY_UNIQ_KEY, Properties,
     },
 };
 
@@ -40,6 +40,16 @@ pub(crate) fn detour(
     tags_code: i64,
 ) -> Result<(MessageRecord, i64), Error> {
     if let Some(due_ms) = due_ms(node, &mut record)? {
+        let id = record.properties.get(PROPERTY_UNIQ_KEY).unwrap_or_default();
+        if node
+            .machine
+            .state()
+            .timers
+            .is_recalled(due_ms, &record.topic, id)
+        {
+            let text = "the message is illegal, one with its id and delivery time is recalled; give it a new id";
+            return Err(Error::new(Cause::InvalidMessage, text));
+        }
         return Ok(waiting(node, record, due_ms));
     }
     let level = record.properties.get(PROPERTY_DELAY_TIME_LEVEL);
