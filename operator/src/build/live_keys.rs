@@ -2,7 +2,7 @@
 //! keys are read at startup, so changing one of them rolls the pods.
 
 /// Sorted. Does not include keys that the operator sets itself.
-const LIVE_KEYS: [&str; 71] = [
+const LIVE_KEYS: [&str; 73] = [
     "accessMessageInMemoryMaxRatio",
     "allowRecallWhenBrokerNotWriteable",
     "autoCreateSubscriptionGroup",
@@ -13,6 +13,7 @@ const LIVE_KEYS: [&str; 71] = [
     "clearRetryTopicWhenDeleteTopic",
     "clusterTopicEnable",
     "consoleHosts",
+    "dedupKeysMax",
     "defaultMessageRequestMode",
     "defaultPopShareQueueNum",
     "defaultQueryMaxNum",
@@ -47,6 +48,7 @@ const LIVE_KEYS: [&str; 71] = [
     "popFromRetryProbabilityForPriority",
     "popPollingSize",
     "priorityOrderAsc",
+    "proxyProtocolFrom",
     "quotaConnectionsPerAddress",
     "quotaConnectionsPerUser",
     "quotaReceiveBytesPerTopic",
