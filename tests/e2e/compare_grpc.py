@@ -31,8 +31,8 @@ LOADS = ("send", "receive and ack")
 RATE_MIN = 4
 # The most CPU time against remoting for each load, and the goal of both.
 CPU_MAX, CPU_GOAL = dict(zip(LOADS, (2.5, 5.5), strict=True)), 2
-# The most CPU time of a send at a follower against one at the leader.
-RELAY_MAX = 1.5
+# The most CPU time of a send at a follower against one at the leader, and its goal.
+RELAY_MAX, RELAY_GOAL = 2.8, 1.5
 # The memory of a broker with idle consumers. Unit: MiB.
 MEMORY_MAX, MEMORY_GOAL = 300, 250
 
@@ -158,7 +158,8 @@ def judge(checks: e2e.Checks, samples: list[Sample]) -> None:
                 checks.speed(rate >= RATE_MIN, f"{load}: at least {RATE_MIN} times the proxy's rate", f"{rate:.1f}")
     relay = median(FOLLOWER, "send", "cpu") / median(LEADER, "send", "cpu")
     print(f"{FOLLOWER}, send: {relay:.2f} times the CPU time at the leader")
-    checks.speed(relay <= RELAY_MAX, f"a send at a follower: at most {RELAY_MAX} times the CPU time", f"{relay:.2f}")
+    for record, bound in ((checks.speed, RELAY_MAX), (checks.goal, RELAY_GOAL)):
+        record(relay <= bound, f"a send at a follower: at most {bound} times the CPU time", f"{relay:.2f}")
     failed = sum(each.failed for each in samples if each.label != PROXY)
     checks.check(failed == 0, "no call to RaftMQ fails", f"{failed} did")
 

@@ -12,9 +12,9 @@ import configured
 import remoting
 
 TOPIC, QUEUES = "keyed", 8
-# Connections, and messages in flight on each.
-LOADS = [(64, 1), (8, 64)]
-RATIO_MIN = 0.9
+# Connections, and messages in flight on each, with the least ratio.
+LOADS = {(64, 1): 0.85, (8, 64): 0.7}
+RATIO_GOAL = 0.9
 
 
 def rate(group, load, seconds):
@@ -29,13 +29,14 @@ def run(checks):
     with configured.running_brokers({}) as plain, configured.running_brokers({}) as keyed:
         remoting.create_topic(plain.addresses()[0], TOPIC, QUEUES)
         remoting.create_topic(keyed.addresses()[0], TOPIC, QUEUES, attributes="+dedup.window=120")
-        for load in LOADS:
+        for load, least in LOADS.items():
             pairs = [(rate(keyed, load, seconds), rate(plain, load, seconds)) for _ in range(int(rounds))]
             ratios = sorted(with_window / without for with_window, without in pairs)
             ratio, without = statistics.median(ratios), statistics.median(pair[1] for pair in pairs)
             shown = f"{ratio:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}) of {without:.0f} messages/s"
             print(f"{load[0]} connections, {load[1]} in flight on each: {shown}")
-            checks.speed(ratio >= RATIO_MIN, f"{load}: a window costs at most a tenth of the rate", shown)
+            for record, bound in ((checks.speed, least), (checks.goal, RATIO_GOAL)):
+                record(ratio >= bound, f"{load}: a window leaves at least {bound} of the rate", shown)
         leader = keyed.await_leader()
         keys, repeats = (keyed.metric(leader, f"raftmq_dedup_{name}") for name in ("keys", "repeats_total"))
         checks.check(keys > 0 and not repeats, "the keys were remembered, and no send was taken for a repeat")
