@@ -297,15 +297,12 @@ fn a_single_broker_does_not_believe_a_jump_at_once() {
 fn a_single_broker_remembers_that_its_downtime_may_have_been_a_step() {
     let mut bed = Bed::new(1, 6, -5 * DAY_MS, "");
     bed.send(2 * SEGMENT);
-    for days in [0, 0, 2, 4] {
+    for days in [0, 0, 2, 4, 9] {
         bed.restart([0], days * DAY_MS);
         bed.send(1);
         bed.delete_expired();
         assert!(!bed.has_purged());
     }
-    bed.restart([0], 5 * DAY_MS);
-    bed.delete_expired();
-    assert!(bed.has_purged(), "three days have passed since");
 }
 
 #[test]

@@ -293,6 +293,7 @@ impl Judge {
             })
         };
         let own = self.possible(uptime_ms, u64::MAX).filter_map(step);
+        let own = own.filter(|step| step.behind_ms > 0);
         let all = own.chain(self.recalled(uptime_ms));
         let now_ms = uptime_ms.saturating_add_signed(stamping) + TOLERANCE_MS;
         let is_lasting = |step: &ClockStep| step.is_correction() && step.until_ms <= now_ms;
