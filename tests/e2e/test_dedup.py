@@ -3,6 +3,7 @@ the failovers."""
 
 import concurrent.futures
 import itertools
+import re
 import struct
 import subprocess
 import time
@@ -92,6 +93,14 @@ def test_a_repeat_gets_the_first_answer_at_any_member_and_queue(topic):
     assert topic.send("a", leads=False, color="red") == first
     assert topic.send("b", color="red") != first
     assert topic.count() == 2
+
+
+def test_the_command_of_the_manual_makes_a_topic_with_a_window(topic):
+    (line,) = re.findall("(?m)^raftmq (.*)", (e2e.REPOSITORY / "broker/docs/deduplication.md").read_text())
+    e2e.await_that("a route", 30, lambda: remoting.master(topic.group.name_server(), topic.name))
+    subprocess.run([e2e.binary(), *line.split(), "-n", topic.group.name_server()], check=True, timeout=30)
+    topic.name = "Payments"
+    assert topic.send("a") == topic.send("a")
 
 
 def test_repeats_at_the_same_moment_are_stored_once(topic):

@@ -35,6 +35,12 @@ const RUN: &[Run] = &[
         "\"--install\"",
     ),
     (
+        "broker/docs/deduplication.md",
+        "",
+        "tests/e2e/test_dedup.py",
+        "broker/docs/deduplication.md",
+    ),
+    (
         "broker/docs/lite-topics.md",
         "",
         "tests/e2e/test_lite_topics.py",

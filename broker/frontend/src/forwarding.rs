@@ -16,13 +16,12 @@ use raftmq_service::{
     leader::Attempt,
     node::Node,
 };
-use raftmq_state::level::LEVEL_DEDUP;
 use tokio::time::Instant;
 
 const LEVEL: u8 = 4;
 /// Name of the field. Its value is the identity, a space, and the listener.
 const CALLER: &str = "raftmqCaller";
-/// The field of a send's [`Attempt`], from [`LEVEL_DEDUP`] on.
+/// The field of a send's [`Attempt`].
 const ATTEMPT: &str = "raftmqAttempt";
 const ORDINARY: (Identity, Listener) = (Identity::Anonymous, Listener::Remoting);
 
@@ -95,10 +94,7 @@ pub fn set_attempt(command: &mut RemotingCommand, attempt: Option<Attempt>) {
 /// Returns the attempt of a request that a member has forwarded.
 pub fn attempt_of(command: &RemotingCommand, node: &Node) -> Option<Attempt> {
     let field = command.ext_fields.get(ATTEMPT)?;
-    field
-        .parse()
-        .ok()
-        .filter(|_| node.feature_level() >= LEVEL_DEDUP)
+    field.parse().ok().filter(|_| node.takes_attempts())
 }
 
 /// Returns who has made a forwarded request, and where, in a group of this feature level.

@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftmq_host::budget::Budget;
-use raftmq_replica::long_poll::LongPoll;
+use raftmq_replica::{long_poll::LongPoll, raft::ForwardError};
 use raftmq_store::Disk;
-use tokio::{sync::Notify, task::JoinSet};
+use tokio::{sync::Notify, task::JoinSet, time::Instant};
 
 use crate::{
     archive::ArchiveService,
@@ -39,7 +39,7 @@ use crate::{
     stats::Stats,
     storage::StorageService,
     timers::TimerService,
-    transactions::{TransactionPeers, TransactionService},
+    transactions::{CheckForLeader, CheckResult, TransactionPeers, TransactionService},
     users::UserService,
 };
 
@@ -50,6 +50,20 @@ pub trait Peers:
     /// Without these, other members count as having no producers.
     fn transactions(&self) -> Option<&dyn TransactionPeers> {
         None
+    }
+}
+
+impl TransactionPeers for Arc<dyn Peers> {
+    fn check<'a>(
+        &'a self,
+        member: u64,
+        request: &'a CheckForLeader,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<CheckResult>, ForwardError>> {
+        match self.transactions() {
+            Some(peers) => peers.check(member, request, deadline),
+            None => Box::pin(async { Ok(request.without_producers()) }),
+        }
     }
 }
 
@@ -157,7 +171,7 @@ impl Services {
             Arc::clone(&in_sync),
             Arc::clone(&sessions),
             Arc::clone(produce.dedup()),
-            Arc::clone(&peers),
+            Box::new(Arc::clone(&peers)),
         ));
 
         let pull = PullService::new(PullParts {

@@ -7,7 +7,6 @@
 use std::{fmt, num::ParseIntError, str::FromStr};
 
 use raftmq_host::process::random_number;
-use raftmq_state::level::LEVEL_DEDUP;
 
 use crate::node::Node;
 
@@ -33,7 +32,7 @@ impl Attempt {
         if let Some(last) = last {
             return Some(Self { term, ..last });
         }
-        (!is_serving && node.machine.level() >= LEVEL_DEDUP).then(|| Self {
+        (!is_serving && node.takes_attempts()).then(|| Self {
             token: u128::from(random_number()) << 64 | u128::from(random_number()),
             term,
             first_index: node.machine.state().applied_index(),

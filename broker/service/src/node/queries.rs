@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
-use raftmq_state::lite::SubscriberId;
+use raftmq_state::{level::LEVEL_DEDUP, lite::SubscriberId};
 
 use super::Node;
 
@@ -23,6 +23,11 @@ pub struct LogExtent {
 impl Node {
     pub fn feature_level(&self) -> u8 {
         self.machine.level()
+    }
+
+    /// Whether the group's log may have the tokens by which a repeated send is recognised.
+    pub fn takes_attempts(&self) -> bool {
+        self.machine.level() >= LEVEL_DEDUP
     }
 
     /// Returns a part of a topic's configuration, which can be large.

@@ -28,6 +28,13 @@ pub struct CheckForLeader {
     halves: Vec<(u64, u32)>,
 }
 
+impl CheckForLeader {
+    /// Returns the answer of a member that has no producers.
+    pub(crate) fn without_producers(&self) -> Vec<CheckResult> {
+        vec![CheckResult::NoProducer; self.halves.len()]
+    }
+}
+
 impl Operation for CheckForLeader {
     fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
         [Permission::cluster(Action::Replicate)]
@@ -71,18 +78,14 @@ impl TransactionService {
         let mut members = self.node.other_members();
         members.retain(|member| !halves.is_empty() && !silent.contains(member));
         let (deadline, request) = (Instant::now() + ANSWER_TIMEOUT, &request);
-        let nobody = || vec![CheckResult::NoProducer; halves.len()];
         let ask = |member| async move {
-            let Some(peers) = self.peers.transactions() else {
-                return Some(nobody());
-            };
             // A refused connection is no answer either: a firewall may refuse it for a member that runs.
-            let own = peers.check(member, request, deadline).await.ok();
+            let own = self.peers.check(member, request, deadline).await.ok();
             own.filter(|own| own.len() == halves.len())
         };
         let answers = ask_each(&members, ask).await;
         silent.extend(answers.silent);
-        let mut results = nobody();
+        let mut results = request.without_producers();
         for (_, own) in answers.heard {
             for (result, own) in results.iter_mut().zip(own) {
                 *result = own.max(*result);

@@ -19,7 +19,7 @@ pub use self::{
     resume::ResumeCheck,
 };
 use crate::{
-    Peers, clients::session::Sessions, dedup::Dedup, node::Node, replication::InSync, stats::Stats,
+    clients::session::Sessions, dedup::Dedup, node::Node, replication::InSync, stats::Stats,
 };
 
 /// Commits and rolls back half messages, and asks producers about those that stay pending.
@@ -30,7 +30,7 @@ pub struct TransactionService {
     in_sync: Arc<InSync>,
     sessions: Arc<Sessions>,
     dedup: Arc<Dedup>,
-    peers: Arc<dyn Peers>,
+    peers: Box<dyn TransactionPeers>,
 }
 
 impl TransactionService {
@@ -40,7 +40,7 @@ impl TransactionService {
         in_sync: Arc<InSync>,
         sessions: Arc<Sessions>,
         dedup: Arc<Dedup>,
-        peers: Arc<dyn Peers>,
+        peers: Box<dyn TransactionPeers>,
     ) -> Self {
         Self {
             node,
