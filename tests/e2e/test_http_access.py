@@ -96,7 +96,8 @@ ROUTES = {
     "GET /name-servers/delete": ([], "namespace=n&key=k", 200),
     "POST /name-servers/delete": ([MANAGE], "namespace=n&key=k", 303),
 }
-OPEN = {"GET /livez", "GET /readyz", "GET /assets/{name}", "GET /sign-in", "POST /sign-in", "POST /sign-out"}
+OPEN = {"GET /livez", "GET /readyz", "GET /leader"}
+OPEN |= {"GET /assets/{name}", "GET /sign-in", "POST /sign-in", "POST /sign-out"}
 
 
 def basic(user):

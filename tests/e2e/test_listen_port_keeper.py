@@ -72,6 +72,26 @@ def test_the_connections_of_a_killed_broker_are_reset(cluster):
             connection.read()
 
 
+def test_so_are_those_that_a_keeper_has_relayed_to_it(cluster):
+    leader = cluster.await_leader()
+    follower = next(name for name in cluster.nodes() if name != leader)
+    cluster.kill(follower)
+    with remoting.Connection(cluster.nodes()[follower]["address"]) as connection:
+        connection.call(GET_CONFIG, {})
+        cluster.kill(leader)
+        with pytest.raises(ConnectionResetError):
+            connection.read()
+
+
+def test_a_broker_gets_its_port_back_although_it_no_longer_has_a_keeper(cluster):
+    with open(cluster.data / "n1" / "broker.conf", "a", encoding="utf-8") as config:
+        config.write("listenPortKeeper=off\n")
+    cluster.kill("n1")
+    cluster.restart("n1")
+    cluster.await_caught_up("n1")
+    assert send(cluster.nodes()["n1"]["address"]) == 0
+
+
 def test_without_a_leader_the_port_closes_and_the_broker_gets_another_keeper(cluster):
     address = cluster.nodes()["n1"]["address"]
     cluster.kill("n1", "n2", "n3")

@@ -26,7 +26,7 @@ use futures::{
     stream::FuturesUnordered,
 };
 use raftmq_config::BrokerConfig;
-use raftmq_host::net::{Net, SocketLink, SocketListener, Stream, listener_of, resolve_all};
+use raftmq_host::net::{Net, SocketLink, SocketListener, Stream, relay_listener_of, resolve_all};
 use raftmq_remoting::{RequestCode, frame};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional_with_sizes},
@@ -75,14 +75,8 @@ pub(crate) fn is_used(config: &BrokerConfig) -> bool {
 /// Names the group of a broker. Another broker may have got the address of a member, and must not get its messages.
 pub(crate) fn group_of(broker: &Broker) -> String {
     let (config, formation) = (broker.config(), broker.consensus().formation());
-    format!(
-        "{:?}",
-        (
-            &config.cluster_name,
-            &config.broker_name,
-            formation.unwrap_or_default()
-        )
-    )
+    let names = (&config.cluster_name, &config.broker_name);
+    format!("{names:?}{}", formation.unwrap_or_default())
 }
 
 /// Keeps the ports of the broker that connects to `door`, for as long as the process lives. `members` are the
@@ -215,7 +209,7 @@ impl Relays {
     async fn accept(&self, socket: &TcpListener) -> io::Result<()> {
         let own = socket.local_addr()?.port();
         let port = own.saturating_add(MEMBER_PORT_DISTANCE);
-        let mut listener = listener_of(socket.try_clone()?)?;
+        let mut listener = relay_listener_of(socket.try_clone()?)?;
         loop {
             let place = Arc::clone(&self.places).acquire_owned().await;
             let accepted = listener.accept().await?;
@@ -296,7 +290,11 @@ async fn ask(
     loop {
         // The member sends nothing else before the client does.
         if let Some(answer) = frame::decode(&mut bytes).map_err(io::Error::other)? {
-            let is_own = group.is_none() || answer.ext_fields.get(GROUP) == group;
+            // The broker of a new group may have ended before it knew the formation id.
+            let is_own = answer
+                .ext_fields
+                .text(GROUP)
+                .starts_with(group.unwrap_or_default());
             return Ok((
                 member,
                 is_own && answer.ext_fields.get(LEADS) == Some("true"),

@@ -138,7 +138,11 @@ impl Net for TcpNet {
             socket.bind(address)?;
             let listener = socket.listen(ACCEPT_BACKLOG)?;
             let failures = Refusals::default();
-            Ok(Box::new(TcpAcceptor { listener, failures }) as Box<dyn Listener>)
+            Ok(Box::new(TcpAcceptor {
+                listener,
+                failures,
+                is_relay: false,
+            }) as Box<dyn Listener>)
         })
     }
 
@@ -161,6 +165,7 @@ impl Net for TcpNet {
 struct TcpAcceptor {
     listener: TcpListener,
     failures: Refusals,
+    is_relay: bool,
 }
 
 impl Listener for TcpAcceptor {
@@ -180,7 +185,7 @@ impl Listener for TcpAcceptor {
                         // A socket for both IP families shows IPv4 clients at mapped IPv6 addresses.
                         peer.set_ip(peer.ip().to_canonical());
                         return Ok(Accepted {
-                            stream: Box::new(AcceptedStream::new(stream)),
+                            stream: Box::new(AcceptedStream::new(stream, self.is_relay)),
                             peer,
                         });
                     }
@@ -199,10 +204,23 @@ impl Listener for TcpAcceptor {
 
 /// Creates a listener from a socket that another process has bound.
 pub fn listener_of(socket: std::net::TcpListener) -> io::Result<Box<dyn Listener>> {
+    acceptor_of(socket, false)
+}
+
+/// Like [`listener_of`], but a connection that is dropped without a shutdown is reset.
+pub fn relay_listener_of(socket: std::net::TcpListener) -> io::Result<Box<dyn Listener>> {
+    acceptor_of(socket, true)
+}
+
+fn acceptor_of(socket: std::net::TcpListener, is_relay: bool) -> io::Result<Box<dyn Listener>> {
     socket.set_nonblocking(true)?;
     let listener = TcpListener::from_std(socket)?;
     let failures = Refusals::default();
-    Ok(Box::new(TcpAcceptor { listener, failures }))
+    Ok(Box::new(TcpAcceptor {
+        listener,
+        failures,
+        is_relay,
+    }))
 }
 
 /// Returns whether the listener itself failed, as opposed to a connection that was reset before it

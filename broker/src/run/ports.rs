@@ -80,6 +80,7 @@ type Clients = (Box<dyn Listener>, Option<Box<dyn Listener>>);
 impl ClosedPorts {
     pub(super) async fn bind(config: &BrokerConfig, net: &Arc<dyn Net>) -> Result<Self, RunError> {
         let address = SocketAddr::new(config.addresses.bind_address, config.addresses.listen_port);
+        ListenPortKeeper::dismiss_former(config, address).await;
         let keeper = OptionFuture::from(config.keeper_socket().map(ListenPortKeeper::meet)).await;
         let is_kept = match keeper {
             Some(Ok(mut keeper)) => keeper.has_or_releases(address).await,

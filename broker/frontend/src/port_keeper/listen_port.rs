@@ -11,6 +11,7 @@ use std::{
 };
 
 use futures::future::{OptionFuture, join_all};
+use raftmq_config::BrokerConfig;
 use raftmq_host::{
     net::{Listener, SocketLink, listener_of},
     process::blocking,
@@ -32,6 +33,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How long a member's address is believed before it is asked again.
 const ADDRESS_KEPT: Duration = Duration::from_secs(30);
+
+/// The file in the data folder that names the socket of the last run.
+const LAST_SOCKET: &str = "keeper-path";
 
 fn members_path(socket: &Path) -> PathBuf {
     socket.with_added_extension("members")
@@ -90,6 +94,19 @@ impl ListenPortKeeper {
         })
     }
 
+    /// Has the keeper of the last run close the ports, if the configuration no longer names it.
+    pub async fn dismiss_former(config: &BrokerConfig, address: SocketAddr) {
+        let former = fs::read_to_string(config.store_root.join(LAST_SOCKET)).map(PathBuf::from);
+        if let Ok(former) = former
+            && former.exists()
+            && config.keeper_socket() != Some(&former)
+            && let Ok(mut keeper) = Self::meet(&former).await
+            && keeper.position(address).is_some()
+        {
+            keeper.give(false).await;
+        }
+    }
+
     fn position(&self, address: SocketAddr) -> Option<usize> {
         let is_at = |socket: &TcpListener| socket.local_addr().is_ok_and(|own| own == address);
         self.kept.iter().position(is_at)
@@ -127,6 +144,12 @@ impl ListenPortKeeper {
     /// Keeps a keeper running and informed, until clients are to leave this broker.
     pub async fn run(mut self, broker: Arc<Broker>, mut stopping: watch::Receiver<bool>) {
         self.kept.clear();
+        let (path, socket) = (
+            broker.config().store_root.join(LAST_SOCKET),
+            self.socket.clone(),
+        );
+        // Without it, a start with another key only has to wait for the keeper's end.
+        let _ = blocking(move || fs::write(path, socket.as_os_str().as_encoded_bytes())).await;
         tokio::select! {
             biased;
             _ = stopping.wait_for(|stop| *stop) => {}

@@ -16,25 +16,31 @@ use tokio::{
     net::TcpStream,
 };
 
-pub(super) struct AcceptedStream(TcpStream);
+pub(super) struct AcceptedStream {
+    stream: TcpStream,
+    /// Whether it is reset when it is dropped too, unless it was shut down: a relay passes on the death of a process.
+    is_relayed: bool,
+}
 
 impl AcceptedStream {
-    pub(super) fn new(stream: TcpStream) -> Self {
+    pub(super) fn new(stream: TcpStream, is_relayed: bool) -> Self {
         // These fail when the peer has reset the connection already, which its first read reports.
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_linger(Some(Duration::ZERO));
-        Self(stream)
+        Self { stream, is_relayed }
     }
 
     /// Lets the system send what is left after the socket is closed.
     fn end_in_order(&self) {
-        let _ = SockRef::from(&self.0).set_linger(None);
+        let _ = SockRef::from(&self.stream).set_linger(None);
     }
 }
 
 impl Drop for AcceptedStream {
     fn drop(&mut self) {
-        self.end_in_order();
+        if !self.is_relayed {
+            self.end_in_order();
+        }
     }
 }
 
@@ -44,7 +50,7 @@ impl AsyncRead for AcceptedStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
+        Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
@@ -54,7 +60,7 @@ impl AsyncWrite for AcceptedStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -62,19 +68,19 @@ impl AsyncWrite for AcceptedStream {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(context, parts)
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.end_in_order();
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
