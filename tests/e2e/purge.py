@@ -55,6 +55,9 @@ MAY_BE_ZERO = {
     "raftmq_archive_restorable_from_timestamp_seconds",
     "raftmq_archive_restorable_until_timestamp_seconds",
     "raftmq_archive_uploaded_bytes_total",
+    # No topic has a window; test_dedup.py covers these.
+    "raftmq_dedup_keys",
+    "raftmq_dedup_repeats_total",
     "raftmq_connections_refused_total",
     "raftmq_disk_full",
     "raftmq_flush_oldest_seconds",
