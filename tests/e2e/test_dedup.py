@@ -93,6 +93,7 @@ def test_a_repeat_gets_the_first_answer_at_any_member_and_queue(topic):
     assert topic.send("a", leads=False, color="red") == first
     assert topic.send("b", color="red") != first
     assert topic.count() == 2
+    assert topic.group.metric(topic.group.await_leader(), "raftmq_dedup_repeats_total") >= 2
 
 
 def test_the_command_of_the_manual_makes_a_topic_with_a_window(topic):
