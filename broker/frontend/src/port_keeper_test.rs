@@ -91,7 +91,7 @@ async fn clients_are_relayed_until_a_broker_is_back() {
     let broker = SocketLink::connect(&path).await.unwrap();
     let mut kept = broker.take().await.unwrap().unwrap();
     assert_eq!(kept[0].local_addr().unwrap().to_string(), address);
-    let mut listener = listener_of(kept.remove(0)).unwrap();
+    let mut listener = relay_listener_of(kept.remove(0)).unwrap();
     let _client = TcpNet.connect(&address).await.unwrap();
     timeout(SOON, listener.accept()).await.unwrap().unwrap();
 
