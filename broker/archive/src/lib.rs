@@ -18,6 +18,7 @@
 mod chain;
 mod choice;
 mod cloud;
+mod disk_limits;
 mod envelope;
 mod error;
 mod object;
@@ -34,14 +35,15 @@ mod upload;
 mod verify;
 
 pub use self::{
+    disk_limits::DiskLimits,
     error::{ArchiveError, LastPoint},
     object::{Backup, Base, Gap, check_backup_name},
     outline::{Outline, Window},
     plan::{End, Goal, Plan, Source},
     replay::Replay,
     repository::Archive,
-    restore::{Progress, Restored, Target, restore},
-    standby::follow,
+    restore::{Progress, Restored, Target, restore, restore_within},
+    standby::{follow, follow_within},
     timeline::Timeline,
     upload::Archiver,
     verify::Stretch,

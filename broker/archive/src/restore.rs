@@ -13,6 +13,7 @@ use raftmq_store::{Boundary, Disk, Restoring, StoreError};
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    disk_limits::DiskLimits,
     error::ArchiveError,
     object::{Base, SLICE_BYTES_MAX},
     plan::{End, Plan, Source},
@@ -22,11 +23,6 @@ use crate::{
 
 /// Pause after a failure of the bucket.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// Share of the disk that may be used after a restore: brokers refuse messages from 90 %, and indexes need space too.
-/// Unit: percent.
-const USED_MAX: u64 = 85;
-/// The same for messages that the leader had already deleted. Unit: percent.
-const USED_BY_CHOICE_MAX: u64 = 70;
 
 /// The broker that gets the log.
 #[derive(Debug, Clone)]
@@ -84,18 +80,32 @@ impl Target {
     }
 }
 
+/// Like [`restore_within`], with the limits of a broker that has the default settings.
+///
+/// # Errors
+/// The same.
+pub async fn restore(
+    source: &Source,
+    target: Target,
+    patience: Option<Duration>,
+    report: impl FnMut(Progress<'_>),
+) -> Result<Restored, ArchiveError> {
+    restore_within(source, target, DiskLimits::default(), patience, report).await
+}
+
 /// Restores a source, or continues to. While the bucket fails, it tries again for `patience` after the last progress;
 /// a first attempt that fails is reported at once, unless `patience` is `None`, which never gives up.
 ///
 /// # Errors
 /// When the folder has data, or the archive cannot be restored. What was copied stays for the next attempt.
-pub async fn restore(
+pub async fn restore_within(
     source: &Source,
     target: Target,
+    limits: DiskLimits,
     patience: Option<Duration>,
     mut report: impl FnMut(Progress<'_>),
 ) -> Result<Restored, ArchiveError> {
-    let mut folder = Folder::claim(target, false).await?;
+    let mut folder = Folder::claim(target, limits, false).await?;
     if folder.note.is_standby {
         let text = "this data folder is a standby; use --follow or --promote";
         return Err(ArchiveError::Refused(text.to_owned()));
@@ -133,12 +143,17 @@ pub async fn restore(
 pub(crate) struct Folder {
     pub(crate) target: Target,
     pub(crate) note: Restoring,
+    limits: DiskLimits,
     vacancy: Option<Vacancy>,
     restorer: Arc<Mutex<Option<Restorer>>>,
 }
 
 impl Folder {
-    pub(crate) async fn claim(target: Target, is_standby: bool) -> Result<Self, ArchiveError> {
+    pub(crate) async fn claim(
+        target: Target,
+        limits: DiskLimits,
+        is_standby: bool,
+    ) -> Result<Self, ArchiveError> {
         let Target { disk, destination } = target.clone();
         let vacancy = blocking(move || Ok(Vacancy::claim(disk, destination)?)).await?;
         let begun = vacancy.note().cloned();
@@ -150,6 +165,7 @@ impl Folder {
         let mut folder = Self {
             target,
             note: begun.clone().unwrap_or_default(),
+            limits,
             vacancy: Some(vacancy),
             restorer: Arc::default(),
         };
@@ -211,7 +227,7 @@ impl Folder {
         plan: &Plan,
         held: u64,
     ) -> Result<Base, ArchiveError> {
-        let base = source.base_for(plan, self.target.room(USED_BY_CHOICE_MAX)? + held);
+        let base = source.base_for(plan, self.target.room(self.limits.optional)? + held);
         base.ok_or_else(|| ArchiveError::Refused("no base leads to that point".to_owned()))
     }
 
@@ -278,14 +294,15 @@ impl Folder {
         let Some(needed) = end.physical.checked_sub(from.physical) else {
             return Err(self.mismatch("has been restored beyond that point"));
         };
-        let room = self.target.room(USED_MAX)?;
+        let percent = self.limits.needed;
+        let room = self.target.room(percent)?;
         if needed > room {
             let (dir, mib) = (
                 self.target.destination.place.log.dir.display(),
                 |bytes: u64| bytes.div_ceil(1 << 20),
             );
             return Err(ArchiveError::Refused(format!(
-                "the log needs {} MiB, and the disk of {dir} has {} MiB until it is {USED_MAX} % full",
+                "the log needs {} MiB, and the disk of {dir} has {} MiB until it is {percent} % full",
                 mib(needed),
                 mib(room)
             )));

@@ -7,6 +7,7 @@ use raftmq_store::Restoring;
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    disk_limits::DiskLimits,
     error::ArchiveError,
     plan::{End, Goal, Plan, Source},
     restore::{Folder, Progress, RETRY_PAUSE, Restored, Target},
@@ -21,18 +22,31 @@ const PROMOTION_PATIENCE: Duration = Duration::from_secs(5);
 /// Time without news from a timeline after which a successor is looked for. An idle group marks its end more often.
 const SUCCESSOR_AFTER: Duration = Duration::from_secs(45);
 
+/// Like [`follow_within`], with the limits of a broker that has the default settings.
+///
+/// # Errors
+/// The same.
+pub async fn follow(
+    source: &Source,
+    target: Target,
+    report: impl FnMut(Progress<'_>),
+) -> Result<Restored, ArchiveError> {
+    follow_within(source, target, DiskLimits::default(), report).await
+}
+
 /// Follows the end of the archive until [`Restoring::promote`] is called for the data folder. Then takes what is left, if
 /// the bucket answers, and makes the broker the only member of a new group.
 ///
 /// # Errors
 /// When the folder has data, or the archive no longer continues its log.
-pub async fn follow(
+pub async fn follow_within(
     source: &Source,
     target: Target,
+    limits: DiskLimits,
     mut report: impl FnMut(Progress<'_>),
 ) -> Result<Restored, ArchiveError> {
     let mut standby = Standby {
-        folder: Folder::claim(target, true).await?,
+        folder: Folder::claim(target, limits, true).await?,
         source: Source {
             goal: Goal::End,
             ..source.clone()

@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use raftmq_archive::{ArchiveError, Progress, Source, Target, restore};
+use raftmq_archive::{ArchiveError, DiskLimits, Progress, Source, Target, restore_within};
 use raftmq_host::clock::utc;
 use raftmq_replica::layout::checkpoint_folder;
 use raftmq_store::{Disk, Identity, Restoring, StoreError, check_restored, has_data};
@@ -88,7 +88,8 @@ pub(super) async fn run(
         Progress::Reached(_) => {}
     };
     let target = Target::of(config, Arc::clone(disk));
-    let restored = restore(&Source::of(config)?, target, None, report).await?;
+    let limits = DiskLimits::of(&config.retention);
+    let restored = restore_within(&Source::of(config)?, target, limits, None, report).await?;
     tracing::warn!(
         timeline = restored.timeline,
         time = utc(restored.time_ms),

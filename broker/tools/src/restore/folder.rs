@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftmq_archive::{Plan, Progress, Restored, Source, Target};
+use raftmq_archive::{DiskLimits, Plan, Progress, Restored, Source, Target, restore_within};
 use raftmq_cli::Moment;
 use raftmq_config::BrokerConfig;
 use raftmq_host::clock::{Clock as _, SystemClock};
@@ -74,11 +74,9 @@ pub(super) async fn restore(config: &BrokerConfig, source: &Source) -> Result<Do
         }
         shown.show(&progress);
     };
-    Ok(
-        raftmq_archive::restore(source, target(config), Some(PATIENCE), report)
-            .await?
-            .into(),
-    )
+    let limits = DiskLimits::of(&config.retention);
+    let restored = restore_within(source, target(config), limits, Some(PATIENCE), report).await?;
+    Ok(restored.into())
 }
 
 /// Says what would surprise the user when the broker starts.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use raftmq_archive::{ArchiveError, Goal, Progress, Source};
+use raftmq_archive::{ArchiveError, DiskLimits, Goal, Progress, Source, follow_within};
 use raftmq_cli::Moment;
 use raftmq_config::BrokerConfig;
 use raftmq_store::{RealDisk, Restoring, StoreError};
@@ -36,9 +36,9 @@ pub(super) async fn follow(config: &BrokerConfig, source: &Source) -> Result<Don
             ));
         }
     };
-    Ok(raftmq_archive::follow(source, target(config), report)
-        .await?
-        .into())
+    let limits = DiskLimits::of(&config.retention);
+    let restored = follow_within(source, target(config), limits, report).await?;
+    Ok(restored.into())
 }
 
 pub(super) async fn promote(
