@@ -58,6 +58,10 @@ impl BrokerConfig {
         report.clamp("timerMaxDelaySec", delay, 1..=31_622_400);
         let window = &mut self.timers.roll_window_sec;
         report.clamp("timerRollWindowSlot", window, 2..=31_622_400);
+        if !["DISABLE", "PROM"].contains(&&*self.metrics_exporter_type) {
+            let text = "metricsExporterType has no effect unless it is PROM: metrics are served at httpPort";
+            report.warn("metricsExporterType", text.to_owned());
+        }
         self.retention.order_ratios(report);
         if self.enable_dledger_commit_log {
             self.reset_ha(report);

@@ -131,6 +131,8 @@ pub struct BrokerConfig {
     /// `metricsNamesMax` (own key): how many topics, how many groups, and how many groups in topics
     /// have metrics of their own; the rest are summed.
     pub metrics_names_max: u32,
+    /// `metricsExporterType`: with `PROM`, the metrics at `httpPort` also have the lag under RocketMQ's name.
+    pub metrics_exporter_type: String,
     /// `consoleEnable` (own key): the HTTP port has a console, which also shows messages.
     pub console_enable: bool,
     /// `consoleWriteEnable` (own key): any client of the HTTP port may change topics, groups, offsets, members and
@@ -327,6 +329,7 @@ impl BrokerConfig {
             http_port: None,
             http_bind_address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             metrics_names_max: 2_000,
+            metrics_exporter_type: "DISABLE".to_owned(),
             console_enable: true,
             console_write_enable: false,
             console_hosts: Vec::new(),

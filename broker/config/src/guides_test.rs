@@ -285,7 +285,7 @@ const FILES: &[(&str, &str, &str, Outcome)] = &[
         "metrics of 5.x",
         MASTER,
         "metricsExporterType=PROM\nmetricsPromExporterPort=5557\n",
-        Starts(&["metricsExporterType", "metricsPromExporterPort"]),
+        Starts(&["metricsPromExporterPort"]),
     ),
     (
         "a container of 5.x",

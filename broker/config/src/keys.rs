@@ -371,6 +371,7 @@ pub(super) static BROKER: Table<BrokerConfig> = Table {
         row!("httpPort", http_port),
         row!("httpBindAddress", http_bind_address),
         live!("metricsNamesMax", metrics_names_max),
+        row!("metricsExporterType", metrics_exporter_type),
         row!("consoleEnable", console_enable),
         row!("consoleWriteEnable", console_write_enable),
         live!("consoleHosts", console_hosts),

@@ -27,7 +27,8 @@ use crate::{
     limits::{MESSAGE_BYTES_MAX, PROPERTIES_BYTES_MAX, TOPIC_BYTES_MAX},
     message_id, name,
     properties::{
-        PROPERTY_DLQ_ORIGIN_TOPIC, PROPERTY_ORIGIN_MESSAGE_ID, PROPERTY_RETRY_TOPIC, Properties,
+        PROPERTY_DLQ_ORIGIN_TOPIC, PROPERTY_ORIGIN_GROUP, PROPERTY_ORIGIN_MESSAGE_ID,
+        PROPERTY_ORIGIN_UNVERIFIED, PROPERTY_REAL_TOPIC, PROPERTY_RETRY_TOPIC, Properties,
     },
     sys_flag::{BORN_HOST_V6, STORE_HOST_V6},
 };
@@ -257,16 +258,37 @@ impl MessageRecord {
     /// Returns the original topic of a retried message or dead letter.
     #[must_use]
     pub fn origin_topic(&self) -> Option<&str> {
-        let origin = self.properties.get(PROPERTY_DLQ_ORIGIN_TOPIC);
-        let origin = origin.or_else(|| self.properties.get(PROPERTY_RETRY_TOPIC));
-        // In other topics, a producer has set these properties.
-        let is_returned = [
-            name::is_retry_topic,
-            name::is_dlq_topic,
-            name::is_system_topic,
-        ];
-        origin
-            .filter(|origin| *origin != self.topic && is_returned.iter().any(|is| is(&self.topic)))
+        let property = |name| self.properties.get(name);
+        let popped = || name::popped_topic(&self.topic, property(PROPERTY_ORIGIN_GROUP)?);
+        let named = property(PROPERTY_DLQ_ORIGIN_TOPIC).or_else(|| property(PROPERTY_RETRY_TOPIC));
+        let origin = named.or_else(popped);
+        origin.filter(|origin| *origin != self.topic && self.is_returned())
+    }
+
+    /// Whether it is a retry or a dead letter, or waits to become one. Of other messages, a producer has set the
+    /// properties that name an origin.
+    fn is_returned(&self) -> bool {
+        let topic = match self.topic.as_str() {
+            name::SCHEDULE_TOPIC | name::TIMER_TOPIC => self.properties.get(PROPERTY_REAL_TOPIC),
+            stored_in => Some(stored_in),
+        };
+        topic.is_some_and(|topic| name::is_retry_topic(topic) || name::is_dlq_topic(topic))
+    }
+
+    /// Removes what a producer has said about the origin of a message, before it becomes a retry or a dead letter.
+    pub fn forget_claimed_origin(&mut self) {
+        if !self.is_returned() {
+            self.properties.remove(PROPERTY_RETRY_TOPIC);
+            self.properties.remove(PROPERTY_DLQ_ORIGIN_TOPIC);
+            self.properties.remove(PROPERTY_ORIGIN_GROUP);
+            self.properties.remove(PROPERTY_ORIGIN_UNVERIFIED);
+        }
+    }
+
+    /// Whether [`Self::origin_topic`] rests on the word of a client that may not send to that topic.
+    #[must_use]
+    pub fn has_unverified_origin(&self) -> bool {
+        self.origin_topic().is_some() && self.properties.get(PROPERTY_ORIGIN_UNVERIFIED).is_some()
     }
 
     /// Returns the topic and properties for sending the message again: to `group` alone as a retry,
@@ -283,6 +305,9 @@ impl MessageRecord {
         let own = message_id::encode(self.store_host, self.physical_offset);
         properties.set(PROPERTY_RETRY_TOPIC, origin);
         properties.set(PROPERTY_ORIGIN_MESSAGE_ID, first.unwrap_or(&own));
+        if self.has_unverified_origin() {
+            properties.set(PROPERTY_ORIGIN_UNVERIFIED, "true");
+        }
         (name::retry_topic(group), properties)
     }
 

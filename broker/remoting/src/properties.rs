@@ -47,6 +47,7 @@ property_names! {
     PROPERTY_RETRY_TOPIC = "RETRY_TOPIC", "Topic a retried message was first sent to.";
     PROPERTY_ORIGIN_MESSAGE_ID = "ORIGIN_MESSAGE_ID", "First message id of a retried message.";
     PROPERTY_ORIGIN_GROUP = "ORIGIN_GROUP", "Group of a retried message.";
+    PROPERTY_ORIGIN_UNVERIFIED = "ORIGIN_UNVERIFIED", "Its original topic was named by a client that may not send there.";
     PROPERTY_RECONSUME_TIME = "RECONSUME_TIME", "Retries so far, as sent by the client.";
     PROPERTY_MAX_RECONSUME_TIMES = "MAX_RECONSUME_TIMES", "Most retries, as sent by the client.";
     PROPERTY_DLQ_ORIGIN_TOPIC = "DLQ_ORIGIN_TOPIC", "Topic a dead letter came from.";
@@ -92,7 +93,7 @@ property_names! {
 }
 
 /// Properties that belong to one delivery, to a delay that is over or to a transaction that has ended.
-const OF_ONE_DELIVERY: [&str; 27] = [
+const OF_ONE_DELIVERY: [&str; 29] = [
     PROPERTY_WAIT_STORE_MSG_OK,
     PROPERTY_DELAY_TIME_LEVEL,
     PROPERTY_TIMER_DELAY_SEC,
@@ -120,7 +121,28 @@ const OF_ONE_DELIVERY: [&str; 27] = [
     PROPERTY_DLQ_ORIGIN_TOPIC,
     PROPERTY_DLQ_ORIGIN_MESSAGE_ID,
     PROPERTY_ORIGIN_MESSAGE_ID,
+    PROPERTY_ORIGIN_GROUP,
+    PROPERTY_ORIGIN_UNVERIFIED,
 ];
+
+/// Whether a property belongs to clients and brokers, and is not the user's. Source: RocketMQ 5.5.0.
+#[rustfmt::skip]
+#[must_use]
+pub fn is_reserved(name: &str) -> bool {
+    matches!(
+        name,
+        "1ST_POP_TIME" | "ARRIVE_TIME" | "BORN_TIMESTAMP" | "BUYER_ID" | "CLUSTER" | "CONSUME_START_TIME"
+        | "CORRECTION_FLAG" | "CORRELATION_ID" | "DELAY" | "DLQ_ORIGIN_MESSAGE_ID" | "DLQ_ORIGIN_TOPIC" | "DUP_INFO"
+        | "EXTEND_UNIQ_INFO" | "INNER_MULTI_QUEUE_OFFSET" | "INSTANCE_ID" | "KEYS" | "MAX_OFFSET"
+        | "MAX_RECONSUME_TIMES" | "MIN_OFFSET" | "MQ2_FLAG" | "MSG_REGION" | "MSG_TYPE" | "ORIGIN_GROUP"
+        | "ORIGIN_MESSAGE_ID" | "PGROUP" | "POP_CK" | "POP_CK_OFFSET" | "PUSH_REPLY_TIME" | "REAL_QID" | "REAL_TOPIC"
+        | "RECONSUME_TIME" | "REPLY_TO_CLIENT" | "RETRY_TOPIC" | "TAGS" | "TIMER_DELAY_LEVEL" | "TIMER_DELAY_MS"
+        | "TIMER_DELAY_SEC" | "TIMER_DELIVER_MS" | "TIMER_DEL_UNIQKEY" | "TIMER_DEQUEUE_MS" | "TIMER_ENQUEUE_MS"
+        | "TIMER_OUT_MS" | "TIMER_ROLL_TIMES" | "TRACE_ON" | "TRANSFER_FLAG" | "TRAN_MSG"
+        | "TRAN_PREPARED_QUEUE_OFFSET" | "TTL" | "UNIQ_KEY" | "WAIT" | "_SYS_MSG_PRIORITY_" | "__BORNHOST"
+        | "__CRC32#" | "__LITE_TOPIC" | "ORIGIN_UNVERIFIED"
+    )
+}
 
 /// Ordered properties of one message. A name occurs once unless the sender repeated it, and then
 /// the last one counts.

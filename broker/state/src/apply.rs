@@ -5,11 +5,13 @@ use bytes::Bytes;
 use raftmq_remoting::message::MessageView;
 
 use crate::State;
+use crate::claim::Start;
 use crate::codec::DecodeError;
 use crate::command::{Command, RawCommand, Tag};
 use crate::command_body::{
     DeliverBody, DeliverTimersBody, EndBody, PrepareBody, Records, read_append,
 };
+use crate::level::LEVEL_DELIVERY;
 use crate::limits::METADATA_COMMAND_BYTES_MAX;
 use crate::output::{Appended, ApplyError, EntryPosition, Output, Reject, Reply};
 use crate::payload::{RawCommands, position_in};
@@ -81,6 +83,11 @@ impl State {
                 true => self.apply_command(&entry, &raw, out)?,
                 false => Err(Reject::LevelTooLow),
             };
+            if let (Tag::Append, Ok(Reply::Appended { queue_offset, .. })) = (raw.tag, &result)
+                && self.level.0 >= LEVEL_DELIVERY
+            {
+                self.schedule.retries.note_stored(raw.body, *queue_offset);
+            }
             out.replies
                 .push(result.unwrap_or_else(|reason| Reply::Rejected { reason }));
         }
@@ -151,6 +158,8 @@ impl State {
             | Tag::SetUser
             | Tag::SubscribeLite
             | Tag::ExpireLite
+            | Tag::AdoptStarts
+            | Tag::SetBroadcast
             | Tag::RaiseLevel
             | Tag::RecallTimer
             | Tag::CheckTransactions
@@ -173,12 +182,13 @@ impl State {
             Command::Append { .. } | Command::AppendBatch { .. } | Command::Deliver { .. } => {
                 Err(Reject::InvalidCommand)
             }
-            Command::RaiseLevel { level } => self.level.raise(level)?,
+            Command::RaiseLevel { level } => self.raise_level(level, entry)?,
             Command::Waiting(waiting) => {
                 waiting.apply(&mut self.half_messages, &mut self.timers, out)
             }
             Command::Pop(pop) => return Ok(self.apply_pop(pop, entry, out)),
             Command::Lite(lite) => self.apply_lite(lite, out),
+            Command::Claim(change) => self.change_claims(change),
             Command::PutTopic {
                 config,
                 only_if_absent,
@@ -200,7 +210,7 @@ impl State {
                 self.delete_group(&group, clean_offset, now_ms, out);
                 Ok(())
             }
-            Command::CommitOffsets { commits } => self.offsets.commit_all(&self.topics, &commits),
+            Command::CommitOffsets { commits } => self.commit_offsets(&commits, entry),
             Command::LockQueues {
                 group,
                 client_id,
@@ -233,10 +243,22 @@ impl State {
         Ok(result.map(|()| Reply::Done))
     }
 
+    fn raise_level(
+        &mut self,
+        level: u8,
+        entry: &Entry<'_>,
+    ) -> Result<Result<(), Reject>, DecodeError> {
+        if self.level.0 < LEVEL_DELIVERY && level >= LEVEL_DELIVERY {
+            self.claims.since = Start::of(entry);
+        }
+        self.level.raise(level)
+    }
+
     fn delete_topic(&mut self, topic: &str, now_ms: u64, out: &mut Output) {
         if self.topics.delete(topic, now_ms, out) {
             // O1, H2, P1: nothing must be left for a later topic with the same name.
             self.offsets.remove_topic(topic);
+            self.claims.remove_topic(topic);
             self.locks.0.remove_topic(topic);
             self.pops.remove_topic(topic);
             self.half_messages.remove_topic(topic);
@@ -246,6 +268,7 @@ impl State {
 
     fn delete_group(&mut self, group: &str, clean_offset: bool, now_ms: u64, out: &mut Output) {
         self.offsets.remove_group(group, clean_offset);
+        self.claims.remove_group(group, clean_offset);
         self.locks.0.remove_group(group);
         // If the consumer offsets stay, so do the popped messages before them, which are not acknowledged yet.
         if clean_offset {

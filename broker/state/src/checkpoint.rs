@@ -28,6 +28,11 @@
 //!     from version 6 on:
 //!               lite    count u32 (queue name | number u32 | next_offset u64 | stored_ms u64)*
 //!                       | count u32 (group | parent | client_id | count u32 (lite topic | is_evicted u8)*)*
+//!     from version 9 on:
+//!               claims  physical_offset u64 | time_ms u64 | revision u64
+//!                       | as offsets, with physical_offset u64 | time_ms u64 as the value of queue 0
+//!                       | likewise, with broker name | time_ms u64 | count u32 (group)*
+//!               retries levels u32 (level u32 | count u32 (group | count u64 | last_offset u64)*)*
 //!               CRC-32 of everything before it
 //! ```
 //! All numbers are little endian; JSON and text are preceded by a `u32` length. Equal states have equal bytes.
@@ -43,13 +48,15 @@ use self::parts::{
     read_topics, read_version,
 };
 use crate::State;
+use crate::claim::Claims;
 use crate::codec::{DecodeError, Reader};
 use crate::consumer_offset::ConsumerOffsets;
 use crate::group::GroupTable;
-use crate::level::{LEVEL_GRPC, LEVEL_MAX, LEVEL_MIN, Level};
+use crate::level::{LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_MAX, LEVEL_MIN, Level};
 use crate::lite::Subscriptions;
 use crate::topic::TopicTable;
 use crate::user::UserTable;
+use crate::waiting_retries::WaitingRetries;
 
 /// "RQST".
 const MAGIC: u32 = u32::from_le_bytes(*b"RQST");
@@ -86,6 +93,10 @@ impl State {
         if self.level.0 >= LEVEL_GRPC {
             self.topics.lite.write(&mut out);
             self.lite_subscriptions.write(&mut out);
+        }
+        if self.level.0 >= LEVEL_DELIVERY {
+            self.claims.write(&mut out);
+            self.schedule.retries.write(&mut out);
         }
         let checksum = crc32fast::hash(&out);
         out.put_u32_le(checksum);
@@ -130,7 +141,7 @@ impl State {
         let groups = read_groups(reader)?;
         let next = read_offsets(reader)?;
         let locks = read_locks(reader)?;
-        let schedule = read_schedule(reader)?;
+        let mut schedule = read_schedule(reader)?;
         let key_values = read_key_values(reader)?;
         let (half_messages, timers) = match version > LEVEL_MIN {
             true => (read_half_messages(reader, version)?, read_timers(reader)?),
@@ -152,6 +163,11 @@ impl State {
         } else {
             Subscriptions::default()
         };
+        let mut claims = Claims::default();
+        if version >= LEVEL_DELIVERY {
+            claims = Claims::read(reader)?;
+            schedule.retries = WaitingRetries::read(reader)?;
+        }
         Ok(Self {
             applied_index,
             level: Level(version),
@@ -169,6 +185,7 @@ impl State {
             pops,
             users,
             lite_subscriptions,
+            claims,
         })
     }
 

@@ -39,6 +39,8 @@
 //!  27  SubscribeLite  group | parent | client_id | is_explicit u8
 //!                     | count u32 (lite topic | is_there u8 | offset u64)* | count u32 (lite topic)*
 //!  28  ExpireLite     count u32 (queue name | stored_ms u64)*
+//!  29  AdoptStarts    count u32 (group | topic | is_there u8 | broker name and time_ms u64, if it is there)*
+//!  30  SetBroadcast   group | is_on u8
 //! ```
 //! Text is `length u32 | UTF-8`, places are `base u64 | mask u64`. A tag is never reused for another meaning. The level
 //! of commands of feature level 1 is written as 0; see `level`. A token changes nothing in the state: it only lets a
@@ -52,6 +54,7 @@ use raftmq_remoting::message::{Content, MessageError, MessageRecord};
 
 use self::raw::{HAS_TOKEN, TOKEN_BYTES};
 pub(crate) use self::raw::{RawCommand, Tag};
+use crate::claim::ClaimChange;
 use crate::codec::{DecodeError, Reader, config_json, put_length, put_text, read_config};
 use crate::command_body::{
     DeliverBody, RECORD_HEAD_BYTES, Records, put_change, put_commits, put_config, put_queues,
@@ -175,6 +178,8 @@ pub enum Command {
     SetUser(SetUser),
     /// A command for lite topics.
     Lite(Lite),
+    /// A command for what groups are owed.
+    Claim(ClaimChange),
 }
 
 /// One consumer offset to commit.
@@ -350,6 +355,7 @@ impl Command {
             Self::Pop(pop) => pop.encode(),
             Self::SetUser(set) => set.encode(),
             Self::Lite(lite) => lite.encode(),
+            Self::Claim(change) => change.encode(),
             Self::PutTopic {
                 config,
                 only_if_absent,
@@ -467,6 +473,7 @@ impl Command {
             }),
             Tag::SetUser => SetUser::read(body).map(Self::SetUser),
             Tag::SubscribeLite | Tag::ExpireLite => Lite::from_raw(raw).map(Self::Lite),
+            Tag::AdoptStarts | Tag::SetBroadcast => ClaimChange::from_raw(raw),
             Tag::DeleteKv => {
                 read_texts(body).map(|[namespace, key]| Self::DeleteKv { namespace, key })
             }

@@ -15,6 +15,7 @@
 mod apply;
 mod attributes;
 mod checkpoint;
+mod claim;
 mod codec;
 mod command;
 mod command_body;
@@ -39,6 +40,7 @@ mod topic;
 mod transaction;
 mod user;
 mod waiting;
+mod waiting_retries;
 
 #[cfg(test)]
 mod tests;
@@ -48,6 +50,7 @@ use std::sync::Arc;
 use raftmq_remoting::body::SubscriptionGroupConfig;
 
 pub use crate::attributes::changed_attributes;
+pub use crate::claim::{AdoptedStart, ClaimChange, Claims, Start};
 pub use crate::codec::DecodeError;
 pub use crate::command::{Command, CommitMode, EncodedCommand, OffsetCommit};
 pub use crate::consumer_offset::ConsumerOffsets;
@@ -104,6 +107,8 @@ pub struct State {
     pub users: UserTable,
     /// Which clients consume which lite topics.
     pub lite_subscriptions: lite::Subscriptions,
+    /// What groups are owed in queues where they have no offset.
+    pub claims: Claims,
 }
 
 impl State {

@@ -50,6 +50,10 @@ pub const SUBSCRIPTIONS_MAX: usize = 1 << 18;
 /// Largest size of their keys and values together, which each checkpoint contains. Unit: bytes.
 pub const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
 
+/// Most starts that are adopted from other broker names. Unit: (group, topic) pairs. Each is kept only until its group
+/// has an offset in every queue.
+pub const ADOPTED_STARTS_MAX: usize = 1 << 18;
+
 /// Most users. Unit: users.
 pub const USERS_MAX: usize = 10_000;
 

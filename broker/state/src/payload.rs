@@ -259,6 +259,8 @@ impl Held {
             | Tag::SetUser
             | Tag::SubscribeLite
             | Tag::ExpireLite
+            | Tag::AdoptStarts
+            | Tag::SetBroadcast
             | Tag::CheckTransactions
             | Tag::Pop
             | Tag::AckPops

@@ -120,6 +120,13 @@ impl Pops {
         self.of_group.get(group).copied().unwrap_or(0)
     }
 
+    /// Number of messages that a group has popped from one queue.
+    pub fn count_in(&self, group: &str, topic: &str, queue_id: u32) -> u64 {
+        let taken = self.queues.get(group, topic, queue_id);
+        let runs = taken.into_iter().flat_map(|taken| taken.runs.values());
+        runs.map(|run| u64::from(run.mask.count_ones())).sum()
+    }
+
     /// The earliest deadline of a popped message. Unit: ms since 1970.
     pub fn next_due_ms(&self) -> Option<u64> {
         self.due.first().map(|(due_ms, ..)| *due_ms)

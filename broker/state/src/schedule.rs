@@ -9,17 +9,24 @@ use crate::command_body::DeliverBody;
 use crate::limits::SCHEDULE_LEVELS_MAX;
 use crate::output::{Output, Reject, Reply};
 use crate::topic::TopicTable;
+use crate::waiting_retries::WaitingRetries;
 
 /// Progress by level.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ScheduleProgress {
     pub(crate) levels: BTreeMap<u32, u64>,
+    pub(crate) retries: WaitingRetries,
 }
 
 impl ScheduleProgress {
     /// Progress of a level; 0 before its first delivery.
     pub fn get(&self, level: u32) -> u64 {
         self.levels.get(&level).copied().unwrap_or(0)
+    }
+
+    /// Number of a group's retries that wait for their delay.
+    pub fn waiting_retries(&self, group: &str) -> u64 {
+        self.retries.of_group(group)
     }
 
     /// All (level, progress) pairs, sorted.
@@ -47,12 +54,14 @@ impl ScheduleProgress {
             return Ok(Err(reason));
         }
         while let Some((tags_code, record)) = records.next()? {
+            self.retries.note_delivered(level, record);
             // A message whose topic was deleted must not block those after it.
             match find_queue(topics, record) {
                 Ok(queue) => out.appended.push(entry.place(queue, tags_code, record)),
                 Err(_) => out.undeliverable += 1,
             }
         }
+        self.retries.note_progress(level, next);
         Ok(Ok(Reply::Done))
     }
 

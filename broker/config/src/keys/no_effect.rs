@@ -135,7 +135,7 @@ pub(super) const BROKER_NO_EFFECT: &[NoEffect] = &[
         fetchNamesrvAddrByAddressServer fetchNameSrvAddrByDnsLookup fetchNamesrvAddrInterval
         updateNameServerAddrPeriod loadBalancePollNameServerInterval" },
     NoEffect { why: "metrics are served at httpPort, unless that is 0",
-        names: "metricsExporterType metricsPromExporterPort metricsPromExporterHost
+        names: "metricsPromExporterPort metricsPromExporterHost
         metricsGrpcExporterTarget metricsGrpcExporterHeader metricGrpcExporterTimeOutInMills
         metricGrpcExporterIntervalInMills metricLoggingExporterIntervalInMills metricsLabel
         metricsInDelta metricsOtelCardinalityLimit metricsExportBatchMaxDataPoints

@@ -120,7 +120,10 @@ pub(super) fn read_schedule(reader: &mut Reader<'_>) -> Result<ScheduleProgress,
     let levels = read_map(reader, SCHEDULE_LEVELS_MAX, |reader| {
         Ok((reader.u32()?, reader.u64()?))
     })?;
-    Ok(ScheduleProgress { levels })
+    Ok(ScheduleProgress {
+        levels,
+        ..ScheduleProgress::default()
+    })
 }
 
 pub(super) fn put_key_values(out: &mut Vec<u8>, key_values: &KeyValues) {
@@ -303,7 +306,7 @@ fn read_batch(reader: &mut Reader<'_>) -> Result<OrderedBatch, DecodeError> {
     })
 }
 
-fn put_per_queue<V>(
+pub(crate) fn put_per_queue<V>(
     out: &mut Vec<u8>,
     per_queue: &PerQueue<V>,
     put_value: impl Fn(&mut Vec<u8>, &V),
@@ -323,7 +326,7 @@ fn put_per_queue<V>(
     }
 }
 
-fn read_per_queue<'a, V>(
+pub(crate) fn read_per_queue<'a, V>(
     reader: &mut Reader<'a>,
     len_max: usize,
     read_value: impl Fn(&mut Reader<'a>) -> Result<V, DecodeError>,

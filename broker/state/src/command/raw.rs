@@ -39,6 +39,8 @@ pub(crate) enum Tag {
     SetUser = 26,
     SubscribeLite = 27,
     ExpireLite = 28,
+    AdoptStarts = 29,
+    SetBroadcast = 30,
 }
 
 impl Tag {

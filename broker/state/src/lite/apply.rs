@@ -128,6 +128,12 @@ impl State {
             Pop::Change(change) => lite(&change.group, &change.topic).into_iter().collect(),
             Pop::Retry(_) => Vec::new(),
         };
+        let unstarted = match &pop {
+            Pop::Take(take) => {
+                self.unstarted(take.parts.iter().map(|part| (&*take.group, &*part.topic)))
+            }
+            Pop::Ack { .. } | Pop::Change(_) | Pop::Retry(_) => Vec::new(),
+        };
         let reply = pop.apply(
             &mut self.pops,
             &mut self.offsets,
@@ -135,6 +141,7 @@ impl State {
             entry,
             out,
         );
+        self.note_starts(unstarted, entry);
         for (group, name) in touched {
             self.refresh(&name, Some(&group), out);
         }

@@ -26,7 +26,7 @@ fn every_command_decodes_to_itself() {
 }
 
 /// Spaces separate the fields: head (tag, length), then the body.
-fn assert_frozen(command: &Command, expected: &str) {
+pub(super) fn assert_frozen(command: &Command, expected: &str) {
     assert_eq!(hex_of(command), expected.replace(' ', ""), "{command:?}");
 }
 

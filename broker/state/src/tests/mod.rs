@@ -2,6 +2,7 @@
 
 mod bytes_format;
 mod checkpoint;
+mod claims;
 mod fuzz;
 mod level;
 mod lite;

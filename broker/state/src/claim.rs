@@ -1,0 +1,305 @@
+//! What each group is owed beyond its consumer offsets, from feature level 9 on.
+//!
+//! A group that has consumed a topic is owed every message stored since, also in queues where it has no offset yet. So
+//! the state records when it got its first offset in the topic, and adopts that time from other broker names. A group
+//! that broadcasts is owed nothing here, because its members keep their own offsets.
+
+use std::collections::BTreeSet;
+
+use bytes::BufMut;
+use raftmq_remoting::name;
+
+use crate::{
+    State,
+    apply::Entry,
+    checkpoint::parts::{put_per_queue, read_map, read_per_queue},
+    codec::{DecodeError, Reader, put_length, put_text},
+    command::{Command, EncodedCommand, OffsetCommit, RawCommand, Tag},
+    level::LEVEL_DELIVERY,
+    limits::{ADOPTED_STARTS_MAX, CONSUMER_OFFSETS_MAX, GROUPS_MAX},
+    lite,
+    output::Reject,
+    per_queue::PerQueue,
+    topic::name_is_legal,
+};
+
+/// Where in this log a group began to consume a topic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Start {
+    pub physical_offset: u64,
+    /// Unit: ms since 1970.
+    pub time_ms: u64,
+}
+
+/// When a group began to consume a topic under another broker name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AdoptedStart {
+    pub broker_name: String,
+    /// By this group's clock. Unit: ms since 1970.
+    pub time_ms: u64,
+}
+
+impl AdoptedStart {
+    pub fn new(broker_name: &str, time_ms: u64) -> Self {
+        let broker_name = broker_name.to_owned();
+        Self {
+            broker_name,
+            time_ms,
+        }
+    }
+
+    fn write(&self, out: &mut impl BufMut) {
+        put_text(out, &self.broker_name);
+        out.put_u64_le(self.time_ms);
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self::new(reader.text()?, reader.u64()?))
+    }
+}
+
+impl Start {
+    pub(crate) fn of(entry: &Entry<'_>) -> Self {
+        Self {
+            physical_offset: entry.physical_offset,
+            time_ms: entry.store_timestamp_ms,
+        }
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.physical_offset);
+        out.put_u64_le(self.time_ms);
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            physical_offset: reader.u64()?,
+            time_ms: reader.u64()?,
+        })
+    }
+}
+
+/// A command for [`Claims`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ClaimChange {
+    /// For each group and topic, sets the adopted start or removes it. Those of missing topics are skipped.
+    Adopt(Vec<(String, String, Option<AdoptedStart>)>),
+    /// Says whether the members of a group broadcast. A commit or a pop also ends that.
+    Broadcast { group: String, is_on: bool },
+}
+
+impl ClaimChange {
+    pub(crate) fn encode(&self) -> EncodedCommand {
+        match self {
+            Self::Adopt(starts) => EncodedCommand::build(Tag::AdoptStarts, 64, |out| {
+                put_length(out, starts.len());
+                for (group, topic, start) in starts {
+                    put_text(out, group);
+                    put_text(out, topic);
+                    out.put_u8(u8::from(start.is_some()));
+                    start.iter().for_each(|start| start.write(out));
+                }
+            }),
+            Self::Broadcast { group, is_on } => {
+                EncodedCommand::build(Tag::SetBroadcast, 5 + group.len(), |out| {
+                    put_text(out, group);
+                    out.put_u8(u8::from(*is_on));
+                })
+            }
+        }
+    }
+
+    pub(crate) fn from_raw(raw: &RawCommand<'_>) -> Result<Command, DecodeError> {
+        let reader = &mut Reader::new(raw.body);
+        let change = if raw.tag == Tag::SetBroadcast {
+            Self::Broadcast {
+                group: reader.text()?.to_owned(),
+                is_on: reader.bool("is_on")?,
+            }
+        } else {
+            let mut starts = Vec::new();
+            for _ in 0..reader.count(9)? {
+                let (group, topic) = (reader.text()?.to_owned(), reader.text()?.to_owned());
+                let start = reader.bool("is_there")?.then(|| AdoptedStart::read(reader));
+                starts.push((group, topic, start.transpose()?));
+            }
+            Self::Adopt(starts)
+        };
+        reader.finish()?;
+        Ok(Command::Claim(change))
+    }
+}
+
+/// The starts of all groups. Each table has one value for a group and a topic, as its queue 0.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Claims {
+    /// Where this feature level began, which stands in for the start of groups that had offsets before.
+    pub(crate) since: Start,
+    /// Counts the starts that were recorded.
+    revision: u64,
+    own: PerQueue<Start>,
+    adopted: PerQueue<AdoptedStart>,
+    broadcasting: BTreeSet<String>,
+}
+
+impl Claims {
+    /// Changes whenever a group begins to consume a topic here.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    pub fn adopted(&self, group: &str, topic: &str) -> Option<&AdoptedStart> {
+        self.adopted.get(group, topic, 0)
+    }
+
+    /// Every (group, topic, start) that was adopted, sorted.
+    pub fn all_adopted(&self) -> impl Iterator<Item = (&str, &str, &AdoptedStart)> {
+        let all = self.adopted.iter();
+        all.map(|(group, topic, _, start)| (group, topic, start))
+    }
+
+    /// The groups with an adopted start, sorted. They need not exist under this broker name.
+    pub fn adopted_groups(&self) -> impl Iterator<Item = &str> {
+        self.adopted.nested().keys().map(String::as_str)
+    }
+
+    /// The topics in which a group has an adopted start, sorted.
+    pub fn adopted_topics(&self, group: &str) -> impl Iterator<Item = &str> {
+        self.adopted.topics_of_group(group)
+    }
+
+    /// Whether the group's members broadcast, or did so when they were last heard.
+    pub fn is_broadcasting(&self, group: &str) -> bool {
+        self.broadcasting.contains(group)
+    }
+
+    pub(crate) fn remove_topic(&mut self, topic: &str) {
+        self.own.remove_topic(topic);
+        self.adopted.remove_topic(topic);
+    }
+
+    pub(crate) fn remove_group(&mut self, group: &str, clean_offset: bool) {
+        self.adopted.remove_group(group);
+        self.broadcasting.remove(group);
+        if clean_offset {
+            self.own.remove_group(group);
+        }
+    }
+
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        self.since.write(out);
+        out.put_u64_le(self.revision);
+        put_per_queue(out, &self.own, |out, start| start.write(out));
+        put_per_queue(out, &self.adopted, |out, start| start.write(out));
+        put_length(out, self.broadcasting.len());
+        for group in &self.broadcasting {
+            put_text(out, group);
+        }
+    }
+
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let group = |reader: &mut Reader<'_>| Ok((reader.text()?.to_owned(), ()));
+        Ok(Self {
+            since: Start::read(reader)?,
+            revision: reader.u64()?,
+            own: read_per_queue(reader, CONSUMER_OFFSETS_MAX, Start::read)?,
+            adopted: read_per_queue(reader, ADOPTED_STARTS_MAX, AdoptedStart::read)?,
+            broadcasting: read_map(reader, GROUPS_MAX, group)?.into_keys().collect(),
+        })
+    }
+}
+
+impl State {
+    /// Where a group began to consume a topic under this broker name; `None` if it has no offset there, or the feature
+    /// level records no starts.
+    pub fn start_of(&self, group: &str, topic: &str) -> Option<Start> {
+        self.offsets.in_topic(group, topic)?;
+        let recorded = self.claims.own.get(group, topic, 0).copied();
+        (self.level() >= LEVEL_DELIVERY).then(|| recorded.unwrap_or(self.claims.since))
+    }
+
+    /// Whether a group has consumed a topic, here or under another broker name.
+    pub fn has_started(&self, group: &str, topic: &str) -> bool {
+        self.start_of(group, topic).is_some() || self.claims.adopted(group, topic).is_some()
+    }
+
+    /// Returns those of these (group, topic) pairs that have no offset yet. Call it before a command that may give
+    /// them one, and [`Self::note_starts`] after it.
+    pub(crate) fn unstarted<'a>(
+        &mut self,
+        consumed: impl Iterator<Item = (&'a str, &'a str)>,
+    ) -> Vec<(String, String)> {
+        let mut unstarted = Vec::new();
+        if self.level() < LEVEL_DELIVERY {
+            return unstarted;
+        }
+        for (group, topic) in consumed {
+            self.claims.broadcasting.remove(group);
+            // Retries and lite topics begin with their first message anyway.
+            if self.offsets.in_topic(group, topic).is_none()
+                && !name::is_retry_topic(topic)
+                && lite::split(topic).is_none()
+            {
+                unstarted.push((group.to_owned(), topic.to_owned()));
+            }
+        }
+        unstarted
+    }
+
+    pub(crate) fn note_starts(&mut self, unstarted: Vec<(String, String)>, entry: &Entry<'_>) {
+        for (group, topic) in unstarted {
+            if self.offsets.in_topic(&group, &topic).is_some() {
+                self.claims.own.insert(&group, &topic, 0, Start::of(entry));
+                self.claims.revision += 1;
+            }
+        }
+    }
+
+    pub(crate) fn commit_offsets(
+        &mut self,
+        commits: &[OffsetCommit],
+        entry: &Entry<'_>,
+    ) -> Result<(), Reject> {
+        let consumed = commits.iter().map(|one| (&*one.group, &*one.topic));
+        let unstarted = self.unstarted(consumed);
+        let committed = self.offsets.commit_all(&self.topics, commits);
+        self.note_starts(unstarted, entry);
+        committed
+    }
+
+    pub(crate) fn change_claims(&mut self, change: ClaimChange) -> Result<(), Reject> {
+        match change {
+            ClaimChange::Adopt(starts) => self.adopt(starts),
+            ClaimChange::Broadcast { group, is_on: true } => {
+                self.group(&group).ok_or(Reject::GroupNotExist)?;
+                self.claims.broadcasting.insert(group);
+                Ok(())
+            }
+            ClaimChange::Broadcast { group, .. } => {
+                self.claims.broadcasting.remove(&group);
+                Ok(())
+            }
+        }
+    }
+
+    fn adopt(&mut self, starts: Vec<(String, String, Option<AdoptedStart>)>) -> Result<(), Reject> {
+        if self.claims.adopted.len() + starts.iter().filter(|one| one.2.is_some()).count()
+            > ADOPTED_STARTS_MAX
+        {
+            return Err(Reject::LimitReached);
+        }
+        for (group, topic, start) in starts {
+            match start {
+                Some(start) if name_is_legal(&group) && self.topic(&topic).is_some() => {
+                    self.claims.adopted.insert(&group, &topic, 0, start);
+                }
+                Some(_) => {}
+                None => self.claims.adopted.remove(&group, &topic, 0),
+            }
+        }
+        Ok(())
+    }
+}
