@@ -4,10 +4,13 @@
 
 use std::sync::Arc;
 
+use raftmq_remoting::name;
 use raftmq_state::{
     State,
     lite::{self, GroupSettings},
 };
+
+use raftmq_store::StoreError;
 
 use crate::machine::Machine;
 
@@ -19,7 +22,7 @@ const LITE_TOPICS_AT_A_TIME: usize = 512;
 pub struct QueueLag {
     /// The queue's number in the consume queue.
     pub number: u32,
-    /// The group's offset; `None` if it has not consumed from this queue.
+    /// The group's offset, less what it has popped and not acknowledged; `None` if it has not consumed from this queue.
     pub committed: Option<u64>,
     /// Offset of the next message to be stored.
     pub end: u64,
@@ -48,23 +51,53 @@ pub fn waiting(committed: Option<u64>, min: u64, end: u64) -> u64 {
     end.saturating_sub(committed.unwrap_or(0).max(min))
 }
 
-/// Returns the topics in which a group has an offset, sorted. Its retry topics are among them, and so is the
-/// parent of its lite topics.
+/// Returns the groups of clients that may be owed messages, sorted. Some may exist only under other broker names.
 #[must_use]
-pub fn topics_of(machine: &Machine, group: &str) -> Vec<String> {
-    let state = machine.state();
-    let topics = state
-        .offsets
-        .topics_of_group(group)
-        .chain(parent_of(&state, group));
-    let mut topics: Vec<String> = topics.map(str::to_owned).collect();
-    topics.sort_unstable();
-    topics.dedup();
-    topics
+pub fn groups(state: &State) -> Vec<String> {
+    let own = state.groups.iter().map(|group| group.group_name.as_str());
+    let all = own.chain(state.claims.adopted_groups());
+    sorted(all.filter(|group| !name::is_system_group(group)))
 }
 
-/// Returns the readable queues of a topic in order, and after them any others in which the group has an offset.
-/// For the parent of a group's lite topics, returns [`lite_queues_of`] instead.
+fn sorted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let mut names: Vec<String> = names.map(str::to_owned).collect();
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+/// Returns the topics that a group has consumed, here or under another broker name, sorted. Its retry topics are among
+/// them, and so is the parent of its lite topics. A group that broadcasts has none: its members keep the offsets.
+#[must_use]
+pub fn topics_of(machine: &Machine, group: &str) -> Vec<String> {
+    let (state, retry) = (machine.state(), name::retry_topic(group));
+    if state.claims.is_broadcasting(group) {
+        return Vec::new();
+    }
+    let mut retries = state
+        .topic(&retry)
+        .into_iter()
+        .flat_map(|topic| &topic.queues);
+    let has_retries =
+        retries.any(|queue| queue.next_offset > 0) || state.schedule.waiting_retries(group) > 0;
+    let topics = (state.offsets.topics_of_group(group))
+        .chain(state.claims.adopted_topics(group))
+        .chain(has_retries.then_some(retry.as_str()))
+        .chain(parent_of(&state, group));
+    sorted(topics)
+}
+
+/// Returns how many messages wait for their delay before they are stored in `topic` for the group to retry.
+#[must_use]
+pub fn delayed_in(machine: &Machine, group: &str, topic: &str) -> u64 {
+    match name::group_of_retry_topic(topic) == Some(group) {
+        true => machine.state().schedule.waiting_retries(group),
+        false => 0,
+    }
+}
+
+/// Returns the readable queues of a topic in order, and after them the hidden ones up to the last in which the group
+/// is owed something. For the parent of a group's lite topics, returns [`lite_queues_of`] instead. May read the disk.
 #[must_use]
 pub fn queues_of(machine: &Machine, group: &str, topic: &str) -> Vec<QueueLag> {
     if parent_of(&machine.state(), group) == Some(topic) {
@@ -77,15 +110,54 @@ pub fn queues_of(machine: &Machine, group: &str, topic: &str) -> Vec<QueueLag> {
     let Some(found) = state.topic(topic) else {
         return Vec::new();
     };
+    let committed = |queue_id| {
+        let offset = state.consumer_offset(group, topic, queue_id)?;
+        Some(offset.saturating_sub(state.pops.count_in(group, topic, queue_id)))
+    };
     let queues = (0..).zip(&found.queues).map(|(queue_id, queue)| QueueLag {
         number: queue.number,
-        committed: state.consumer_offset(group, topic, queue_id),
+        committed: committed(queue_id),
         end: queue.next_offset,
         is_readable: queue_id < found.config.read_queue_nums,
     });
+    let mut queues: Vec<QueueLag> = queues.collect();
+    let start = state.start_of(group, topic);
+    let adopted_ms = state.claims.adopted(group, topic).map(|one| one.time_ms);
+    drop(state);
+    for queue in &mut queues {
+        if !queue.is_readable && queue.committed.is_none() {
+            let by_place =
+                start.map(|start| first_from(machine, queue.number, start.physical_offset));
+            let by_time = adopted_ms.map(|ms| machine.index().offset_by_time(queue.number, ms));
+            // What cannot be read counts as owed.
+            let first = by_place
+                .into_iter()
+                .chain(by_time)
+                .map(Result::unwrap_or_default);
+            queue.committed = Some(first.min().unwrap_or(queue.end));
+        }
+    }
+    while queues
+        .pop_if(|last| !last.is_readable && last.messages(machine) == 0)
+        .is_some()
+    {}
     queues
-        .filter(|queue| queue.is_readable || queue.committed.is_some())
-        .collect()
+}
+
+/// Returns the first offset of a queue whose message lies at or after `physical_offset`. May read the disk.
+pub fn first_from(machine: &Machine, queue: u32, physical_offset: u64) -> Result<u64, StoreError> {
+    let index = machine.index();
+    let (mut low, mut high) = index.bounds(queue);
+    while low < high {
+        let middle = low + (high - low) / 2;
+        // A missing unit was purged meanwhile.
+        let unit = index.read(queue, middle, 1)?.first().copied();
+        match unit.is_none_or(|unit| unit.physical_offset < physical_offset) {
+            true => low = middle + 1,
+            false => high = middle,
+        }
+    }
+    Ok(low)
 }
 
 /// Returns the topic whose lite topics a group consumes, if it exists.

@@ -13,8 +13,22 @@ impl CommitLog {
     /// Appends entries whose indexes continue the log (the first index is 0). They are readable on return; `done` is
     /// called when they are flushed. On an error nothing was appended and `done` is dropped without a call.
     pub fn append(&self, entries: Vec<NewEntry>, done: Completion) -> Result<(), StoreError> {
+        let crcs = entries.iter().map(|entry| crc32c::crc32c(&entry.payload));
+        let crcs = crcs.collect();
+        self.append_with_crcs(entries, crcs, done)
+    }
+
+    /// Like [`CommitLog::append`], with the CRC-32C that each payload had where it was made. If a payload has changed
+    /// since, it reads as damaged.
+    pub fn append_with_crcs(
+        &self,
+        entries: Vec<NewEntry>,
+        crcs: Vec<u32>,
+        done: Completion,
+    ) -> Result<(), StoreError> {
+        assert_eq!(entries.len(), crcs.len(), "each entry has a CRC");
         let since = self.now();
-        let crcs = payload_crcs(&entries)?;
+        check_sizes(&entries)?;
         let mut appender = Appender::of(self)?;
         let mut operations = appender.push(entries, crcs, since)?;
         match operations.last_mut() {
@@ -79,9 +93,8 @@ impl<'a> Appender<'a> {
     }
 }
 
-/// Computes the CRC of each payload. Fails if one is too large.
-fn payload_crcs(entries: &[NewEntry]) -> Result<Vec<u32>, StoreError> {
-    let mut crcs = Vec::with_capacity(entries.len());
+/// Fails if a payload is too large.
+fn check_sizes(entries: &[NewEntry]) -> Result<(), StoreError> {
     for entry in entries {
         if entry.payload.len() > PAYLOAD_BYTES_MAX {
             let (size, max) = (entry.payload.len() as u64, PAYLOAD_BYTES_MAX as u64);
@@ -91,7 +104,6 @@ fn payload_crcs(entries: &[NewEntry]) -> Result<Vec<u32>, StoreError> {
                 max,
             });
         }
-        crcs.push(crc32c::crc32c(&entry.payload));
     }
-    Ok(crcs)
+    Ok(())
 }

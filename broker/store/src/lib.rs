@@ -14,7 +14,8 @@
 //! - S5: before a synced end is given up, it is durably recorded that the node must not vote.
 
 pub mod checkpoint;
-pub mod disk;
+pub mod discard;
+mod disk;
 pub mod error;
 pub mod index;
 pub mod keys;
@@ -92,6 +93,7 @@ pub use clock_step::ClockStep;
 pub use commit_log::{CommitLog, Completion};
 pub use config::{FlushPolicy, LogConfig};
 pub use cut::PurgedSegments;
+pub use discard::{begin_to_discard_log, discard_log};
 pub use disk::{Disk, DiskFile, DiskLock, DiskSpace, FileId, ReadOnlyDisk, RealDisk};
 pub use dump::{dump, synced_watermark};
 pub use error::StoreError;

@@ -23,6 +23,17 @@ impl CommitLog {
         to_index: u64,
         bytes_max: u64,
     ) -> Result<Vec<StoredEntry>, StoreError> {
+        let read = self.read_with_crcs(from_index, to_index, bytes_max)?;
+        Ok(read.into_iter().map(|(entry, _)| entry).collect())
+    }
+
+    /// Like [`CommitLog::read`], with the CRC-32C that is stored for each payload.
+    pub fn read_with_crcs(
+        &self,
+        from_index: u64,
+        to_index: u64,
+        bytes_max: u64,
+    ) -> Result<Vec<(StoredEntry, u32)>, StoreError> {
         Reader::unless_cut(self, |reader| {
             reader.entries(from_index, to_index, bytes_max)
         })
@@ -100,8 +111,8 @@ impl<'a> Reader<'a> {
         from_index: u64,
         to_index: u64,
         bytes_max: u64,
-    ) -> Result<Vec<StoredEntry>, StoreError> {
-        let mut entries: Vec<StoredEntry> = Vec::new();
+    ) -> Result<Vec<(StoredEntry, u32)>, StoreError> {
+        let mut entries = Vec::new();
         let mut budget = bytes_max;
         let mut resume = None;
         let mut next = from_index;
@@ -123,11 +134,11 @@ impl<'a> Reader<'a> {
                 }
                 if state.tail.first_index().is_some_and(|first| first <= next) {
                     let wanted = (to_index - next).min(usize::MAX as u64) as usize;
-                    for entry in state.tail.iter_from(next).take(wanted) {
-                        if !take(&mut budget, entry, entries.is_empty()) {
+                    for tail in state.tail.iter_from(next).take(wanted) {
+                        if !take(&mut budget, &tail.entry, entries.is_empty()) {
                             break;
                         }
-                        entries.push(entry.clone());
+                        entries.push((tail.entry.clone(), tail.payload_crc()));
                     }
                     return Ok(entries);
                 }
@@ -151,7 +162,7 @@ impl<'a> Reader<'a> {
         from_index: u64,
         resume: &mut Option<Point>,
         budget: &mut u64,
-        entries: &mut Vec<StoredEntry>,
+        entries: &mut Vec<(StoredEntry, u32)>,
     ) -> Result<bool, StoreError> {
         let segment = &range.segment;
         let disk = self.log.disk();
@@ -193,7 +204,7 @@ impl<'a> Reader<'a> {
                     if !take(budget, &entry, entries.is_empty()) {
                         return Ok(true);
                     }
-                    entries.push(entry);
+                    entries.push((entry, header.payload_crc));
                 }
                 at = next;
                 if at.physical - buffer_at > buffer.len() as u64 {

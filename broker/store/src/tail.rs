@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::record::{HEADER_BYTES, StoredEntry};
+use crate::record::{HEADER_BYTES, StoredEntry, u32_at};
 
 /// Approximate memory of an entry besides its payload: header, bookkeeping, share of the buffer.
 const ENTRY_OVERHEAD_BYTES: u64 = 256;
@@ -19,6 +19,12 @@ pub(crate) struct TailEntry {
     /// Number of the append. It grows by one per entry for as long as the process lives, even across truncations, so
     /// that "written" does not depend on addresses.
     pub(crate) sequence: u64,
+}
+
+impl TailEntry {
+    pub(crate) fn payload_crc(&self) -> u32 {
+        u32_at(&self.header, 48)
+    }
 }
 
 /// Contiguous entries up to the end of the log; may be empty.
@@ -99,15 +105,13 @@ impl Tail {
     }
 
     /// Entries from `from_index` on; none if that entry is not in memory.
-    pub(crate) fn iter_from(&self, from_index: u64) -> impl Iterator<Item = &StoredEntry> {
+    pub(crate) fn iter_from(&self, from_index: u64) -> impl Iterator<Item = &TailEntry> {
         let at = self
             .first_index()
             .and_then(|first| from_index.checked_sub(first))
             .and_then(|at| usize::try_from(at).ok())
             .unwrap_or(usize::MAX);
-        self.entries
-            .range(at.min(self.entries.len())..)
-            .map(|tail| &tail.entry)
+        self.entries.range(at.min(self.entries.len())..)
     }
 
     /// Position of the last entry that begins at or before this address.

@@ -14,14 +14,16 @@ pub enum Reason {
     LogGap,
     ReadForbidden,
     WriteForbidden,
+    LogDiffers,
 }
 
 impl Reason {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::ClockSkew,
         Self::DiskFull,
         Self::FilesRemoved,
         Self::IndexDamaged,
+        Self::LogDiffers,
         Self::LogGap,
         Self::ReadForbidden,
         Self::WriteForbidden,
@@ -34,6 +36,7 @@ impl Reason {
             Self::DiskFull => "DiskFull",
             Self::FilesRemoved => "FilesRemoved",
             Self::IndexDamaged => "IndexDamaged",
+            Self::LogDiffers => "LogDiffers",
             Self::LogGap => "LogGap",
             Self::ReadForbidden => "ReadForbidden",
             Self::WriteForbidden => "WriteForbidden",

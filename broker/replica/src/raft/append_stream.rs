@@ -194,7 +194,8 @@ impl Exchange {
     /// One request at a time is enough: openraft puts all entries that are ready into it.
     fn begin_write(&mut self, request: &Request) -> Result<(), io::Error> {
         self.dialer.purge_point().check(request)?;
-        wire::put_append(&mut self.frames, request)?;
+        let is_checked = self.connection.writer.is_checked;
+        wire::put_append(&mut self.frames, request, is_checked)?;
         self.is_writing = true;
         self.unanswered += 1;
         if self.unanswered == 1 {

@@ -219,11 +219,7 @@ fn append_example(vote: Vote, before: LogId) -> AppendEntriesRequest<TypeConfig>
     let membership = decode_membership(json).unwrap_or_default();
     let payloads = [
         EntryPayload::Blank,
-        EntryPayload::Normal(Batch {
-            payload: Bytes::from_static(b"commands"),
-            count: 2,
-            physical_offset: 0,
-        }),
+        EntryPayload::Normal(Batch::new(Bytes::from_static(b"commands"), 2)),
         EntryPayload::Membership(membership),
     ];
     let entries = (42..).zip(payloads).map(|(index, payload)| Entry {
@@ -248,6 +244,7 @@ pub fn raft_connection(bytes: &[u8]) -> usize {
         group: "g".into(),
         id: 1,
         incarnation: "disk-1".into(),
+        mismatches: refusals.clone(),
         members: Arc::new(Members::new(refusals)),
         first_entry: Arc::default(),
         reach: Arc::default(),

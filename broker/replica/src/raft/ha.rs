@@ -344,11 +344,8 @@ mod tests {
         let follows = Continuity::new(&local, &log, Some(at(2, 3)), Some("begin"));
         let sends = |index, payload: &'static [u8]| {
             let mut request = request(Some(at(2, 0)), &[at(2, 1), at(2, index)]);
-            request.entries[1].payload = EntryPayload::Normal(Batch {
-                payload: Bytes::from_static(payload),
-                count: 1,
-                physical_offset: 0,
-            });
+            request.entries[1].payload =
+                EntryPayload::Normal(Batch::new(Bytes::from_static(payload), 1));
             request
         };
         assert!(follows.is_same(&sends(2, b"old")).await);

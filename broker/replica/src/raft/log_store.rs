@@ -78,11 +78,11 @@ impl LogStore {
         let began = Instant::now();
         loop {
             let read = if self.log.is_in_tail(from) {
-                self.log.read(from, to, bytes_max)
+                self.log.read_with_crcs(from, to, bytes_max)
             } else {
                 // Old entries: reading the disk and checking CRCs may take a while.
                 let log = Arc::clone(&self.log);
-                repair_peers::blocking(move || log.read(from, to, bytes_max)).await
+                repair_peers::blocking(move || log.read_with_crcs(from, to, bytes_max)).await
             };
             match read {
                 Err(error) if self.is_waited_for(&error, began) => {
@@ -323,10 +323,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries = entries
-            .into_iter()
-            .map(to_stored)
-            .collect::<Result<Vec<_>, _>>()?;
+        let stored = entries.into_iter().map(to_stored);
+        let (entries, crcs): (Vec<_>, Vec<_>) = stored.collect::<Result<_, _>>()?;
         let ids = entries.first().zip(entries.last());
         let ids = ids.map(|(first, last)| (first.id, last.id));
         let done = move |result: io::Result<()>| {
@@ -336,7 +334,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(result);
         };
         self.log
-            .append(entries, Box::new(done))
+            .append_with_crcs(entries, crcs, Box::new(done))
             .map_err(storage_error)
     }
 

@@ -315,11 +315,7 @@ impl Consensus {
         if self.role_now().leader.is_some() {
             return done(Err(ProposeError::NotLeader));
         }
-        let batch = Batch {
-            payload,
-            count,
-            physical_offset: 0,
-        };
+        let batch = Batch::new(payload, count);
         let done = Arc::new(std::sync::Mutex::new(Some(done)));
         let finish = move |result| {
             let done = done

@@ -10,7 +10,9 @@ mod refusal;
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
-use raftmq_state::level::LEVEL_MAX;
+use openraft::raft::AppendEntriesRequest;
+use prometheus::IntCounter;
+use raftmq_state::level::{LEVEL_DELIVERY, LEVEL_MAX};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf},
     time::{Instant, timeout, timeout_at},
@@ -24,7 +26,8 @@ use super::{
     levels::Told,
     members::Members,
     reach::Reach,
-    wire::{self, ANY_NODE, Channel, Hello, HelloAnswer, Kind, WIRE_VERSION},
+    types::TypeConfig,
+    wire::{self, ANY_NODE, Channel, Hello, HelloAnswer, Kind, WIRE_VERSION, checksum},
 };
 use crate::{
     config::RaftConfig,
@@ -50,6 +53,8 @@ const READ_BYTES_MIN: usize = 4 << 10;
 const READ_AHEAD_BYTES_MAX: usize = (1 << 20) + (64 << 10);
 /// How many append frames like the last ones a new block of the read buffer has room for.
 const BLOCK_FRAMES: usize = 4;
+/// Size from which a frame is not copied behind its checksums.
+const UNCOPIED_BYTES_MIN: usize = 64 << 10;
 
 /// Identity of this node, as sent in every hello.
 #[derive(Clone, Debug)]
@@ -67,6 +72,8 @@ pub(crate) struct Local {
     pub reach: Arc<Reach>,
     /// Checks who connects; `None` = anybody may, in plain text.
     pub security: Option<Arc<dyn PeerSecurity>>,
+    /// Counts frames that do not match their checksum.
+    pub mismatches: IntCounter,
 }
 
 impl Local {
@@ -87,7 +94,16 @@ impl Local {
             first_entry: Arc::default(),
             reach: Arc::default(),
             security,
+            mismatches: metrics.raft.checksum_mismatches_total.clone(),
         }
+    }
+
+    /// Returns the error of a hello, counted if that had changed on its way.
+    fn counted(&self, error: io::Error) -> io::Error {
+        if checksum::is_mismatch(&error) {
+            self.mismatches.inc();
+        }
+        error
     }
 
     /// Records that a peer took this node for the member with folder `expects`. If that is right,
@@ -101,12 +117,13 @@ impl Local {
     /// Returns node `id` of the group used in unit tests.
     #[cfg(test)]
     pub(super) fn of_test(id: u64) -> Self {
-        let refused = prometheus::IntCounter::new("r", "R.").expect("a valid name");
+        let refused = IntCounter::new("r", "R.").expect("a valid name");
         Self {
             cluster: "c".into(),
             group: "g".into(),
             id,
             incarnation: format!("disk-{id}"),
+            mismatches: IntCounter::new("m", "M.").expect("a valid name"),
             members: Arc::new(Members::new(refused)),
             first_entry: Arc::default(),
             reach: Arc::default(),
@@ -127,6 +144,10 @@ pub(crate) struct PeerReader {
     introduced: bool,
     /// Its share of the memory for unfinished frames of all connections; `None` = not counted.
     held: Option<Held>,
+    /// Present if frames have checksums, and counts those that do not match.
+    mismatches: Option<IntCounter>,
+    /// Checksum of the frame in `buffer`, once its prefix is read.
+    checksum: Option<u32>,
 }
 
 /// Sending half of a connection.
@@ -134,6 +155,8 @@ pub(crate) struct PeerWriter {
     half: WriteHalf<Stream>,
     /// Whether a write has begun and not ended. Stays set when the write fails or its future is dropped.
     is_cut: bool,
+    /// Whether frames have checksums.
+    pub is_checked: bool,
     /// Feature level that the other side told, if this node connected to it.
     told: Option<Told>,
     /// Tells the side that has connected when to replace the connection.
@@ -167,11 +190,69 @@ impl PeerReader {
     /// Returns the next frame; `None` when the peer closed between frames. Waits without limit for
     /// a frame to begin, and [`FRAME_TIMEOUT`] for the rest of it. This method is cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<(Kind, Bytes)>, io::Error> {
-        loop {
-            if !self.introduced {
-                wire::check_introduction(&self.buffer)?;
+        let frame = self.next_unverified().await?;
+        if let (Some((kind, body)), Some(told)) = (&frame, self.checksum.take()) {
+            match kind {
+                Kind::Append => drop(self.verified_append(body.clone(), told)?),
+                _ if crc32c::crc32c(body) == told => {}
+                _ => return Err(self.mismatch()),
             }
-            if let Some(frame) = wire::take_frame(&mut self.buffer)? {
+        }
+        Ok(frame)
+    }
+
+    /// Like [`Self::next`], for a frame that must be an append request.
+    pub(crate) async fn next_append(
+        &mut self,
+    ) -> Result<Option<AppendEntriesRequest<TypeConfig>>, io::Error> {
+        match (self.next_unverified().await?, self.checksum.take()) {
+            (Some((Kind::Append, body)), Some(told)) => self.verified_append(body, told).map(Some),
+            (Some((Kind::Append, body)), None) => wire::decode_append(body).map(Some),
+            (Some(_), _) => Err(wire::malformed("append")),
+            (None, _) => Ok(None),
+        }
+    }
+
+    fn verified_append(
+        &self,
+        body: Bytes,
+        told: u32,
+    ) -> Result<AppendEntriesRequest<TypeConfig>, io::Error> {
+        let request = wire::decode_append(body).ok();
+        request
+            .filter(|request| wire::append_checksum(request).is_ok_and(|found| found == told))
+            .ok_or_else(|| self.mismatch())
+    }
+
+    /// Counts a frame that has changed. The error ends the connection, and the sender tries again on a new one.
+    fn mismatch(&self) -> io::Error {
+        self.mismatches.iter().for_each(IntCounter::inc);
+        tracing::warn!("a frame from a peer does not match its checksum; check the network");
+        checksum::mismatch()
+    }
+
+    /// Removes a whole frame from the buffer, if it has one.
+    fn take_frame(&mut self) -> Result<Option<(Kind, Bytes)>, io::Error> {
+        if !self.introduced {
+            wire::check_introduction(&self.buffer)?;
+        }
+        if self.awaits_prefix() {
+            self.checksum = checksum::read_prefix(&self.buffer).map_err(|_| self.mismatch())?;
+            if self.checksum.is_none() {
+                return Ok(None);
+            }
+            self.buffer.advance(checksum::PREFIX_BYTES);
+        }
+        wire::take_frame(&mut self.buffer)
+    }
+
+    fn awaits_prefix(&self) -> bool {
+        self.mismatches.is_some() && self.checksum.is_none()
+    }
+
+    async fn next_unverified(&mut self) -> Result<Option<(Kind, Bytes)>, io::Error> {
+        loop {
+            if let Some(frame) = self.take_frame()? {
                 if let (Kind::Append, body) = &frame {
                     let expected = (body.len() * 9 / 8).max(self.expected * 7 / 8);
                     self.expected = expected.min(READ_AHEAD_BYTES_MAX / BLOCK_FRAMES);
@@ -218,7 +299,11 @@ impl PeerReader {
     /// Makes room for the next read. Allocates a new block only when the current one is nearly used
     /// up: payloads in the log's tail keep their block alive.
     fn make_room(&mut self) {
-        let ahead = match wire::missing_bytes(&self.buffer) {
+        let missing = match self.awaits_prefix() {
+            true => 0,
+            false => wire::missing_bytes(&self.buffer),
+        };
+        let ahead = match missing {
             0 => self.expected.max(READ_BYTES_MIN),
             missing => missing.min(READ_AHEAD_BYTES_MAX),
         };
@@ -275,15 +360,32 @@ impl PeerWriter {
     pub(crate) async fn send_within(
         &mut self,
         limit: Duration,
-        mut frames: &[u8],
+        frames: &[u8],
     ) -> Result<(), io::Error> {
         if self.is_cut {
             let reason = "an earlier frame to this peer was cut off";
             return Err(io::Error::new(io::ErrorKind::BrokenPipe, reason));
         }
-        timeout(limit, self.drain(&mut frames))
+        timeout(limit, self.write(frames))
             .await
             .map_err(|_| timed_out("the peer does not read what is sent"))?
+    }
+
+    async fn write(&mut self, mut frames: &[u8]) -> Result<(), io::Error> {
+        if !self.is_checked {
+            return self.drain(&mut frames).await;
+        }
+        let mut copied = BytesMut::with_capacity(frames.len().min(UNCOPIED_BYTES_MIN) * 9 / 8 + 16);
+        while !frames.is_empty() {
+            let (frame, others) = checksum::put_first_prefix(&mut copied, frames);
+            frames = others;
+            if frame.len() < UNCOPIED_BYTES_MIN {
+                copied.extend_from_slice(frame);
+            } else {
+                self.drain(&mut Buf::chain(&mut copied, frame)).await?;
+            }
+        }
+        self.drain(&mut copied).await
     }
 }
 
@@ -298,15 +400,24 @@ impl PeerConnection {
                 begun: None,
                 introduced: false,
                 held: None,
+                mismatches: None,
+                checksum: None,
             },
             writer: PeerWriter {
                 half: write,
                 is_cut: false,
+                is_checked: false,
                 told: None,
                 retirement: Retirement::default(),
             },
             incarnation: String::new(),
         }
+    }
+
+    /// Sends and expects checksums from now on.
+    fn check_frames(&mut self, local: &Local) {
+        self.reader.mismatches = Some(local.mismatches.clone());
+        self.writer.is_checked = true;
     }
 
     /// Accepts frames of every kind from now on.
@@ -423,7 +534,11 @@ async fn introduce(
         first_entry: local.first_entry.told(),
     };
     let work = async {
-        let (mut connection, answer) = greet(net, address, &hello).await?;
+        let greeted = greet(net, address, &hello).await;
+        let (mut connection, answer) = greeted.map_err(|error| local.counted(error))?;
+        if answer.level >= LEVEL_DELIVERY {
+            connection.check_frames(local);
+        }
         let stranger = (local.members).other_formation(to, answer.formation.as_deref());
         let stranger = stranger.or_else(|| local.other_first_entry(to, answer.first_entry));
         if let Some(reason) = stranger {
@@ -474,7 +589,10 @@ async fn answer_hello(
     let body = timeout(HELLO_TIMEOUT, connection.reader.expect(Kind::Hello))
         .await
         .map_err(|_| timed_out("no hello from a peer"))??;
-    let hello: Hello = serde_json::from_slice(&body).map_err(|_| wire::malformed("hello"))?;
+    let hello = serde_json::from_slice::<Hello>(&body);
+    let level = hello.as_ref().map_or(0, |hello| hello.level);
+    let is_checked = checksum::check_field(&body, level).map_err(|error| local.counted(error))?;
+    let hello = hello.map_err(|_| wire::malformed("hello"))?;
     check(&hello)?;
     let stranger = refusal(&hello, local);
     if stranger.is_none() {
@@ -487,6 +605,9 @@ async fn answer_hello(
         .writer
         .send_within(HELLO_TIMEOUT, &wire::encode_raw(Kind::HelloResult, &answer))
         .await?;
+    if is_checked && !hello.incarnation.is_empty() {
+        connection.check_frames(local);
+    }
     match refusal {
         None => Ok((connection.introduced(hello.incarnation.clone()), hello)),
         Some(reason) => Err(io::Error::other(format!(
@@ -509,7 +630,8 @@ fn answer_body(hello: &Hello, local: &Local, refusal: Option<&str>) -> Result<Ve
         formation: local.members.formation(),
         first_entry: local.first_entry.told(),
     };
-    serde_json::to_vec(&answer).map_err(io::Error::other)
+    let json = serde_json::to_vec(&answer).map_err(io::Error::other)?;
+    Ok(checksum::with_field(json))
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ fn local() -> Local {
         first_entry: Arc::default(),
         reach: Arc::default(),
         security: None,
+        mismatches: IntCounter::new("m", "M.").unwrap(),
     }
 }
 

@@ -377,7 +377,7 @@ struct Appends {
 impl Appends {
     /// Returns the next request once this node can take it; `None` at the end of the stream.
     async fn next(mut self) -> Option<(AppendEntriesRequest<TypeConfig>, Self)> {
-        let request = match next_append(&mut self.reader).await {
+        let request = match self.reader.next_append().await {
             Ok(request) => request?,
             Err(error) => {
                 tracing::debug!(%error, "append stream closed");
@@ -421,7 +421,7 @@ async fn refuse_append(connection: PeerConnection, own: Vote) -> Result<(), io::
         mut writer,
         ..
     } = connection;
-    let Some(request) = next_append(&mut reader).await? else {
+    let Some(request) = reader.next_append().await? else {
         return Ok(());
     };
     if request.vote.leader_id.term >= own.leader_id.term {
@@ -430,14 +430,4 @@ async fn refuse_append(connection: PeerConnection, own: Vote) -> Result<(), io::
     let mut answer = BytesMut::new();
     wire::put_append_result(&mut answer, &Err(StreamAppendError::HigherVote(own)));
     writer.send(&answer).await
-}
-
-async fn next_append(
-    reader: &mut PeerReader,
-) -> Result<Option<AppendEntriesRequest<TypeConfig>>, io::Error> {
-    match reader.next().await? {
-        Some((Kind::Append, body)) => wire::decode_append(body).map(Some),
-        Some(_) => Err(wire::malformed("append")),
-        None => Ok(None),
-    }
 }

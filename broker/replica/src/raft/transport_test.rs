@@ -31,11 +31,7 @@ fn client_for(net: &MemoryNet, channel: Channel) -> PeerClient {
 }
 
 fn request(index: u64, bytes: usize) -> AppendEntriesRequest<TypeConfig> {
-    let batch = Batch {
-        payload: vec![1; bytes].into(),
-        count: 1,
-        physical_offset: 0,
-    };
+    let batch = Batch::new(vec![1; bytes].into(), 1);
     AppendEntriesRequest {
         vote: Vote::new_committed(1, 2),
         prev_log_id: None,

@@ -30,6 +30,20 @@ pub(crate) struct Batch {
     /// Address of the first byte of `payload` in the commit log. Filled in by the log reader;
     /// zero in a batch that has not been appended yet.
     pub physical_offset: u64,
+    /// CRC-32C of `payload`. It goes with the bytes into each log, and from there to the next member.
+    pub crc: u32,
+}
+
+impl Batch {
+    /// Creates a batch that has not been appended yet.
+    pub(crate) fn new(payload: Bytes, count: u32) -> Self {
+        Self {
+            crc: crc32c::crc32c(&payload),
+            payload,
+            count,
+            physical_offset: 0,
+        }
+    }
 }
 
 impl fmt::Display for Batch {
@@ -139,27 +153,33 @@ pub(crate) fn store_id(id: &LogId) -> StoreLogId {
     }
 }
 
-/// Converts an entry to the form that the commit log stores. Membership is JSON: rare, small, and
-/// its maps are ordered, so that every replica stores the same bytes.
-pub(crate) fn to_stored(entry: Entry) -> Result<NewEntry, io::Error> {
+/// Converts an entry to the form that the commit log stores, and the CRC of its payload. Membership is JSON: rare,
+/// small, and its maps are ordered, so that every replica stores the same bytes.
+pub(crate) fn to_stored(entry: Entry) -> Result<(NewEntry, u32), io::Error> {
     let id = store_id(&entry.log_id);
+    let mut known_crc = None;
     let (kind, count, payload) = match entry.payload {
         EntryPayload::Blank => (EntryKind::Blank, 0, Bytes::new()),
-        EntryPayload::Normal(batch) => (EntryKind::Normal, batch.count, batch.payload),
+        EntryPayload::Normal(batch) => {
+            known_crc = Some(batch.crc);
+            (EntryKind::Normal, batch.count, batch.payload)
+        }
         EntryPayload::Membership(membership) => {
             (EntryKind::Membership, 1, encode_membership(&membership)?)
         }
     };
-    Ok(NewEntry {
+    let crc = known_crc.unwrap_or_else(|| crc32c::crc32c(&payload));
+    let entry = NewEntry {
         id,
         kind,
         count,
         payload,
-    })
+    };
+    Ok((entry, crc))
 }
 
 /// Converts a stored entry to openraft's form, with the address of its payload filled in.
-pub(crate) fn from_stored(entry: StoredEntry) -> Result<Entry, io::Error> {
+pub(crate) fn from_stored((entry, crc): (StoredEntry, u32)) -> Result<Entry, io::Error> {
     let physical_offset = entry.payload_physical();
     let payload = match entry.kind {
         EntryKind::Blank => EntryPayload::blank(),
@@ -167,6 +187,7 @@ pub(crate) fn from_stored(entry: StoredEntry) -> Result<Entry, io::Error> {
             payload: entry.payload,
             count: entry.count,
             physical_offset,
+            crc,
         }),
         EntryKind::Membership => EntryPayload::Membership(decode_membership(&entry.payload)?),
     };

@@ -8,7 +8,9 @@
 //! ```
 //! The first frame of a connection is a hello (JSON) that names cluster, group, node and channel;
 //! the acceptor answers with a hello result, and closes the connection when they do not match.
+//! [`checksum`] says how frames are protected.
 
+pub(crate) mod checksum;
 mod outgoing;
 mod requests;
 
@@ -330,16 +332,12 @@ fn content(entry: &Entry) -> Result<(u8, u32, Cow<'_, Bytes>), io::Error> {
     })
 }
 
-fn put_entry(frames: &mut Outgoing, entry: &Entry) -> Result<(), io::Error> {
-    let (kind, count, payload) = content(entry)?;
-    let out = &mut frames.end;
+fn put_entry_head(out: &mut BytesMut, entry: &Entry, (kind, count, length): (u8, u32, usize)) {
     out.put_u64_le(entry.log_id.committed_leader_id().term);
     out.put_u64_le(entry.log_id.index());
     out.put_u8(kind);
     out.put_u32_le(count);
-    out.put_u32_le(u32::try_from(payload.len()).map_err(io::Error::other)?);
-    frames.put_payload(&payload);
-    Ok(())
+    out.put_u32_le(u32::try_from(length).unwrap_or(u32::MAX));
 }
 
 fn get_entry(body: &mut Bytes) -> Option<Entry> {
@@ -354,11 +352,7 @@ fn get_entry(body: &mut Bytes) -> Option<Entry> {
     let payload = body.split_to(length);
     let payload = match kind {
         BLANK => EntryPayload::Blank,
-        NORMAL => EntryPayload::Normal(Batch {
-            payload,
-            count,
-            physical_offset: 0,
-        }),
+        NORMAL => EntryPayload::Normal(Batch::new(payload, count)),
         MEMBERSHIP => EntryPayload::Membership(decode_membership(&payload).ok()?),
         _ => return None,
     };
@@ -368,25 +362,57 @@ fn get_entry(body: &mut Bytes) -> Option<Entry> {
     })
 }
 
-/// Appends the frame of an append request or heartbeat.
+fn put_append_head(out: &mut BytesMut, request: &AppendEntriesRequest<TypeConfig>) {
+    put_vote(out, &request.vote);
+    put_log_id(out, request.prev_log_id.as_ref());
+    put_log_id(out, request.leader_commit.as_ref());
+    out.put_u32_le(u32::try_from(request.entries.len()).unwrap_or(u32::MAX));
+}
+
+/// Returns the checksum of the body of an append request, see [`checksum`].
+pub(crate) fn append_checksum(
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> Result<u32, io::Error> {
+    let entries_bytes = request.entries.len() * (ENTRY_HEAD_BYTES + 4);
+    let mut out = BytesMut::with_capacity(APPEND_HEAD_BYTES + entries_bytes);
+    put_append_head(&mut out, request);
+    for entry in &request.entries {
+        let (kind, count, payload) = content(entry)?;
+        put_entry_head(&mut out, entry, (kind, count, payload.len()));
+        out.put_u32_le(match &entry.payload {
+            EntryPayload::Normal(batch) => batch.crc,
+            EntryPayload::Blank | EntryPayload::Membership(_) => crc32c::crc32c(&payload),
+        });
+    }
+    Ok(crc32c::crc32c(&out))
+}
+
+/// Appends the frame of an append request or heartbeat, with its checksums if `is_checked`.
 pub(crate) fn put_append(
     frames: &mut Outgoing,
     request: &AppendEntriesRequest<TypeConfig>,
+    is_checked: bool,
 ) -> Result<(), io::Error> {
     let mut length = APPEND_HEAD_BYTES;
     for entry in &request.entries {
         length += ENTRY_HEAD_BYTES + content(entry)?.2.len();
     }
+    let length = u32::try_from(length).map_err(io::Error::other)?;
+    let mut head = [Kind::Append as u8; checksum::HEAD_BYTES];
+    head[..4].copy_from_slice(&length.to_be_bytes());
     let out = &mut frames.end;
-    out.reserve(4 + APPEND_HEAD_BYTES);
-    out.put_u32(u32::try_from(length).map_err(io::Error::other)?);
-    out.put_u8(Kind::Append as u8);
-    put_vote(out, &request.vote);
-    put_log_id(out, request.prev_log_id.as_ref());
-    put_log_id(out, request.leader_commit.as_ref());
-    out.put_u32_le(u32::try_from(request.entries.len()).unwrap_or(u32::MAX));
-    let mut entries = request.entries.iter();
-    entries.try_for_each(|entry| put_entry(frames, entry))
+    out.reserve(checksum::PREFIX_BYTES + 4 + APPEND_HEAD_BYTES);
+    if is_checked {
+        checksum::put_prefix(out, &head, append_checksum(request)?);
+    }
+    out.put_slice(&head);
+    put_append_head(out, request);
+    for entry in &request.entries {
+        let (kind, count, payload) = content(entry)?;
+        put_entry_head(&mut frames.end, entry, (kind, count, payload.len()));
+        frames.put_payload(&payload);
+    }
+    Ok(())
 }
 
 /// Encodes the frame of an append request in one piece.
@@ -394,7 +420,7 @@ pub(crate) fn encode_append(
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> Result<Bytes, io::Error> {
     let mut frame = Outgoing::default();
-    put_append(&mut frame, request)?;
+    put_append(&mut frame, request, false)?;
     Ok(frame.copy_to_bytes(frame.remaining()))
 }
 

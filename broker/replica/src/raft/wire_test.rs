@@ -22,11 +22,7 @@ fn body_of(frame: &[u8], kind: Kind) -> Bytes {
 
 #[test]
 fn an_append_request_survives_the_wire() {
-    let batch = Batch {
-        payload: Bytes::from_static(b"abc"),
-        count: 2,
-        physical_offset: 0,
-    };
+    let batch = Batch::new(Bytes::from_static(b"abc"), 2);
     let request = AppendEntriesRequest::<TypeConfig> {
         vote: vote(),
         prev_log_id: Some(LogId::new_term_index(8, 41)),

@@ -45,6 +45,8 @@ pub struct RaftMetrics {
     pub snapshots_installed_total: IntCounter,
     /// Connections refused because the peer returned with another disk.
     pub refused_peers_total: IntCounter,
+    /// Frames and relayed calls from other brokers that had changed on their way.
+    pub checksum_mismatches_total: IntCounter,
     /// 1 while this node casts no vote, because entries it may have acknowledged were lost.
     pub votes_withheld: IntGauge,
     /// How long tasks have held Raft's thread in one go, by task, from a millisecond on.
@@ -91,6 +93,10 @@ impl RaftMetrics {
             refused_peers_total: counter(
                 "raft_refused_peers_total",
                 "Connections refused because the node returned with another disk.",
+            ),
+            checksum_mismatches_total: counter(
+                "raft_checksum_mismatches_total",
+                "Frames and relayed calls from other brokers that did not match their checksum, and were dropped.",
             ),
             votes_withheld: gauge(
                 "raft_votes_withheld",

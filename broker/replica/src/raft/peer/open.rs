@@ -6,7 +6,7 @@ use raftmq_host::net::{Accepted, ClaimCheck, Net};
 use tokio::time::timeout;
 
 use super::{HELLO_TIMEOUT, Local, PeerConnection, answer_hello, read_answer, timed_out};
-use crate::raft::wire::{self, ANY_NODE, Channel, Hello, HelloAnswer, Kind};
+use crate::raft::wire::{self, ANY_NODE, Channel, Hello, HelloAnswer, Kind, checksum};
 
 /// Connects to `address`, sends `hello` and returns the answer. The caller sets a timeout.
 pub(in crate::raft) async fn greet(
@@ -15,7 +15,7 @@ pub(in crate::raft) async fn greet(
     hello: &Hello,
 ) -> Result<(PeerConnection, HelloAnswer), io::Error> {
     let body = serde_json::to_vec(hello).map_err(io::Error::other)?;
-    let frame = wire::encode_raw(Kind::Hello, &body);
+    let frame = wire::encode_raw(Kind::Hello, &checksum::with_field(body));
     let mut connection;
     if let Some(security) = net.peer_security() {
         let id = Some(hello.to).filter(|id| *id != ANY_NODE);
@@ -33,7 +33,9 @@ pub(in crate::raft) async fn greet(
         }
         _ => error,
     })?;
-    Ok((connection, read_answer(&answer)))
+    let read = read_answer(&answer);
+    checksum::check_field(&answer, read.level)?;
+    Ok((connection, read))
 }
 
 /// Takes a connection to the Raft port and answers its hello; `refuse` may return a further reason against it. A
