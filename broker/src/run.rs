@@ -351,7 +351,7 @@ async fn serve_until(
         servers.spawn(async move { namesrv.serve(net, closing).await.map_err(RunError::from) });
     }
     servers.spawn(tls::follow_config(Arc::clone(&broker)));
-    role::keep(&mut servers, &broker.services.membership);
+    role::keep(&mut servers, &broker.services.membership, &disk);
     let (unregister, unregistering) = watch::channel(false);
     let nets = (Arc::clone(&net), plain_net);
     let registrar = tokio::spawn(register(Arc::clone(&broker), nets, unregistering.clone()));

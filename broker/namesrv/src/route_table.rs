@@ -219,12 +219,27 @@ impl RouteTable {
 
     /// Makes every topic of a broker name read-only; returns how many topics it has.
     pub(super) fn wipe_write_perm(&mut self, broker_name: &str) -> usize {
+        for name in self.send_only_names(broker_name) {
+            self.change_perm(&name, |perm| perm & !PERM_WRITE);
+        }
         self.change_perm(broker_name, |perm| perm & !PERM_WRITE)
     }
 
     /// Makes every topic of a broker name readable and writable; returns how many topics it has.
     pub(super) fn add_write_perm(&mut self, broker_name: &str) -> usize {
+        for name in self.send_only_names(broker_name) {
+            self.change_perm(&name, |perm| perm | PERM_WRITE);
+        }
         self.change_perm(broker_name, |perm| perm | PERM_READ | PERM_WRITE)
+    }
+
+    /// Returns the names under which the followers of a broker name take sends for it.
+    fn send_only_names(&self, broker_name: &str) -> Vec<String> {
+        let is_its = |name: &&String| {
+            name.rsplit_once('@')
+                .is_some_and(|(of, _)| of == broker_name)
+        };
+        self.brokers.keys().filter(is_its).cloned().collect()
     }
 
     /// Forgets a topic, everywhere or in one cluster, until a broker registers it again.

@@ -15,6 +15,7 @@ use raftmq_remoting::{
     },
     properties::{PROPERTY_ORIGIN_GROUP, PROPERTY_REAL_TOPIC, PROPERTY_RETRY_TOPIC},
 };
+use raftmq_replica::lag;
 use raftmq_store::StoreError;
 
 use crate::{
@@ -142,18 +143,7 @@ pub fn first_from_address(
     queue: u32,
     physical_offset: u64,
 ) -> Result<u64, StoreError> {
-    let index = node.machine.index();
-    let (mut low, mut high) = index.bounds(queue);
-    while low < high {
-        let middle = low + (high - low) / 2;
-        // A missing unit was purged meanwhile.
-        let unit = index.read(queue, middle, 1)?.first().copied();
-        match unit.is_none_or(|unit| unit.physical_offset < physical_offset) {
-            true => low = middle + 1,
-            false => high = middle,
-        }
-    }
-    Ok(low)
+    lag::first_from(&node.machine, queue, physical_offset)
 }
 
 /// Returns the topic whose readers may see a message. Its property `REAL_TOPIC` counts only while it waits in a topic

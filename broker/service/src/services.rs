@@ -29,7 +29,7 @@ use crate::{
     metadata::MetadataService,
     monitoring::{MonitoringService, ReportPeers},
     node::Node,
-    offsets::{OffsetPeers, OffsetService, commits::OffsetCommits},
+    offsets::{OffsetPeers, OffsetService, commits::OffsetCommits, starts::Starts},
     pop::{PopParts, PopService},
     produce::{ProduceService, ReplyPeers},
     pull::{PullParts, PullService, QueueReader},
@@ -147,6 +147,7 @@ impl Services {
             Arc::clone(&registry),
             Arc::clone(&peers) as _,
         ));
+        let starts = Arc::new(Starts::new(Arc::clone(&node), Arc::clone(&registry)));
         let offsets = Arc::new(OffsetService::new(
             Arc::clone(&node),
             Arc::clone(&commits),
@@ -154,6 +155,7 @@ impl Services {
             Arc::clone(&sessions),
             Arc::clone(&long_poll),
             Arc::clone(&peers) as _,
+            Arc::clone(&starts),
         ));
 
         let produce = Arc::new(ProduceService::new(
@@ -186,17 +188,20 @@ impl Services {
             commits: Arc::clone(&commits),
         });
 
-        let pop = Arc::new(PopService::new(PopParts {
-            node: Arc::clone(&node),
-            reader: Arc::clone(&reader),
-            filters: Arc::clone(&filters),
-            long_poll: Arc::clone(&long_poll),
-            clients: Arc::clone(&clients),
-            registry: Arc::clone(&registry),
-            resets: Arc::clone(&resets),
-            stats: Arc::clone(&stats),
-            quotas: Arc::clone(&quotas),
-        }));
+        let pop = Arc::new(PopService::new(
+            PopParts {
+                node: Arc::clone(&node),
+                reader: Arc::clone(&reader),
+                filters: Arc::clone(&filters),
+                long_poll: Arc::clone(&long_poll),
+                clients: Arc::clone(&clients),
+                registry: Arc::clone(&registry),
+                resets: Arc::clone(&resets),
+                stats: Arc::clone(&stats),
+                quotas: Arc::clone(&quotas),
+            },
+            Arc::clone(&starts),
+        ));
 
         let membership = Arc::new(MembershipService::new(
             Arc::clone(&node),
@@ -205,6 +210,7 @@ impl Services {
             Arc::clone(&in_sync),
             Arc::clone(&sessions),
             timers.upcoming(),
+            starts,
         ));
         let archive = Arc::new(ArchiveService::new(Arc::clone(&node)));
         let storage = StorageService::new(

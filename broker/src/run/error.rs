@@ -38,7 +38,8 @@ pub enum RunError {
     /// The role configured by `brokerRole` is not available, or does not match the log.
     #[error("brokerRole: {0}")]
     Role(String),
-    /// The broker has to restart in another role of master-slave mode. `raftmq broker` does that by itself.
+    /// The broker has to restart in another role of master-slave mode, or to replace its log. `raftmq broker` does that
+    /// by itself.
     #[error("{0}")]
     Restart(String),
     /// A file of users cannot be used.

@@ -35,7 +35,7 @@ use raftmq_service::membership::{
     },
 };
 use raftmq_store::{
-    Disk, Identity, SavedRole, StoreError, is_setting_aside, read_formation, set_aside,
+    Disk, Identity, SavedRole, StoreError, discard_log, is_setting_aside, read_formation, set_aside,
 };
 use tokio::{
     task::JoinSet,
@@ -79,6 +79,15 @@ async fn settle(
     let configured = config.raft.self_id;
     let discovery = Arc::new(NetDiscovery::new(net).with_client_net(client_net));
     check_mounted(config, disk).await?;
+    if on_disk(config, disk, |disk, root, log| {
+        discard_log(disk, &root, &log)
+    })
+    .await?
+    {
+        tracing::warn!(
+            "discarded a log that differed from the group's; copying it from the leader"
+        );
+    }
     adopt_folder_id(config, disk).await?;
     if config.enable_dledger_commit_log {
         recover_if_configured(config, disk, net).await?;
@@ -463,12 +472,15 @@ fn is_over(config: &BrokerConfig, begun: Instant) -> bool {
     config.addresses.leader_service_address.is_some() && begun.elapsed() >= KEPT_ADDRESS_WAIT
 }
 
-/// Starts the tasks that maintain the roles of master and slave. If one of them ends, so does the broker.
+/// Starts the tasks that maintain the roles of master and slave, and the one that compares logs. If one of them ends,
+/// so does the broker.
 pub(super) fn keep(
     servers: &mut JoinSet<Result<(), RunError>>,
     membership: &Arc<MembershipService>,
+    disk: &Arc<dyn Disk>,
 ) {
-    for task in membership.role_tasks() {
+    let comparison = membership.compare_logs(Arc::clone(disk));
+    for task in membership.role_tasks().into_iter().chain([comparison]) {
         servers.spawn(async move { Ok(task.await?) });
     }
 }

@@ -231,7 +231,7 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
     };
     // Both topics are created only when they are needed.
     let mut topics = Vec::new();
-    for topic in [name::retry_topic(group), name::dlq_topic(group)] {
+    for topic in [name::dlq_topic(group), name::retry_topic(group)] {
         let brokers = context
             .brokers_with_topic(&topic, &BrokerArgs::all())
             .await?;
@@ -261,7 +261,16 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
             .success()?;
     }
     for (topic, brokers) in &topics {
-        remove_topic(&mut context, topic, brokers).await?;
+        match remove_topic(&mut context, topic, brokers).await {
+            // `%RETRY%a_b` may also have the retries of group `a`. The group is gone all the same.
+            Err(error)
+                if name::is_retry_topic(topic)
+                    && error.to_string().contains(" has retries of ") =>
+            {
+                note(&format!("A topic was kept: {error}"));
+            }
+            removed => removed?,
+        }
     }
     deletion.deleted = true;
     context.print(&deletion)

@@ -38,6 +38,8 @@ pub(crate) struct GroupLag {
     members: usize,
     /// Messages not consumed yet, including retries.
     lag: i64,
+    /// The part of the lag that is in no queue yet: retries that wait for their delay.
+    delayed_retries: i64,
     /// Current consumption rate.
     messages_per_second: f64,
     /// Present only when a single group was requested.
@@ -133,6 +135,12 @@ impl Report for GroupLag {
         ];
         let mut table = Table::of(heading, self.queues.iter().map(row));
         table.rows(Self::HEADING, [self.cells()]);
+        if self.delayed_retries > 0 {
+            table.rows(
+                ["RETRIES NOT DUE YET"],
+                [[self.delayed_retries.to_string()]],
+            );
+        }
         table
     }
 }
@@ -158,8 +166,9 @@ async fn queues_of(
     group: &str,
     topic: Option<&str>,
 ) -> Result<GroupLag, CliError> {
-    let found = find(context, group).await?;
-    let brokers: Vec<String> = found.into_iter().map(|(broker, _)| broker).collect();
+    find(context, group).await?;
+    // A group may be owed messages under broker names that it has never reached.
+    let brokers = context.broker_names(&BrokerArgs::all()).await?;
     let mut lag = lag_of(context, &brokers, group, topic).await?;
     let order = |queue: &QueueLag| (queue.topic.clone(), queue.broker.clone(), queue.queue);
     lag.queues.sort_by_key(order);
@@ -167,17 +176,20 @@ async fn queues_of(
 }
 
 async fn all(context: &mut Context) -> Result<Vec<GroupLag>, CliError> {
-    let mut brokers_of: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for broker in context.broker_names(&BrokerArgs::all()).await? {
-        let groups: BTreeMap<String, SubscriptionGroupConfig> = context.table(&broker).await?;
-        for group in groups.into_keys() {
-            if !name::is_system_group(&group) {
-                brokers_of.entry(group).or_default().push(broker.clone());
-            }
-        }
+    let (brokers, mut names) = (
+        context.broker_names(&BrokerArgs::all()).await?,
+        BTreeSet::new(),
+    );
+    for broker in &brokers {
+        let groups: BTreeMap<String, SubscriptionGroupConfig> = context.table(broker).await?;
+        names.extend(
+            groups
+                .into_keys()
+                .filter(|group| !name::is_system_group(group)),
+        );
     }
     let mut all = Vec::new();
-    for (group, brokers) in brokers_of {
+    for group in names {
         let lag = lag_of(context, &brokers, &group, None).await?;
         all.push(lag.without_queues());
     }
@@ -197,7 +209,10 @@ pub(crate) async fn lag_of(
     };
     let mut members = BTreeSet::new();
     for broker in brokers {
-        lag.add(consume_stats(context, broker, group, topic).await?);
+        let (stats, delayed_retries) = ask_progress(context, broker, group, topic).await?;
+        lag.add(stats);
+        lag.delayed_retries += delayed_retries;
+        lag.lag += delayed_retries;
         let online = online(context, broker, group).await?;
         members.extend(
             online
@@ -217,13 +232,25 @@ pub(super) async fn consume_stats(
     group: &str,
     topic: Option<&str>,
 ) -> Result<ConsumeStats, CliError> {
+    Ok(ask_progress(context, broker, group, topic).await?.0)
+}
+
+/// Also returns the number of retries that wait for their delay.
+async fn ask_progress(
+    context: &mut Context,
+    broker: &str,
+    group: &str,
+    topic: Option<&str>,
+) -> Result<(ConsumeStats, i64), CliError> {
     let mut request =
         RemotingCommand::request(RequestCode::GET_CONSUME_STATS).with_ext("consumerGroup", group);
     if let Some(topic) = topic {
         request = request.with_ext("topic", topic);
     }
     let answered = context.cluster.ask_leader(broker, &request).await?;
-    Ok(answered.success()?.body()?)
+    let answered = answered.success()?;
+    let delayed = answered.command.ext_fields.lenient_i64("delayedRetries");
+    Ok((answered.body()?, delayed.unwrap_or(0)))
 }
 
 #[cfg(test)]

@@ -50,6 +50,12 @@ pub(super) async fn run(args: &ResendArgs) -> Result<(), CliError> {
         return context.print(&taken);
     }
     let (origin, properties) = message.copy_for(args.group.as_deref());
+    if message.has_unverified_origin() && args.to.is_none() && args.group.is_none() {
+        return Err(CliError::Usage(format!(
+            "a client that may not send to {origin} says that the message came from there; send it with --group, \
+             or with --to {origin} if you believe that"
+        )));
+    }
     let topic = args.to.clone().unwrap_or(origin);
     let outgoing = Outgoing {
         body: message.body.clone(),

@@ -55,6 +55,11 @@ pub(super) async fn one(
 ) -> Result<Response, Problem> {
     let message = find(&console, form.at).await?;
     let group = Some(form.group.as_str()).filter(|group| !group.is_empty());
+    if group.is_none() && message.has_unverified_origin() {
+        return Err(Problem::bad(
+            "A client that may not send to the original topic has named it. Send the message to its group instead.",
+        ));
+    }
     let request = copy(&message, group, console.access().now_ms());
     requests::change(&console, request).await?;
     let said = if group.is_some() {

@@ -103,6 +103,8 @@ pub(crate) struct Progress {
     pub end: u64,
     /// The group's committed offset; `None` if it has none.
     pub committed: Option<u64>,
+    /// Messages before that offset that were popped and are not acknowledged.
+    pub popped: u64,
     /// Store time of the message at that offset, if it exists.
     pub waiting_since: Option<Time>,
 }
@@ -110,7 +112,7 @@ pub(crate) struct Progress {
 impl Progress {
     /// Returns the number of messages that the group has not consumed.
     pub(crate) fn lag(&self) -> u64 {
-        lag::waiting(self.committed, self.min, self.end)
+        lag::waiting(self.committed, self.min, self.end) + self.popped
     }
 }
 
@@ -147,6 +149,7 @@ pub(crate) fn progress(
             min,
             end,
             committed,
+            popped: machine.state().pops.count_in(group, topic, queue_id),
             waiting_since: waiting.map(|unit| Time(unit.store_timestamp_ms)),
         })
     };
@@ -164,9 +167,10 @@ pub(crate) struct TopicLag {
 fn in_topic(access: &dyn Access, group: &str, topic: &str) -> TopicLag {
     let machine = access.machine();
     let queues = lag::queues_of(machine, group, topic);
+    let waiting: u64 = queues.iter().map(|queue| queue.messages(machine)).sum();
     TopicLag {
         topic: topic.to_owned(),
-        lag: queues.iter().map(|queue| queue.messages(machine)).sum(),
+        lag: waiting + lag::delayed_in(machine, group, topic),
         queues: queues.len(),
     }
 }
@@ -315,6 +319,7 @@ mod tests {
             min: 100,
             end: 500,
             committed: Some(300),
+            popped: 0,
             waiting_since: None,
         };
         let to = |then| {

@@ -20,6 +20,7 @@ mod runtime;
 pub(crate) mod send;
 mod send_back;
 mod settings;
+mod static_topic;
 mod stats;
 mod timer;
 pub(crate) mod topic;
@@ -179,6 +180,7 @@ async fn route(broker: &Arc<Broker>, request: &Request) -> Handled {
         RequestCode::GET_MIN_OFFSET => apart(offset::min(broker, request)).await,
         RequestCode::GET_EARLIEST_MSG_STORETIME => apart(offset::earliest(broker, request)).await,
         RequestCode::GET_ALL_CONSUMER_OFFSET => apart(offset::all(broker, request)).await,
+        crate::peer::registry::LIST_STARTS => offset::list_starts(broker, request),
         RequestCode::INVOKE_BROKER_TO_RESET_OFFSET => apart(reset::reset(broker, request)).await,
         RequestCode::QUERY_MESSAGE => apart(query::query(broker, request)).await,
         RequestCode::VIEW_MESSAGE_BY_ID => apart(message::view(broker, request)).await,
@@ -207,6 +209,7 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
     match code {
         RequestCode::UPDATE_AND_CREATE_TOPIC => topic::update(broker, request).await,
         RequestCode::UPDATE_AND_CREATE_TOPIC_LIST => topic::update_list(broker, request).await,
+        RequestCode::UPDATE_AND_CREATE_STATIC_TOPIC => static_topic::create(broker, request).await,
         RequestCode::DELETE_TOPIC_IN_BROKER => topic::delete(broker, request).await,
         RequestCode::DELETE_TOPIC_IN_BROKER_LIST => topic::delete_list(broker, request).await,
         RequestCode::GET_ALL_TOPIC_CONFIG => topic::all(broker, request).await,

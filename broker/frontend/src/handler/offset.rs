@@ -4,7 +4,9 @@
 
 use bytes::Bytes;
 use raftmq_remoting::{
-    ExtFields, HeaderError, RemotingCommand, RequestCode, ResponseCode, body::DataVersion,
+    ExtFields, HeaderError, RemotingCommand, RequestCode, ResponseCode,
+    body::{self, DataVersion},
+    message::body_crc,
 };
 use raftmq_service::{
     access::Caller,
@@ -15,7 +17,7 @@ use raftmq_service::{
 };
 
 use super::{Handled, Refusal, Request, answer::Answer, success};
-use crate::broker::Broker;
+use crate::{broker::Broker, peer::registry::BODY_CRC};
 
 /// Returns the topic and the queue id that a request names.
 fn queue_of(fields: &ExtFields) -> Result<(&str, i32), HeaderError> {
@@ -142,6 +144,18 @@ pub(super) async fn all(broker: &Broker, request: &Request) -> Handled {
         .read_rows(asked, encode_table)
         .await??;
     Ok(success(request).with_body(body))
+}
+
+/// Tells another broker name which groups have consumed which topics here.
+pub(super) fn list_starts(broker: &Broker, request: &Request) -> Handled {
+    let list = broker
+        .services
+        .offsets
+        .list_starts(request.authorize(request.body()?)?);
+    let list = body::encode(&list);
+    Ok(success(request)
+        .with_ext(BODY_CRC, body_crc(&list))
+        .with_body(list))
 }
 
 fn encode_table(

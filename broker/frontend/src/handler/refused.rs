@@ -9,10 +9,6 @@ type Row = (&'static [RequestCode], &'static str);
 
 const REFUSED: &[Row] = &[
     (
-        &[RequestCode::UPDATE_AND_CREATE_STATIC_TOPIC],
-        "static topics are not available: a queue belongs to one broker name",
-    ),
-    (
         &[
             RequestCode::POP_LITE_MESSAGE,
             RequestCode::LITE_SUBSCRIPTION_CTL,

@@ -32,6 +32,7 @@ pub(super) async fn runtime_info(broker: &Broker, request: &Request) -> Handled 
     store_rows(&info, &mut rows);
     schedule_rows(&info, &mut rows);
     queue_rows(&info, &mut rows);
+    backlog_rows(broker, &mut rows);
     Ok(success(request).with_body(body::encode(&KvTable { table: rows })))
 }
 
@@ -170,9 +171,7 @@ fn store_rows(info: &RuntimeInfo, rows: &mut Rows) {
     put(rows, "remainHowManyDataToCommit", byte_count(0));
     // There is no transient store pool that could run empty.
     put(rows, "remainTransientStoreBufferNumbs", i32::MAX);
-    put(rows, "dispatchBehindBytes", 0);
     put(rows, "dispatchMaxBuffer", 0);
-    put(rows, "pageCacheLockTimeMills", 0);
     put(
         rows,
         "earliestMessageTimeStamp",
@@ -208,12 +207,25 @@ fn queue_rows(info: &RuntimeInfo, rows: &mut Rows) {
     }
     put(rows, "EndTransactionQueueSize", 0);
     put(rows, "EndTransactionThreadPoolQueueCapacity", 100_000);
-    for key in ["timerReadBehind", "timerOffsetBehind", "timerCongestNum"] {
+    for key in ["timerReadBehind", "timerOffsetBehind"] {
         put(rows, key, 0);
     }
     for key in ["timerEnqueueTps", "timerDequeueTps"] {
         put(rows, key, "0.0");
     }
+}
+
+/// What waits for the disk, for the consume queue, and for its time.
+fn backlog_rows(broker: &Broker, rows: &mut Rows) {
+    let log = broker.node.machine.log();
+    let at_disk = log.waits_for_disk_since().unwrap_or_default();
+    put(rows, "pageCacheLockTimeMills", at_disk.as_millis());
+    let status = broker.consensus().status().borrow().clone();
+    let end_of = |index: Option<u64>| log.end_near(index?);
+    let ends = end_of(status.committed_index).zip(end_of(status.applied_index));
+    let behind = ends.map_or(0, |(committed, applied)| committed.saturating_sub(applied));
+    put(rows, "dispatchBehindBytes", behind);
+    put(rows, "timerCongestNum", broker.metrics.timers.waiting.get());
 }
 
 /// Counts the sends that failed, from the request metrics.

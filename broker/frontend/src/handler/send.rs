@@ -23,13 +23,18 @@ pub(crate) fn prepare(
     Ok(broker.services.produce.prepare(message)?)
 }
 
-/// Returns how long not to read from a client after this one-way send.
+/// Returns how long not to read from a client after this send, if no quota can refuse it.
 pub(crate) fn pause_after(
     broker: &Broker,
     caller: &Caller,
     command: &RemotingCommand,
 ) -> Option<Duration> {
     if !broker.config().quotas.send.is_set() {
+        return None;
+    }
+    let fields = &command.ext_fields;
+    let topic = fields.get("b").or_else(|| fields.get("topic"));
+    if !command.is_oneway() && !topic.is_some_and(raftmq_remoting::name::is_retry_topic) {
         return None;
     }
     broker

@@ -63,10 +63,11 @@ pub(super) async fn consume_stats(broker: &Broker, request: &Request) -> Handled
         }),
     };
     let asked = request.authorize(GetProgress { group, topics })?;
-    let topics = broker.services.monitoring.progress(asked).await?;
+    let progress = broker.services.monitoring.progress_in_detail(asked).await?;
+    let delayed_retries = progress.delayed_retries;
     let broker_name = broker.config().broker_name.clone();
     let (mut rows, mut bytes) = (0, 0);
-    for TopicProgress { topic, queues, .. } in &topics {
+    for TopicProgress { topic, queues, .. } in &progress.topics {
         rows += queues.len();
         bytes += queues.len() * (PROGRESS_BYTES + broker_name.len() + topic.len());
     }
@@ -78,11 +79,20 @@ pub(super) async fn consume_stats(broker: &Broker, request: &Request) -> Handled
     }
     let write = move || {
         let mut answer = Answer::to(RequestCode::GET_CONSUME_STATS);
-        write_progress(&mut answer, &broker_name, &topics)?;
+        write_progress(
+            &mut answer,
+            &broker_name,
+            &progress.topics,
+            &progress.delivered,
+        )?;
         Ok(answer.finish())
     };
-    let body = written(rows, write).await?;
-    Ok(success(request).with_body(body))
+    let response = success(request).with_body(written(rows, write).await?);
+    Ok(match delayed_retries {
+        0 => response,
+        // Not part of RocketMQ's protocol.
+        count => response.with_ext("delayedRetries", count),
+    })
 }
 
 /// 300: groups that consume a topic, online or not.
@@ -154,6 +164,7 @@ fn write_progress(
     answer: &mut Answer,
     broker_name: &str,
     topics: &[TopicProgress],
+    delivered: &[Vec<u64>],
 ) -> Result<(), Refusal> {
     answer.raw(r#"{"consumeTps":"#)?;
     answer.value(
@@ -162,13 +173,13 @@ fn write_progress(
             .fold(0.0, |sum, topic| sum + topic.consume_rate),
     )?;
     answer.raw(r#","offsetTable":{"#)?;
-    for progress in topics {
+    for (progress, delivered) in topics.iter().zip(delivered) {
         let mut key = MessageQueue {
             broker_name: broker_name.to_owned(),
             queue_id: 0,
             topic: progress.topic.clone(),
         };
-        for queue in &progress.queues {
+        for (queue, delivered) in progress.queues.iter().zip(delivered) {
             answer.separate()?;
             answer.value(&key)?;
             answer.raw(":")?;
@@ -176,7 +187,7 @@ fn write_progress(
                 broker_offset: signed(queue.max_offset),
                 consumer_offset: signed(queue.committed),
                 last_timestamp: queue.consumed_ms.map_or(0, signed),
-                pull_offset: signed(queue.committed),
+                pull_offset: signed(*delivered),
             })?;
             key.queue_id += 1;
         }

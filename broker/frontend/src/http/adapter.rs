@@ -211,6 +211,10 @@ impl AdminOps for Admin {
         }
     }
 
+    fn exports_rocketmq_names(&self) -> bool {
+        self.broker.config().metrics_exporter_type == "PROM"
+    }
+
     fn names(&self) -> BoxFuture<'_, NameReading> {
         Box::pin(async move {
             match self.authorize(ViewCluster) {

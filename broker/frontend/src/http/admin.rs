@@ -90,6 +90,11 @@ pub trait AdminOps: Send + Sync {
     /// Returns the current metrics of topics and groups. May wait for the disk.
     fn names(&self) -> BoxFuture<'_, NameReading>;
 
+    /// Whether metrics are also wanted under RocketMQ's names.
+    fn exports_rocketmq_names(&self) -> bool {
+        false
+    }
+
     /// Transfers the leadership to voter `to`, or to the voter with the most complete log. Completes when
     /// another voter leads.
     fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), AdminError>>;

@@ -170,10 +170,16 @@ async fn show_metrics(
         Some(admin) => Some(admin.names().await),
         None => None,
     };
+    let has_aliases = admin
+        .as_ref()
+        .is_some_and(|admin| admin.exports_rocketmq_names());
     let metrics = Arc::clone(&shared.metrics);
     // Writing thousands of names or open files takes milliseconds, which would delay clients on this thread.
     let written = blocking(move || {
-        let names = names.map(|names| metrics.names.text(&names));
+        let names = names.map(|names| match has_aliases {
+            true => metrics.names.text(&names) + &metrics.names.rocketmq_text(&names),
+            false => metrics.names.text(&names),
+        });
         names.unwrap_or_default() + &process_text()
     });
     let written = written.await.unwrap_or_else(|error| {

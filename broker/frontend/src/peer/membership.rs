@@ -10,7 +10,7 @@ use raftmq_replica::raft::Consensus;
 use raftmq_service::{
     access::Caller,
     membership::{
-        ClockReading, Condition, MemberPeers, MembershipService, ReadClock,
+        ClockReading, Condition, LogDigest, MemberPeers, MembershipService, ReadClock, ReadDigest,
         ha::{Candidate, HandedOver, Joined, Newcomer, Successor, TurnResponse},
     },
 };
@@ -30,6 +30,17 @@ pub(crate) const HAND_OVER: RequestCode = RequestCode(0x5254);
 pub(crate) const TURN: RequestCode = RequestCode(0x5256);
 /// A member asks another one for the time.
 pub(crate) const CLOCK: RequestCode = RequestCode(0x5257);
+/// A member asks another one for a digest of its log.
+pub(crate) const DIGEST: RequestCode = RequestCode(0x525A);
+
+pub(crate) async fn answer_digest(
+    membership: &MembershipService,
+    member: &Caller,
+    command: &RemotingCommand,
+) -> Option<RemotingCommand> {
+    let asked = member.authorize(body::decode(&command.body).ok()?).ok()?;
+    Some(response(command, &membership.read_digest(asked).await?))
+}
 
 pub(crate) fn answer_clock(
     membership: &MembershipService,
@@ -50,6 +61,19 @@ impl MemberPeers for PeerClient {
                 .ask(member, &RemotingCommand::request(CLOCK), deadline)
                 .await
                 .ok()??;
+            body::decode(&answer.body).ok()
+        })
+    }
+
+    fn digest(
+        &self,
+        member: u64,
+        asked: ReadDigest,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Option<LogDigest>> {
+        Box::pin(async move {
+            let request = RemotingCommand::request(DIGEST).with_body(body::encode(&asked));
+            let answer = self.ask(member, &request, deadline).await.ok()??;
             body::decode(&answer.body).ok()
         })
     }

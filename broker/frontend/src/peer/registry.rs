@@ -1,13 +1,25 @@
-//! The name servers, as services see them.
+//! The name servers and the other broker names, as services see them.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::BoxFuture;
 use raftmq_host::limits::NAMESRV_CONFIRM_TIMEOUT;
 use raftmq_namesrv::{Routes, Told};
-use raftmq_remoting::body::QueueData;
-use raftmq_service::{catalog::Registry, node::Node};
+use raftmq_remoting::{
+    RemotingCommand, RequestCode, ResponseCode,
+    body::{self, ClusterInfo, ConsumerOffsetSerializeWrapper, QueueData},
+    message::body_crc,
+};
+use raftmq_service::{
+    catalog::{ListStarts, Registry, StartList, Untold},
+    node::Node,
+};
 use tokio::time::timeout;
+
+/// Request code by which a broker asks one of another name [`ListStarts`], on its client port. Not one of RocketMQ's.
+pub(crate) const LIST_STARTS: RequestCode = RequestCode(0x5272);
+/// Header field of the answer with the CRC of its body.
+pub(crate) const BODY_CRC: &str = "bodyCrc";
 
 #[derive(Debug)]
 pub(crate) struct NameServers {
@@ -17,7 +29,86 @@ pub(crate) struct NameServers {
     pub told: Arc<Told>,
 }
 
+impl NameServers {
+    async fn ask(
+        &self,
+        address: &str,
+        request: RemotingCommand,
+    ) -> Result<RemotingCommand, Untold> {
+        let answer = self
+            .routes
+            .ask_at(address, request)
+            .await
+            .ok_or(Untold::Silent)?;
+        match ResponseCode(answer.code) {
+            ResponseCode::SUCCESS | ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Ok(answer),
+            ResponseCode::NO_PERMISSION => Err(Untold::Refused),
+            _ => Err(Untold::Silent),
+        }
+    }
+
+    /// Asks a RocketMQ broker, or one of an earlier release, for its consumer offsets.
+    async fn starts_by_offsets(&self, address: &str) -> Result<StartList, Untold> {
+        let request = RemotingCommand::request(RequestCode::GET_ALL_CONSUMER_OFFSET);
+        let table = body::decode(&self.ask(address, request).await?.body);
+        let table: ConsumerOffsetSerializeWrapper = table.map_err(|_| Untold::Silent)?;
+        let pairs = table
+            .offset_table
+            .keys()
+            .filter_map(|key| key.split_once('@'));
+        Ok(StartList::without_ages(pairs.map(|(topic, group)| {
+            (group.to_owned(), topic.to_owned())
+        })))
+    }
+}
+
 impl Registry for NameServers {
+    fn other_names(&self) -> BoxFuture<'_, Option<BTreeMap<String, Vec<String>>>> {
+        Box::pin(async move {
+            let config = Arc::clone(&self.node.config());
+            let request = RemotingCommand::request(RequestCode::GET_BROKER_CLUSTER_INFO);
+            let answers = self.routes.ask_all(&request).await;
+            let mut names = answers.is_empty().then(BTreeMap::new);
+            let answers = answers.into_iter().filter_map(|(_, answer)| answer);
+            for known in answers.filter_map(|answer| body::decode::<ClusterInfo>(&answer.body).ok())
+            {
+                let others = known
+                    .broker_addr_table
+                    .into_iter()
+                    .filter(|(name, broker)| {
+                        broker.cluster == config.cluster_name && *name != config.broker_name
+                    });
+                let others = others.map(|(name, broker)| {
+                    (name, Vec::from_iter(broker.broker_addrs.into_values()))
+                });
+                names.get_or_insert_default().extend(others);
+            }
+            names
+        })
+    }
+
+    fn list_starts<'a>(
+        &'a self,
+        address: &'a str,
+        asked: &'a ListStarts,
+    ) -> BoxFuture<'a, Result<StartList, Untold>> {
+        Box::pin(async move {
+            let request = RemotingCommand::request(LIST_STARTS).with_body(body::encode(asked));
+            let answer = self.ask(address, request).await?;
+            if answer.code != ResponseCode::SUCCESS.0 {
+                return match asked.is_for_all() {
+                    true => self.starts_by_offsets(address).await,
+                    false => Ok(StartList::default()),
+                };
+            }
+            if answer.ext_fields.get(BODY_CRC) != Some(&body_crc(&answer.body).to_string()) {
+                self.node.metrics.raft.checksum_mismatches_total.inc();
+                return Err(Untold::Silent);
+            }
+            body::decode(&answer.body).map_err(|_| Untold::Silent)
+        })
+    }
+
     fn await_routes(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let newest = self.node.newest_topic_change();

@@ -80,7 +80,6 @@ pub(super) fn dispatcher(
             return;
         }
         if code.is_send()
-            && command.is_oneway()
             && let Some(pause) = send::pause_after(&broker, &caller, &command)
         {
             connection.throttle.pause(pause);

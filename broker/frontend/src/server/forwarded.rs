@@ -30,8 +30,8 @@ use crate::{
         self,
         members::CHANGE_MEMBERS,
         membership::{
-            CLOCK, HAND_OVER, JOIN, MEMBER_REPORT, TURN, answer_clock, answer_hand_over,
-            answer_join, answer_turn,
+            CLOCK, DIGEST, HAND_OVER, JOIN, MEMBER_REPORT, TURN, answer_clock, answer_digest,
+            answer_hand_over, answer_join, answer_turn,
         },
     },
 };
@@ -47,6 +47,7 @@ async fn answer_replica(
         CHANGE_MEMBERS => Some(peer::members::answer(broker, member, command).await),
         JOIN => Box::pin(answer_join(&broker.services.membership, member, command)).await,
         CLOCK => answer_clock(&broker.services.membership, member, command),
+        DIGEST => Box::pin(answer_digest(&broker.services.membership, member, command)).await,
         TURN => answer_turn(&broker.services.membership, member, command),
         HAND_OVER => {
             Box::pin(answer_hand_over(

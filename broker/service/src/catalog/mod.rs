@@ -3,6 +3,7 @@
 mod groups;
 mod lite;
 mod registry;
+pub(crate) mod start_list;
 mod topics;
 
 pub(crate) use self::{
@@ -13,5 +14,6 @@ pub(crate) use self::{
 pub use self::{
     lite::check_lite_name,
     registry::Registry,
+    start_list::{ListStarts, StartList, Untold},
     topics::{MESSAGE_TYPE, PERM_READ_WRITE, PRIORITY, has_priorities, unit_flag},
 };

@@ -1,9 +1,11 @@
 //! What services ask of the name servers.
 
-use std::{fmt::Debug, sync::Arc};
+use std::{collections::BTreeMap, fmt::Debug, future::ready, sync::Arc};
 
 use futures::future::BoxFuture;
 use raftmq_remoting::body::QueueData;
+
+use super::start_list::{ListStarts, StartList, Untold};
 
 /// The name servers with which this broker registers.
 pub trait Registry: Debug + Send + Sync {
@@ -18,4 +20,19 @@ pub trait Registry: Debug + Send + Sync {
     /// Makes the name servers forget a topic that was deleted here, unless it exists under other broker names.
     /// Returns whether it was forgotten; `None` if the other brokers could not be asked, and nothing was done.
     fn forget_route<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Option<bool>>;
+
+    /// Returns the other broker names of the cluster, with the addresses of their members, the leader's first. `None`
+    /// means that no name server answers.
+    fn other_names(&self) -> BoxFuture<'_, Option<BTreeMap<String, Vec<String>>>> {
+        Box::pin(ready(Some(BTreeMap::new())))
+    }
+
+    /// Asks a broker of another name.
+    fn list_starts<'a>(
+        &'a self,
+        _address: &'a str,
+        _asked: &'a ListStarts,
+    ) -> BoxFuture<'a, Result<StartList, Untold>> {
+        Box::pin(ready(Err(Untold::Silent)))
+    }
 }

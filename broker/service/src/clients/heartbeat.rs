@@ -9,7 +9,7 @@ use raftmq_remoting::{
     body::{ConsumerData, HeartbeatData, SubscriptionData},
     name,
 };
-use raftmq_state::Command;
+use raftmq_state::{ClaimChange, Command, level::LEVEL_DELIVERY};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -98,8 +98,7 @@ impl ClientService {
         // The replica that has forwarded a heartbeat keeps the session.
         let Some(channel) = &context.channel else {
             self.create_groups(&self.groups_to_create(data)).await;
-            let changes = subscriptions::changes(&self.node, &self.sessions, data);
-            self.store(changes).await;
+            self.store(self.changes(data)).await;
             return Ok(());
         };
         let bytes = session::bytes_of(data, request.encoded_bytes);
@@ -133,7 +132,7 @@ impl ClientService {
             // The channel closed meanwhile, and its sessions may have been dropped before this one was added.
             self.channel_closed(channel.id());
         }
-        let changes = subscriptions::changes(&self.node, &self.sessions, data);
+        let changes = self.changes(data);
         if self.node.is_serving() {
             self.store(changes).await;
         } else if missing.is_empty() && !changes.is_empty() && !self.node.has_lost_master() {
@@ -141,6 +140,29 @@ impl ClientService {
             forward(Instant::now() + STORE_TIMEOUT).await;
         }
         Ok(())
+    }
+
+    /// Returns the commands that bring the log up to date with a heartbeat: its filters, and which groups broadcast.
+    fn changes(&self, data: &HeartbeatData) -> Vec<Command> {
+        let mut changes = subscriptions::changes(&self.node, &self.sessions, data);
+        let state = self.node.machine.state();
+        for consumer in &data.consumer_data_set {
+            let (group, is_on) = (
+                &consumer.group_name,
+                consumer.message_model == "BROADCASTING",
+            );
+            let may_be_stored = state.level() >= LEVEL_DELIVERY && state.group(group).is_some();
+            if may_be_stored && state.claims.is_broadcasting(group) != is_on {
+                let group = group.clone();
+                changes.push(Command::Claim(ClaimChange::Broadcast { group, is_on }));
+            }
+        }
+        changes
+    }
+
+    /// Returns the filter of a group's members that pull.
+    pub(crate) fn subscription(&self, group: &str, topic: &str) -> Option<SubscriptionData> {
+        self.sessions.subscription(group, topic)
     }
 
     /// Returns once this node's state has no other filters than those of the heartbeat.

@@ -388,6 +388,15 @@ impl Sessions {
             .unwrap_or(false)
     }
 
+    /// Whether the members of a consumer group skip the messages of a queue in which it has no offset; `None` if none
+    /// of them is known.
+    pub(crate) fn begins_at_end(&self, group: &str) -> Option<bool> {
+        self.with_group(group, |group| {
+            !["CONSUME_FROM_FIRST_OFFSET", "CONSUME_FROM_TIMESTAMP"]
+                .contains(&&*group.consume_from_where)
+        })
+    }
+
     /// Whether the members of a consumer group commit their offsets to the broker.
     pub(crate) fn commits_offsets(&self, group: &str) -> bool {
         self.with_group(group, ConsumerGroup::commits_offsets)

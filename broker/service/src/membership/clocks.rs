@@ -166,7 +166,7 @@ impl SavedSteps {
 
 /// Returns the members whose clocks can be asked. While a new member of a restored group catches up, its log names the
 /// members of the original, which must be left alone.
-fn witnesses(node: &Node) -> Vec<u64> {
+pub(super) fn witnesses(node: &Node) -> Vec<u64> {
     let status = Arc::clone(&node.consensus.status().borrow());
     let mut members = status.voters.iter().chain(&status.learners);
     let is_member = members.any(|member| {

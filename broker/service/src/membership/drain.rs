@@ -15,7 +15,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_remoting::name;
-use raftmq_replica::lag;
+use raftmq_replica::{lag, machine::Machine};
 use raftmq_state::{Command, Drain};
 use tokio::{
     spawn,
@@ -30,6 +30,7 @@ use crate::{
     clients::session::{ConsumerGroup, Sessions},
     error::{Cause, Error},
     node::Node,
+    offsets::starts::Starts,
     timers::{Upcoming, schedule},
 };
 
@@ -149,6 +150,7 @@ pub(super) struct Backlog {
     pub node: Arc<Node>,
     pub sessions: Arc<Sessions>,
     pub timers: Arc<Upcoming>,
+    pub starts: Arc<Starts>,
 }
 
 /// A value, and since when it has been the same.
@@ -219,9 +221,14 @@ async fn look(
         }
         Drain::Closed if in_step < SETTLE_TIME => waits_for("the last messages to be stored"),
         Drain::Closed => {
+            // Before the count, which must include what they have told.
+            let unheard = backlog.starts.unheard_within(in_step);
+            let unheard = unheard
+                .iter()
+                .map(|who| format!("{who} to tell which groups consume"));
             let reader = backlog.clone();
             match backlog.node.cold_reads.run(move || left(&reader)).await {
-                Ok(left) => of_closed(left, in_term),
+                Ok(left) => of_closed(left.into_iter().chain(unheard).collect(), in_term),
                 Err(error) => {
                     tracing::warn!(%error, "drain: failed to check what is left");
                     waits_for("the disk to answer")
@@ -259,21 +266,55 @@ fn left(backlog: &Backlog) -> Vec<String> {
         ] {
             left.extend(is_left.then(|| what.to_owned()));
         }
-        let names = state.groups.iter().map(|group| &group.group_name);
-        let of_clients = names.filter(|name| !name::is_system_group(name));
-        of_clients.cloned().collect()
+        lag::groups(&state)
     };
     let behind = groups.into_iter().filter_map(|group| {
         let topic = topic_behind(backlog, &group)?;
         Some(format!("consumer group {group} in topic {topic}"))
     });
     left.extend(behind.take(NAMED_MAX));
+    let dead = unread_dead_letters(&backlog.node.machine).take(NAMED_MAX);
+    left.extend(dead.map(|topic| format!("the dead letters in {topic} to be consumed or deleted")));
     left
 }
 
+/// Returns the dead-letter topics with messages that no group has consumed.
+fn unread_dead_letters(machine: &Machine) -> impl Iterator<Item = String> {
+    let state = machine.state();
+    let names = state
+        .topics
+        .after(name::DLQ_PREFIX)
+        .map(|topic| &topic.config.topic_name);
+    let topics: Vec<(String, Vec<u32>, Vec<String>)> = names
+        .take_while(|topic| name::is_dlq_topic(topic))
+        .map(|topic| {
+            let queues = state
+                .topic(topic)
+                .into_iter()
+                .flat_map(|topic| &topic.queues);
+            let readers = state.offsets.groups_of_topic(topic).map(str::to_owned);
+            (
+                topic.clone(),
+                queues.map(|queue| queue.number).collect(),
+                readers.collect(),
+            )
+        })
+        .collect();
+    let unread = topics.into_iter().filter(|(topic, queues, readers)| {
+        let is_empty =
+            |queue: &u32| matches!(machine.index().bounds(*queue), (min, max) if min >= max);
+        let has_read = |group: &String| {
+            let queues = lag::queues_of(machine, group, topic);
+            queues.iter().all(|queue| queue.messages(machine) == 0)
+        };
+        !queues.iter().all(is_empty) && !readers.iter().any(has_read)
+    });
+    unread.map(|(topic, ..)| topic)
+}
+
 /// Returns a topic that a consumer group has not fully consumed. A queue without a committed offset counts as
-/// unconsumed if the group has consumed other queues of the topic, if its members subscribe to the topic, or
-/// if it is the group's retry topic.
+/// unconsumed if the group has consumed the topic under any broker name, if its members subscribe to the topic,
+/// or if it is the group's retry topic.
 fn topic_behind(backlog: &Backlog, group: &str) -> Option<String> {
     let machine = &backlog.node.machine;
     let known = lag::topics_of(machine, group).into_iter();
@@ -283,8 +324,7 @@ fn topic_behind(backlog: &Backlog, group: &str) -> Option<String> {
         .into_iter()
         .flat_map(|members| members.subscriptions);
     let subscribed = subscribed.map(|(topic, _)| topic);
-    let mut topics = known.chain(subscribed).chain([name::retry_topic(group)]);
-    topics.find(|topic| {
+    known.chain(subscribed).find(|topic| {
         let queues = lag::queues_of(machine, group, topic);
         queues.iter().any(|queue| queue.messages(machine) > 0)
     })

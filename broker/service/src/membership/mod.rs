@@ -2,6 +2,7 @@
 
 mod changes;
 mod clocks;
+mod comparison;
 mod drain;
 pub(crate) mod formation;
 pub mod ha;
@@ -21,6 +22,7 @@ use raftmq_store::Disk;
 pub use self::{
     changes::{AddLearner, ChangeVoters, FormGroup, RemoveLearner, TransferLeader},
     clocks::{ClockReading, ReadClock},
+    comparison::{LogDigest, ReadDigest},
     drain::{DrainStatus, GetDrain, SetDrain},
     ha::promote::{GetPromotion, Promote, Promotion},
     peers::{Condition, MemberPeers},
@@ -30,7 +32,10 @@ use self::{
     drain::{Backlog, DrainKeeper},
     ha::{RoleError, RoleKeeper},
 };
-use crate::{clients::session::Sessions, node::Node, replication::InSync, timers::Upcoming};
+use crate::{
+    clients::session::Sessions, node::Node, offsets::starts::Starts, replication::InSync,
+    timers::Upcoming,
+};
 
 /// Changes the members and the leader, keeps the roles of master and slave, and drains the broker name.
 #[derive(Debug)]
@@ -52,12 +57,14 @@ impl MembershipService {
         in_sync: Arc<InSync>,
         sessions: Arc<Sessions>,
         timers: Arc<Upcoming>,
+        starts: Arc<Starts>,
     ) -> Self {
         Self {
             backlog: Backlog {
                 node: Arc::clone(&node),
                 sessions,
                 timers,
+                starts,
             },
             drain: Arc::default(),
             node,
@@ -91,6 +98,12 @@ impl MembershipService {
             Box::pin(ha::slave::run(Arc::clone(self))),
             Box::pin(ha::master::run(Arc::clone(self))),
         ]
+    }
+
+    /// Compares the log with those of the other members. Ends only if the broker must restart to replace its copy.
+    pub fn compare_logs(&self, disk: Arc<dyn Disk>) -> BoxFuture<'static, Result<(), RoleError>> {
+        let (node, peers) = (Arc::clone(&self.node), Arc::clone(&self.peers));
+        Box::pin(comparison::run(node, peers, disk))
     }
 
     /// Returns the broker id to register while `leader` leads, see [`RoleKeeper::follower_id`].

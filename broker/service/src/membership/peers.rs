@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{
-    ClockReading,
+    ClockReading, LogDigest, ReadDigest,
     ha::{Candidate, HandedOver, Joined, Newcomer, Successor, TurnResponse},
 };
 
@@ -26,6 +26,16 @@ pub trait MemberPeers: Debug + Send + Sync {
 
     /// Returns the time at a member; `None` if it does not tell in time.
     fn clock(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<ClockReading>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Returns a digest of a member's log; `None` if it does not tell in time.
+    fn digest(
+        &self,
+        _member: u64,
+        _asked: ReadDigest,
+        _deadline: Instant,
+    ) -> BoxFuture<'_, Option<LogDigest>> {
         Box::pin(std::future::ready(None))
     }
 

@@ -11,7 +11,7 @@ use crate::{
     clients::subscriptions,
     error::{Cause, Error},
     node::Node,
-    pop::forget_request_modes,
+    pop::{forget_request_modes, poppers_of},
 };
 
 /// Deleted topics whose subscriptions are looked for together.
@@ -62,6 +62,7 @@ impl MetadataService {
     pub async fn delete_topics(&self, request: Authorized<'_, DeleteTopics>) -> Result<(), Error> {
         for topic in &request.topics {
             check_topic(&self.node, topic)?;
+            refuse_owed_retries(&self.node.machine.state(), topic)?;
         }
         let topics = Vec::from_iter(request.topics.iter().map(String::as_str));
         for some in topics.chunks(TOPICS_AT_A_TIME) {
@@ -155,6 +156,32 @@ fn check_topic(node: &Node, topic: &str) -> Result<(), Error> {
         ));
     }
     refuse_system_topic(node, topic)
+}
+
+/// Refuses to delete `%RETRY%a_b`, as tools do with group `a_b`, while it has retries of topic `b` for group `a`.
+fn refuse_owed_retries(state: &State, retry: &str) -> Result<(), Error> {
+    let queues = || {
+        (0..).zip(
+            state
+                .topic(retry)
+                .into_iter()
+                .flat_map(|topic| &topic.queues),
+        )
+    };
+    let is_owed = |group: &str| {
+        queues().any(|(queue_id, queue)| {
+            let offset = state.consumer_offset(group, retry, queue_id);
+            offset.is_some_and(|offset| offset < queue.next_offset)
+                || state.pops.count_in(group, retry, queue_id) > 0
+        })
+    };
+    match poppers_of(state, retry).find(|(group, _)| is_owed(group)) {
+        None => Ok(()),
+        Some((group, topic)) => Err(Error::new(
+            Cause::Conflict,
+            format!("{retry} has retries of topic {topic} that group {group} has not consumed yet"),
+        )),
+    }
 }
 
 /// Returns the topics that only hold retries of messages popped from `topic`.

@@ -17,8 +17,8 @@ use self::history::History;
 pub use self::{
     consumers::{GetSubscription, ListGroupsOfTopic, ListTopicsOfGroup},
     progress::{
-        AllProgress, GetAllProgress, GetProgress, GetTimeSpans, GetTopicStats, QueueProgress,
-        QueueStats, TimeSpan, TopicProgress, TopicStats,
+        AllProgress, GetAllProgress, GetProgress, GetTimeSpans, GetTopicStats, GroupProgress,
+        QueueProgress, QueueStats, TimeSpan, TopicProgress, TopicStats,
     },
     reporting::{GetReport, ReportPeers, ReportToMember, VisitBroker},
     runtime::{DelayLevel, GetCounter, RuntimeInfo},

@@ -82,12 +82,7 @@ impl MonitoringService {
         let machine = &self.node.machine;
         let now_ms = self.node.clock.now_ms();
         let members = self.sessions.member_counts();
-        let names: Vec<String> = {
-            let state = machine.state();
-            let names = state.groups.iter().map(|group| &group.group_name);
-            let of_clients = names.filter(|name| !name::is_system_group(name));
-            of_clients.cloned().collect()
-        };
+        let names = lag::groups(&machine.state());
         let (mut lags, mut groups) = (Rows::default(), Rows::default());
         for name in names {
             let topics = lag::topics_of(machine, &name);
@@ -97,7 +92,8 @@ impl MonitoringService {
                 }
                 let lag = Lag::of(machine, &lag::queues_of(machine, &name, topic));
                 let age_ms = lag.since_ms.map_or(0, |since| now_ms.saturating_sub(since));
-                let values = [lag.messages as f64, age_ms as f64 / 1000.0];
+                let messages = lag.messages + lag::delayed_in(machine, &name, topic);
+                let values = [messages as f64, age_ms as f64 / 1000.0];
                 lags.group_in_topic(&name, topic, values);
             }
             let members = members.get(&name).copied().unwrap_or(0);

@@ -3,7 +3,7 @@
 //! Lists of queues are in the order of their ids, from 0. Store times are in ms since 1970, and `None` if the message
 //! is purged or missing.
 
-use std::{collections::BTreeSet, iter::successors, sync::Arc};
+use std::{collections::BTreeSet, iter::successors, sync::Arc, time::Duration};
 
 use raftmq_remoting::name;
 use raftmq_replica::lag;
@@ -12,7 +12,11 @@ use super::MonitoringService;
 use crate::{
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
+    stats::readers::Way,
 };
+
+/// How long a topic counts as read after the last pull or pop.
+const READ_LATELY: Duration = Duration::from_secs(30);
 
 /// Gets the offsets of each queue of a topic.
 #[derive(Debug)]
@@ -87,7 +91,18 @@ pub struct QueueStats {
     pub newest_ms: Option<u64>,
 }
 
-/// The progress of a group in the readable queues of a topic.
+/// The progress of a group, with the messages that are under way.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct GroupProgress {
+    pub topics: Vec<TopicProgress>,
+    /// For each queue of `topics`, the offset up to which consumers were given messages.
+    pub delivered: Vec<Vec<u64>>,
+    /// Retries that wait for their delay. They are in no queue of the group yet.
+    pub delayed_retries: u64,
+}
+
+/// The progress of a group in the readable queues of a topic, and in hidden ones that it has not finished.
 #[derive(Debug)]
 pub struct TopicProgress {
     pub topic: String,
@@ -140,10 +155,16 @@ impl AllProgress<'_> {
             let found = state.topic(topic);
             found.is_some_and(|topic| topic.config.order || !self.ordered)
         };
-        let topics = self.service.committed_topics(group).into_iter();
+        let topics = self.service.current_topics(group).into_iter();
         topics
             .filter(is_wanted)
             .map(move |topic| self.service.read_progress(group, topic))
+    }
+
+    /// Returns for each queue of a topic the offset up to which `group` was given messages.
+    #[must_use]
+    pub fn delivered(&self, group: &str, progress: &TopicProgress) -> Vec<u64> {
+        self.service.delivered(group, progress)
     }
 }
 
@@ -160,23 +181,77 @@ impl MonitoringService {
         self: &Arc<Self>,
         request: Authorized<'_, GetProgress<'_>>,
     ) -> Result<Vec<TopicProgress>, Error> {
+        Ok(self.progress_in_detail(request).await?.topics)
+    }
+
+    pub async fn progress_in_detail(
+        self: &Arc<Self>,
+        request: Authorized<'_, GetProgress<'_>>,
+    ) -> Result<GroupProgress, Error> {
         let GetProgress { group, topics } = request.into_inner();
         let group = group.to_owned();
         let read = self.read(move |this| {
-            let mut topics = topics.unwrap_or_else(|| this.committed_topics(&group));
-            // For a group that is online, only its current subscriptions count, with the retries of what it pops.
-            if let Some(online) = this.sessions.consumer_group(&group)
-                && !online.subscriptions.is_empty()
-            {
-                let subscribes = |topic: &str| online.subscriptions.contains_key(topic);
-                topics.retain(|topic| {
-                    subscribes(topic) || name::popped_topic(topic, &group).is_some_and(subscribes)
-                });
-            }
+            let topics = topics.unwrap_or_else(|| this.current_topics(&group));
+            let delayed = topics
+                .iter()
+                .map(|topic| lag::delayed_in(&this.node.machine, &group, topic));
+            let delayed_retries = delayed.sum();
             let of_topic = |topic| this.read_progress(&group, topic);
-            topics.into_iter().map(of_topic).collect()
+            let topics: Vec<_> = topics.into_iter().map(of_topic).collect::<Result<_, _>>()?;
+            Ok(GroupProgress {
+                delivered: topics
+                    .iter()
+                    .map(|one| this.delivered(&group, one))
+                    .collect(),
+                topics,
+                delayed_retries,
+            })
         });
         read.await
+    }
+
+    /// Returns the topics of a group, without those that its members have left: while some are online, a topic counts
+    /// if they subscribe to it or read it all the same, as connectors do with assigned queues.
+    fn current_topics(&self, group: &str) -> BTreeSet<String> {
+        let mut topics = self.committed_topics(group);
+        if let Some(online) = self.sessions.consumer_group(group)
+            && !online.subscriptions.is_empty()
+        {
+            let reads = |topic: &str, way| self.stats.readers.reads(group, topic, way, READ_LATELY);
+            let is_current = |topic: &str| {
+                online.subscriptions.contains_key(topic)
+                    || reads(topic, Way::Pull)
+                    || reads(topic, Way::Pop)
+            };
+            topics.retain(|topic| {
+                is_current(topic)
+                    || name::group_of_retry_topic(topic) == Some(group)
+                    || name::popped_topic(topic, group).is_some_and(is_current)
+            });
+        }
+        topics
+    }
+
+    /// Returns for each queue the offset up to which the group was given messages.
+    fn delivered(&self, group: &str, progress: &TopicProgress) -> Vec<u64> {
+        let topic = &progress.topic;
+        let pulled = self.stats.readers.pulled(group, topic);
+        let state = self.node.machine.state();
+        let of_queue = |(queue_id, queue): (u32, &QueueProgress)| {
+            let in_order = state
+                .offsets
+                .ordered
+                .messages(group, topic, queue_id)
+                .last();
+            let ends = [
+                state.consumer_offset(group, topic, queue_id),
+                in_order.map(|last| last.queue_offset + 1),
+                pulled.get(&queue_id).copied(),
+            ];
+            let end = ends.into_iter().flatten().max().unwrap_or(0);
+            end.min(queue.max_offset).max(queue.committed)
+        };
+        (0..).zip(&progress.queues).map(of_queue).collect()
     }
 
     /// Returns the name of each group with its progress.
@@ -303,11 +378,12 @@ impl MonitoringService {
         Ok(spans)
     }
 
-    /// Returns the number of each readable queue with the group's offset; nothing for a missing topic.
+    /// Returns the number of each queue with the group's offset; nothing for a missing topic.
     fn committed(&self, group: &str, topic: &str) -> impl Iterator<Item = (u32, u64)> + use<> {
         let queues = lag::queues_of(&self.node.machine, group, topic).into_iter();
-        let readable = queues.filter(|queue| queue.is_readable);
-        readable.map(|queue| (queue.number, queue.committed.unwrap_or(0)))
+        let is_lite = lag::parent_of(&self.node.machine.state(), group) == Some(topic);
+        let ordinary = queues.filter(move |_| !is_lite);
+        ordinary.map(|queue| (queue.number, queue.committed.unwrap_or(0)))
     }
 
     fn store_time(&self, queue: u32, offset: Option<u64>) -> Result<Option<u64>, Error> {

@@ -11,7 +11,11 @@ pub mod queries;
 mod search;
 pub(crate) mod time;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use arc_swap::Guard;
 use raftmq_config::BrokerConfig;
@@ -65,6 +69,8 @@ pub struct Node {
     pub disk: DiskGuard,
     /// Reads from disk, which must not run on worker threads.
     pub cold_reads: DiskQueue,
+    /// Whether another member has other bytes in its log, and these are not known to be the right ones.
+    pub(crate) log_differs: AtomicBool,
     /// Which messages the other voters have purged.
     peer_logs: PeerLogs,
     log_peers: Arc<dyn LogPeers>,
@@ -98,6 +104,7 @@ impl Node {
             machine,
             consensus,
             cold_reads: DiskQueue::for_cold_reads(),
+            log_differs: AtomicBool::default(),
             peer_logs: PeerLogs::default(),
             started: Instant::now(),
             log_peers,

@@ -1,6 +1,6 @@
 //! Judges what is wrong at this node.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use raftmq_remoting::body::{PERM_READ, PERM_WRITE};
 use raftmq_telemetry::problem::{Problem, Reason};
@@ -36,6 +36,12 @@ impl Node {
                 Reason::IndexDamaged,
                 "the consume queue is damaged, so some messages cannot be consumed here; restart the broker, which \
                  rebuilds it",
+            ),
+            (
+                self.log_differs.load(Ordering::Relaxed),
+                Reason::LogDiffers,
+                "the log differs from that of another member, and this copy may be the wrong one; start all members, \
+                 so that it can be repaired. The broker's log output says where it differs",
             ),
             (
                 log.has_gap(),

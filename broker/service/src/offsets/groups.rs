@@ -1,7 +1,5 @@
 //! How far a consumer group has got in a queue.
 
-use std::sync::Arc;
-
 use raftmq_remoting::name;
 use raftmq_state::{Command, CommitMode, OffsetCommit};
 
@@ -22,7 +20,8 @@ pub struct QueryOffset<'a> {
     pub group: &'a str,
     pub topic: &'a str,
     pub queue_id: i32,
-    /// Whether a group without an offset starts at 0 in a young queue, see [`lookup::is_young`].
+    /// Whether a group without an offset is told where it begins: at 0 in a young queue, see [`lookup::is_young`], or at the
+    /// first message that it is owed.
     pub zero_if_young: bool,
 }
 
@@ -110,9 +109,15 @@ impl OffsetService {
         let Some(queue) = lookup::queue_number(&self.node, topic, request.queue_id) else {
             return Ok(None);
         };
-        let node = Arc::clone(&self.node);
-        let is_young = move || lookup::is_young(&node, queue);
-        Ok(self.node.cold_reads.run(is_young).await??.then_some(0))
+        let Some((owed, oldest)) = self.starts.begin_of(group, topic, queue).await? else {
+            return Ok(None);
+        };
+        // A consumer that asks for the oldest message, or for a time, may want more than it is owed.
+        Ok(match self.sessions.begins_at_end(group) {
+            Some(false) if owed > oldest => None,
+            Some(_) => Some(owed),
+            None => Some(oldest),
+        })
     }
 
     /// Commits an offset and waits for the outcome.

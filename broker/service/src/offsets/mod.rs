@@ -9,6 +9,7 @@ mod held_file;
 mod queues;
 mod reset;
 pub(crate) mod resets;
+pub(crate) mod starts;
 mod table;
 
 use std::{fmt::Debug, sync::Arc};
@@ -17,7 +18,7 @@ use futures::future::BoxFuture;
 use raftmq_replica::long_poll::LongPoll;
 use tokio::{sync::Mutex, time::Instant};
 
-use self::commits::OffsetCommits;
+use self::{commits::OffsetCommits, starts::Starts};
 pub use self::{
     groups::{CloneOffsets, CommitOffset, Committed, QueryOffset},
     hand_over::AdoptOffsets,
@@ -59,6 +60,7 @@ pub struct OffsetService {
     sessions: Arc<Sessions>,
     long_poll: Arc<LongPoll>,
     peers: Arc<dyn OffsetPeers>,
+    starts: Arc<Starts>,
     /// The version of the held offsets that their file has. Locked while the file is written.
     saved: Mutex<u64>,
 }
@@ -71,6 +73,7 @@ impl OffsetService {
         sessions: Arc<Sessions>,
         long_poll: Arc<LongPoll>,
         peers: Arc<dyn OffsetPeers>,
+        starts: Arc<Starts>,
     ) -> Self {
         Self {
             node,
@@ -79,13 +82,15 @@ impl OffsetService {
             sessions,
             long_poll,
             peers,
+            starts,
             saved: Mutex::default(),
         }
     }
 
-    /// Writes gathered commits for as long as the process runs.
+    /// Writes gathered commits and adopts starts, for as long as the process runs.
     pub(crate) async fn run(self: Arc<Self>) {
-        Arc::clone(&self.commits).run(Arc::clone(&self.node)).await;
+        let commits = Arc::clone(&self.commits).run(Arc::clone(&self.node));
+        futures::future::join(commits, Arc::clone(&self.starts).run()).await;
     }
 
     /// Waits until all earlier commits are applied. A consumer that takes over a queue asks for the offset

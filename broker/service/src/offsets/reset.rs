@@ -84,11 +84,15 @@ impl OffsetService {
         request: Authorized<'_, ResetOffsets<'_>>,
     ) -> Result<QueueOffsets, Error> {
         let (group, topic) = (request.group, request.topic);
-        let commits = self.commits_of(&request).await?;
+        let broadcasts = self.node.machine.state().claims.is_broadcasting(group)
+            || self.sessions.is_broadcasting(group);
+        let commits = self.commits_of(&request, broadcasts).await?;
         if commits.is_empty() {
             return Ok(Vec::new());
         }
-        let offsets = commits.iter().map(|commit| {
+        let readable = self.node.topic(topic, |config| config.read_queue_nums);
+        let shown = commits.iter().filter(|one| Some(one.queue_id) < readable);
+        let offsets = shown.map(|commit| {
             let queue = MessageQueue {
                 broker_name: self.node.config().broker_name.clone(),
                 queue_id: i32::try_from(commit.queue_id).unwrap_or(0),
@@ -97,6 +101,9 @@ impl OffsetService {
             (queue, i64::try_from(commit.offset).unwrap_or(i64::MAX))
         });
         let offsets: QueueOffsets = offsets.collect();
+        if broadcasts {
+            return self.reset_each_member(&request, offsets);
+        }
         self.commits.epochs.advance(&self.node, group).await?;
         let term = self.announced_in(group).await;
         let announcement = term.map(|term| AnnounceReset {
@@ -134,8 +141,15 @@ impl OffsetService {
     }
 
     /// Returns the new offset of each queue. Reads the log for a reset by time.
-    async fn commits_of(&self, reset: &ResetOffsets<'_>) -> Result<Vec<OffsetCommit>, Error> {
-        let queues = queues(&self.node, reset)?;
+    async fn commits_of(
+        &self,
+        reset: &ResetOffsets<'_>,
+        broadcasts: bool,
+    ) -> Result<Vec<OffsetCommit>, Error> {
+        let mut queues = queues(&self.node, reset)?;
+        for queue in queues.iter_mut().filter(|_| broadcasts) {
+            queue.committed = None;
+        }
         let target = match (reset.queue_id, reset.offset) {
             (Some(_), Some(offset)) => Target::Offset(offset),
             _ => reset.timestamp_ms.map_or(Target::End, Target::Time),
@@ -188,6 +202,23 @@ impl OffsetService {
         }
     }
 
+    /// The members of a group that broadcasts keep their own offsets, so each of them is told and nothing is committed.
+    fn reset_each_member(
+        &self,
+        reset: &ResetOffsets<'_>,
+        offsets: QueueOffsets,
+    ) -> Result<QueueOffsets, Error> {
+        if !self.sessions.has_consumers(reset.group) {
+            let text = format!(
+                "group {} broadcasts, so its members keep their own offsets, and none of them is connected",
+                reset.group
+            );
+            return Err(Error::new(Cause::Conflict, text));
+        }
+        self.notify_consumers(reset, &offsets);
+        Ok(offsets)
+    }
+
     fn notify_consumers(&self, reset: &ResetOffsets<'_>, offsets: &[(MessageQueue, i64)]) {
         let Some(group) = self.sessions.consumer_group(reset.group) else {
             return;
@@ -232,7 +263,15 @@ fn queues(node: &Node, reset: &ResetOffsets<'_>) -> Result<Vec<Queue>, Error> {
         return Err(Error::new(Cause::GroupNotFound, text));
     }
     let readable = topic.config.read_queue_nums;
-    let wanted = (0..readable).filter(|id| reset.queue_id.is_none_or(|only| only == *id));
+    // The group is also owed the messages of hidden queues.
+    let owed = (0..)
+        .zip(&topic.queues)
+        .filter(|(id, queue)| *id < readable || queue.next_offset > 0);
+    let wanted = (owed.map(|(id, _)| id)).filter(|id| {
+        reset
+            .queue_id
+            .is_none_or(|only| only == *id && only < readable)
+    });
     Ok(wanted
         .filter_map(|queue_id| {
             let number = topic.queue(queue_id)?.number;

@@ -18,7 +18,9 @@ mod popped;
 mod receipt;
 mod redelivery;
 mod request;
+mod retry_topic;
 mod sources;
+mod stranded;
 mod take;
 mod waits;
 
@@ -26,6 +28,7 @@ use std::sync::{Arc, atomic::AtomicU64};
 
 use raftmq_replica::long_poll::LongPoll;
 
+pub(crate) use self::retry_topic::poppers_of;
 use self::{acks::Acks, leases::Leases, waits::PopWaits};
 pub use self::{
     assignment::{Assignment, QueryAssignment},
@@ -42,8 +45,15 @@ pub use self::{
     },
 };
 use crate::{
-    access::Authorized, catalog::Registry, clients::ClientService, filter::FilterParser,
-    node::Node, offsets::resets::Resets, pull::QueueReader, quotas::QuotaService, stats::Stats,
+    access::Authorized,
+    catalog::Registry,
+    clients::ClientService,
+    filter::FilterParser,
+    node::Node,
+    offsets::{resets::Resets, starts::Starts},
+    pull::QueueReader,
+    quotas::QuotaService,
+    stats::Stats,
 };
 
 /// What a [`PopService`] is built from.
@@ -64,6 +74,7 @@ pub struct PopParts {
 #[derive(Debug)]
 pub struct PopService {
     parts: PopParts,
+    starts: Arc<Starts>,
     waits: Arc<PopWaits>,
     acks: Arc<Acks>,
     activity: lite::Activity,
@@ -73,11 +84,12 @@ pub struct PopService {
 }
 
 impl PopService {
-    pub(crate) fn new(parts: PopParts) -> Self {
+    pub(crate) fn new(parts: PopParts, starts: Arc<Starts>) -> Self {
         let waits = Arc::<PopWaits>::default();
         Self {
             acks: Arc::new(Acks::new(Arc::clone(&parts.node), Arc::clone(&waits))),
             parts,
+            starts,
             waits,
             activity: lite::Activity::default(),
             leases: Leases::default(),
@@ -85,11 +97,12 @@ impl PopService {
         }
     }
 
-    /// Redelivers the messages that were not acknowledged in time, and renews those with a lease.
+    /// Redelivers the messages that were not acknowledged in time, renews those with a lease, and moves stranded ones.
     pub(crate) async fn run(self: Arc<Self>) {
-        futures::future::join(
+        futures::future::join3(
             redelivery::run(&self.parts.node, &self.waits),
             self.keep_leases(),
+            self.rescue_stranded(),
         )
         .await;
     }

@@ -21,6 +21,7 @@ use crate::{
     lookup::bounds_of,
     node::Node,
     quotas::Amount,
+    stats::readers::Way,
 };
 
 /// Interval at which a parked pop looks again, as for pulls.
@@ -43,6 +44,8 @@ impl PopService {
         context: &Context,
     ) -> Result<Polled<Popped>, Error> {
         let pop = check_pop(&self.parts, request.caller(), &request, context).await?;
+        let Queues { group, topic, .. } = pop.queues;
+        let _reading = self.parts.stats.readers.enter(group, topic, Way::Pop);
         self.poll(&pop, context).await
     }
 
@@ -130,6 +133,8 @@ impl PopService {
         context: &Context,
     ) -> Result<Polled<()>, Error> {
         let pop = check_pop(&self.parts, request.caller(), &request.0, context).await?;
+        let Queues { group, topic, .. } = pop.queues;
+        let _reading = self.parts.stats.readers.enter(group, topic, Way::Pop);
         if self.has_message(&pop).await? {
             return Ok(Polled::Found(()));
         }
@@ -175,7 +180,7 @@ impl PopService {
             if !pop.visits(&self.parts, &source) {
                 continue;
             }
-            let (_, begin) = begin_of(&self.parts, pop, &source).await?;
+            let (_, begin) = begin_of(self, pop, &source).await?;
             if is_held_up(node, pop, &source) {
                 continue;
             }

@@ -19,13 +19,15 @@ use raftmq_remoting::{
     },
     tags::tags_code,
 };
-use raftmq_state::{
-    Command, CommitMode, DuePop, OffsetCommit, Pop, PopQueue, PopRetry, Reply, RetriedMessage,
-};
+use raftmq_state::{Command, DuePop, Pop, PopQueue, PopRetry, Reply, RetriedMessage};
 use raftmq_store::StoreError;
 use tokio::time::{Instant, sleep};
 
-use super::{ahead::Ahead, waits::PopWaits};
+use super::{
+    ahead::Ahead,
+    retry_topic::{retry_topic_for, show_as_lag},
+    waits::PopWaits,
+};
 use crate::{
     catalog::{PERM_READ_WRITE, ensure_topic},
     error::{Cause, Error},
@@ -335,19 +337,13 @@ struct Destinations<'a> {
 impl<'a> Destinations<'a> {
     fn new(node: &'a Node, queue: &PopQueue) -> Self {
         let (group, topic) = (&queue.group, &queue.topic);
-        let is_v2 = node.config().pops.retry_topic_v2;
-        let of_retry = name::popped_topic(topic, group);
-        let retry = match of_retry {
-            Some(_) => topic.clone(),
-            None if is_v2 => name::pop_retry_topic_v2(topic, group),
-            None => name::pop_retry_topic_v1(topic, group),
-        };
+        let popped = name::popped_topic(topic, group).unwrap_or(topic);
         let config = node.machine.state().group(group).cloned();
         Self {
             node,
             group: group.clone(),
-            popped: of_retry.unwrap_or(topic).to_owned(),
-            retry,
+            popped: popped.to_owned(),
+            retry: retry_topic_for(node, group, popped),
             retries_max: config.map_or(i32::MAX, |config| config.retry_max_times),
             known: [false; 2],
         }
@@ -373,38 +369,25 @@ impl<'a> Destinations<'a> {
     }
 }
 
-/// Gives the group an offset in its retry topic unless it has one: tools count lag only in such topics.
-async fn show_as_lag(node: &Node, group: &str, topic: &str) -> Result<(), Error> {
-    let committed = node.machine.state().consumer_offset(group, topic, 0);
-    if committed.is_some() {
-        return Ok(());
-    }
-    let commits = vec![OffsetCommit {
-        group: group.to_owned(),
-        topic: topic.to_owned(),
-        queue_id: 0,
-        offset: 0,
-        mode: CommitMode::Max,
-    }];
-    node.propose(Command::CommitOffsets { commits }).await?;
-    Ok(())
-}
-
 /// Builds the record to store, and returns it with its tags code.
 fn again(
     node: &Node,
-    record: MessageRecord,
+    mut record: MessageRecord,
     due: &DuePop,
     topic: String,
     popped: &str,
     next: Next,
 ) -> Result<(i64, Bytes), Error> {
     let tags_code = tags_code(record.properties.get(PROPERTY_TAGS));
+    record.forget_claimed_origin();
     let plain = record.properties.clone();
     let mut record = match next {
         Next::DeadLetter => {
-            let mut record = record;
-            if record.properties.get(PROPERTY_RETRY_TOPIC).is_none() {
+            if !name::is_dlq_topic(popped)
+                && name::is_retry_topic(&record.topic)
+                && record.topic != popped
+            {
+                // Earlier releases kept what its producer had claimed.
                 record.properties.set(PROPERTY_RETRY_TOPIC, popped);
             }
             // RocketMQ redelivers it once more, to the proxy or client library that then sends it back.

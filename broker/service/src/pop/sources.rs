@@ -11,7 +11,7 @@ use raftmq_remoting::{
 };
 use raftmq_state::State;
 
-use super::{PopParts, Queues, Start, checks::Pop};
+use super::{PopParts, PopService, Queues, Start, checks::Pop};
 use crate::{catalog::has_priorities, error::Error, lookup, node::Node, pull::read::Found};
 
 /// Group attribute: percentage of pops that go by priority.
@@ -27,6 +27,8 @@ pub(super) struct Source {
     pub queue: u32,
     /// Whether the group is at its end, so that there is no need to look.
     pub is_consumed: bool,
+    /// Whether consumers are not told of the queue, because the topic has shrunk.
+    pub is_hidden: bool,
 }
 
 /// Whether a pop reads queues by priority. An orderly one does not, as in RocketMQ. `chance`: random, 0 to 99.
@@ -41,34 +43,53 @@ fn is_by_priority(state: &State, queues: Queues<'_>, is_ordered: bool, chance: u
         && chance < factor().unwrap_or(100)
 }
 
+/// Returns the queues that a group reads of a topic, or of one of its retry topics. Hidden ones are among them if the
+/// group may be owed their messages, unless the topic has no readable queue at all.
+pub(super) fn queues_of(state: &State, group: &str, topic: &str, kind: PopSource) -> Vec<Source> {
+    let topic = kind.topic(topic, group);
+    let Some(found) = state.topic(&topic) else {
+        return Vec::new();
+    };
+    let (offsets, readable) = (
+        state.offsets.in_topic(group, &topic),
+        found.config.read_queue_nums,
+    );
+    let offset_in = |queue_id| offsets.and_then(|offsets| offsets.get(&queue_id)).copied();
+    let is_owed = |queue_id| match kind {
+        PopSource::Topic => {
+            readable > 0 && (offset_in(queue_id).is_some() || state.has_started(group, &topic))
+        }
+        PopSource::RetryV1 | PopSource::RetryV2 => true,
+    };
+    let name = Arc::<str>::from(topic.as_str());
+    let read = (0..).zip(&found.queues).filter(|(queue_id, queue)| {
+        *queue_id < readable || queue.next_offset > 0 && is_owed(*queue_id)
+    });
+    let sources = read.map(|(queue_id, queue)| Source {
+        kind,
+        topic: Arc::clone(&name),
+        queue_id,
+        queue: queue.number,
+        is_consumed: offset_in(queue_id) == Some(queue.next_offset),
+        is_hidden: queue_id >= readable,
+    });
+    sources.collect()
+}
+
 /// Returns the queues of a pop: those of the topic, starting at a random one or the highest priority, and those of its
-/// retry topics. These come first now and then, so that a busy topic does not starve them.
+/// retry topics. These come first now and then, so that a busy topic does not starve them. In order, what is left from
+/// before comes first: retries, and hidden queues.
 pub(super) fn sources(node: &Node, queues: Queues<'_>, is_ordered: bool) -> Vec<Source> {
     let chance = random_number();
     let pops = node.config().pops;
     let state = node.machine.state();
-    let of_topic = |kind: PopSource| {
-        let topic = kind.topic(queues.topic, queues.group);
-        let Some(found) = state.topic(&topic) else {
-            return Vec::new();
-        };
-        let offsets = state.offsets.in_topic(queues.group, &topic);
-        let topic = Arc::<str>::from(topic);
-        let shown = found.queues.iter().zip(0..found.config.read_queue_nums);
-        let sources = shown.map(|(queue, queue_id)| Source {
-            kind,
-            topic: Arc::clone(&topic),
-            queue_id,
-            queue: queue.number,
-            is_consumed: offsets.and_then(|offsets| offsets.get(&queue_id))
-                == Some(&queue.next_offset),
-        });
-        sources.collect::<Vec<_>>()
-    };
+    let of_topic = |kind| queues_of(&state, queues.group, queues.topic, kind);
     let mut own = of_topic(PopSource::Topic);
     let is_by_priority = is_by_priority(&state, queues, is_ordered, (chance >> 32) % 100);
     match queues.queue_id {
-        Some(queue_id) => own.retain(|source| source.queue_id == queue_id),
+        Some(queue_id) => {
+            own.retain(|source| state.topics.queue_for(queues.topic, source.queue_id) == queue_id);
+        }
         None if own.is_empty() => {}
         None if is_by_priority => {
             if pops.priority_ascending {
@@ -81,7 +102,7 @@ pub(super) fn sources(node: &Node, queues: Queues<'_>, is_ordered: bool) -> Vec<
         }
     }
     if is_ordered {
-        return own;
+        own.sort_by_key(|source| !source.is_hidden);
     }
     let mut retries = of_topic(PopSource::RetryV1);
     retries.extend(of_topic(PopSource::RetryV2));
@@ -89,7 +110,7 @@ pub(super) fn sources(node: &Node, queues: Queues<'_>, is_ordered: bool) -> Vec<
         true => pops.priority_retry_probability,
         false => pops.from_retry_probability,
     };
-    if chance % 100 < u64::from(retries_first) {
+    if is_ordered || chance % 100 < u64::from(retries_first) {
         retries.extend(own);
         retries
     } else {
@@ -133,11 +154,11 @@ impl Pop<'_> {
 
 /// Returns the group's consumer offset in a queue, and where a pop begins: there, or where a new group starts.
 pub(super) async fn begin_of(
-    parts: &PopParts,
+    service: &PopService,
     pop: &Pop<'_>,
     source: &Source,
 ) -> Result<(Option<u64>, u64), Error> {
-    let (node, group) = (&parts.node, pop.queues.group);
+    let (node, group) = (&service.parts.node, pop.queues.group);
     let committed = node
         .machine
         .state()
@@ -149,16 +170,10 @@ pub(super) async fn begin_of(
     if source.kind != PopSource::Topic || pop.start == Start::Oldest {
         return Ok((None, min));
     }
-    let (reader, queue) = (Arc::clone(node), source.queue);
-    let is_young = node
-        .cold_reads
-        .run(move || lookup::is_young(&reader, queue));
-    // As in RocketMQ: start at the newest message.
-    let begin = if is_young.await?? {
-        0
-    } else {
-        max.saturating_sub(1)
-    };
+    let owed = Box::pin(service.starts.begin_of(group, &source.topic, source.queue)).await?;
+    // As in RocketMQ, a new group starts at the newest message.
+    let newest = max.saturating_sub(u64::from(!source.is_hidden));
+    let begin = owed.map_or(newest, |(first, _)| first.min(newest));
     Ok((None, begin))
 }
 
@@ -204,7 +219,9 @@ pub(super) fn leave_unwanted(
     let has_puller = puller.is_some_and(|group| node.machine.state().group(group).is_some());
     let is_meant = |view: &MessageView<'_>| match view.property(PROPERTY_ORIGIN_GROUP) {
         Some(origin) => origin == group,
-        None => !has_puller || view.property(PROPERTY_RETRY_TOPIC).is_none(),
+        None => (view.property(PROPERTY_RETRY_TOPIC)).is_none_or(|origin| {
+            !has_puller && Some(origin) == name::popped_topic(&source.topic, group)
+        }),
     };
     if !views(&found.body).flatten().all(|view| is_meant(&view)) {
         found.keep(is_meant, most);

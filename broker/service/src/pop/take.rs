@@ -96,7 +96,7 @@ impl PopService {
                     begin_again(node, queue).await;
                     continue;
                 }
-                choose(parts, context, pop, source, guard, is_last, &mut batch).await?;
+                choose(self, context, pop, source, guard, is_last, &mut batch).await?;
             }
             // Take nothing for a client that has disconnected, or whose forwarding replica has given up.
             let deadline = context.deadline;
@@ -139,7 +139,7 @@ impl PopService {
 
 /// Adds the messages a queue has for the group.
 async fn choose<'a>(
-    parts: &PopParts,
+    service: &PopService,
     context: &Context,
     pop: &Pop<'_>,
     source: Source,
@@ -147,8 +147,8 @@ async fn choose<'a>(
     is_last: bool,
     batch: &mut Batch<'a>,
 ) -> Result<(), Error> {
-    let node = &parts.node;
-    let (expected, begin) = begin_of(parts, pop, &source).await?;
+    let (parts, node) = (&service.parts, &service.parts.node);
+    let (expected, begin) = begin_of(service, pop, &source).await?;
     let is_retry = source.kind != PopSource::Topic;
     let selector = pop.filter.selector.as_ref().filter(|_| !is_retry);
     let tags: TagFilter = pop.filter.tags.clone().filter(|_| !is_retry);

@@ -1,14 +1,12 @@
 //! Builds the records of a batch: several messages for one queue in one send.
 
-use std::net::SocketAddr;
-
 use raftmq_remoting::{
     batch::contents,
     message::{Content, MessageRecord},
     name,
     properties::{
         PROPERTY_DEDUP_KEY, PROPERTY_POP_CK, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, Properties,
-        retain_properties,
+        is_reserved, retain_properties,
     },
     tags::tags_code,
 };
@@ -17,8 +15,10 @@ use raftmq_state::EncodedCommand;
 use super::{
     SendMessage,
     prepared::{Prepared, Summary},
+    returned,
 };
 use crate::{
+    access::Caller,
     dedup::mark_stored,
     error::{Cause, Error},
     node::Node,
@@ -31,7 +31,7 @@ pub(super) fn prepare(
     node: &Node,
     request: &SendMessage<'_>,
     queue_id: u32,
-    peer: SocketAddr,
+    caller: &Caller,
 ) -> Result<Prepared, Error> {
     let illegal = |text: String| Error::new(Cause::InvalidMessage, text);
     if name::group_of_retry_topic(request.topic).is_some() {
@@ -46,7 +46,7 @@ pub(super) fn prepare(
         queue_id,
         sys_flag: request.sys_flag,
         born_timestamp_ms: request.born_timestamp_ms,
-        born_host: peer,
+        born_host: caller.address,
         store_host: node.store_host,
         reconsume_times: request.reconsume_times,
         topic: request.topic.to_owned(),
@@ -54,7 +54,31 @@ pub(super) fn prepare(
     };
     let cluster = &node.config().cluster_name;
     let sent: Result<Vec<_>, _> = contents(request.body).collect();
-    let sent = sent.map_err(|error| illegal(format!("the batch is illegal: {error}")))?;
+    let mut sent = sent.map_err(|error| illegal(format!("the batch is illegal: {error}")))?;
+    // Send hooks, such as those of tracing agents, see only the batch as a whole.
+    let is_shared = |(name, _): &(&str, &str)| {
+        !is_reserved(name) && !name.starts_with("INNER_") && *name != PROPERTY_DEDUP_KEY
+    };
+    let hooked: Properties = outer.iter().filter(is_shared).collect();
+    if hooked.as_str().len() * sent.len() > node.config().max_message_size as usize {
+        return Err(illegal(
+            "the properties of the batch are too long to be added to each message".into(),
+        ));
+    }
+    if !hooked.is_empty() || returned::holds_returned(request.topic) {
+        for one in &mut sent {
+            let mut own = Properties::parse(&one.properties);
+            for (name, value) in hooked.iter() {
+                if own.get(name).is_none() {
+                    own.set(name, value);
+                }
+            }
+            if returned::holds_returned(request.topic) {
+                returned::vet(node, caller, request.topic, &mut own)?;
+            }
+            one.properties = own.as_str().to_owned().into();
+        }
+    }
     let records: Vec<_> = sent.iter().map(|sent| stored_form(sent, cluster)).collect();
     if records.is_empty() {
         return Err(illegal("the batch has no message".into()));

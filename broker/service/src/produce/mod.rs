@@ -9,6 +9,7 @@ mod priority;
 mod reply;
 mod request;
 mod retry;
+mod returned;
 mod send;
 mod send_back;
 mod single;

@@ -2,10 +2,11 @@
 
 use raftmq_remoting::{
     message::MessageRecord,
-    message_id,
+    message_id, name,
     properties::{
         PROPERTY_DELAY_TIME_LEVEL, PROPERTY_DLQ_ORIGIN_MESSAGE_ID, PROPERTY_DLQ_ORIGIN_TOPIC,
-        PROPERTY_ORIGIN_MESSAGE_ID, PROPERTY_RETRY_TOPIC, PROPERTY_WAIT_STORE_MSG_OK,
+        PROPERTY_ORIGIN_GROUP, PROPERTY_ORIGIN_MESSAGE_ID, PROPERTY_RETRY_TOPIC,
+        PROPERTY_WAIT_STORE_MSG_OK,
     },
 };
 
@@ -60,11 +61,15 @@ pub(super) fn next_record(
     queue_id: u32,
 ) -> MessageRecord {
     let stored_id = message_id::encode(message.store_host, message.physical_offset);
+    message.forget_claimed_origin();
+    let origin_topic = message.origin_topic().unwrap_or(&message.topic).to_owned();
     let properties = &mut message.properties;
-    let origin_topic = properties
-        .get(PROPERTY_RETRY_TOPIC)
-        .unwrap_or(&message.topic)
-        .to_owned();
+    if let (Some(_), Some(group)) = (
+        properties.get(PROPERTY_ORIGIN_GROUP),
+        name::group_of_retry_topic(&topic),
+    ) {
+        properties.set(PROPERTY_ORIGIN_GROUP, group);
+    }
     let origin_id = properties
         .get(PROPERTY_ORIGIN_MESSAGE_ID)
         .filter(|id| !id.is_empty());

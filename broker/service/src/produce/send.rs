@@ -34,6 +34,12 @@ use crate::{
     timers::recall::recall_handle,
 };
 
+/// Whether a quota cannot refuse a send, because its client would not notice. Consumers send to a retry topic what they
+/// could not process, with the number of their attempts.
+fn is_paused_instead(message: &SendMessage<'_>) -> bool {
+    message.is_one_way || message.reconsume_times > 0 && name::is_retry_topic(message.topic)
+}
+
 impl ProduceService {
     /// Stores a message. Creates its topic first, if that is missing and auto-creation is allowed.
     pub async fn send(&self, request: Authorized<'_, SendMessage<'_>>) -> Result<Sent, Error> {
@@ -203,13 +209,16 @@ impl ProduceService {
         })
     }
 
-    /// Returns how long a client of this member has to pause after a one-way send, which no quota refuses.
+    /// Returns how long a client of this member has to pause after a send that no quota refuses.
     pub fn pause_after(&self, caller: &Caller, message: &SendMessage<'_>) -> Option<Duration> {
         let may_send = message
             .permissions()
             .into_iter()
             .all(|permission| caller.may(permission));
-        if !may_send || self.node.machine.state().topic(message.topic).is_none() {
+        if !may_send
+            || !is_paused_instead(message)
+            || self.node.machine.state().topic(message.topic).is_none()
+        {
             return None;
         }
         // The leader counts what it stores. It tells a follower nothing, so that one counts what it forwards.
@@ -279,8 +288,8 @@ impl ProduceService {
         }
         let replicas = self.in_sync.demand(&config, request.properties)?;
         let mut preparation = match request.is_batch {
-            true => Preparation::Ready(batch::prepare(node, request, queue_id, peer)?),
-            false => self.prepare_single(&config, request, queue_id, queues.write, peer)?,
+            true => Preparation::Ready(batch::prepare(node, request, queue_id, caller)?),
+            false => self.prepare_single(&config, request, queue_id, queues.write, caller)?,
         };
         if let Preparation::Ready(prepared) = &mut preparation {
             prepared.summary.replicas = replicas;
@@ -288,8 +297,7 @@ impl ProduceService {
                 prepared.keys = Keys::of(request.topic, &prepared.command)?;
             }
             let amount = Amount::new(prepared.summary.messages, prepared.summary.bytes);
-            // Consumers send to a retry topic what they could not process, and not all of them notice a refusal.
-            let may_fail = !request.is_one_way && !name::is_retry_topic(request.topic);
+            let may_fail = !is_paused_instead(request);
             if config.quotas.send.is_set() {
                 self.quotas.send(caller, request.topic, amount, may_fail)?;
             }

@@ -1,7 +1,5 @@
 //! Builds the record of a message that is sent alone.
 
-use std::net::SocketAddr;
-
 use raftmq_config::BrokerConfig;
 use raftmq_remoting::{
     message::MessageRecord,
@@ -10,8 +8,11 @@ use raftmq_remoting::{
     sys_flag, tags,
 };
 
-use super::{Preparation, ProduceService, SendMessage, half, prepared::prepare_record, priority};
+use super::{
+    Preparation, ProduceService, SendMessage, half, prepared::prepare_record, priority, returned,
+};
 use crate::{
+    access::Caller,
     dedup::mark_stored,
     error::{Cause, Error},
     timers::delay,
@@ -25,7 +26,7 @@ impl ProduceService {
         request: &SendMessage<'_>,
         queue_id: u32,
         write_queues: u32,
-        peer: SocketAddr,
+        caller: &Caller,
     ) -> Result<Preparation, Error> {
         let node = &self.node;
         let mut marks = Properties::parse_sent(request.properties);
@@ -40,6 +41,9 @@ impl ProduceService {
             let text = "the message is illegal, its sysFlag says that it is half a transaction, and its \
                         property TRAN_MSG does not";
             return Err(Error::new(Cause::InvalidMessage, text));
+        }
+        if returned::holds_returned(request.topic) {
+            returned::vet(node, caller, request.topic, &mut marks)?;
         }
         let mut topic = request.topic.to_owned();
         let mut queue_id = priority::take_queue(&mut marks, write_queues).unwrap_or(queue_id);
@@ -65,7 +69,7 @@ impl ProduceService {
             physical_offset: 0,
             sys_flag,
             born_timestamp_ms: request.born_timestamp_ms,
-            born_host: peer,
+            born_host: caller.address,
             store_timestamp_ms: 0,
             store_host: node.store_host,
             reconsume_times: request.reconsume_times,

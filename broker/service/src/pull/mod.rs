@@ -48,7 +48,7 @@ use crate::{
         resets::Resets,
     },
     quotas::{Allowance, Amount, QuotaService},
-    stats::Stats,
+    stats::{Stats, readers::Way},
 };
 
 /// Longest time a pull is parked. Clients ask for 15 to 20 s; a silent connection is closed after 120 s.
@@ -186,6 +186,9 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             return Ok(answer);
         }
         self.commit();
+        let reading = stats
+            .readers
+            .enter(self.pull.group, self.pull.topic, Way::Pull);
         let deadline = Instant::now() + self.suspend;
         let selector = target.filter.selector.as_ref();
         let mut looked = 0;
@@ -210,6 +213,7 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             self.pull.offset = i64::try_from(found.next).unwrap_or(i64::MAX);
             self.suspend = deadline.saturating_duration_since(Instant::now());
         };
+        reading.note_pulled(self.queue_id(), found.next);
         let bytes = found.body.len();
         if let Some(allowance) = &mut self.allowance {
             allowance.deliver(Amount::new(found.messages, bytes));
@@ -252,7 +256,8 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             // Reserved first, so that a client that does not read its responses causes no reads of the log.
             self.context.reserve(&node.metrics, found.bytes()).await?;
             found.read(node).await?;
-            leave_popped(&self.pull, &mut found);
+            let Pull { group, topic, .. } = self.pull;
+            leave_popped(group, topic, &mut found, self.pull.messages_max);
             check_retries(self.caller, self.pull.topic, &found.body)?;
         }
         if found.skips_purged() {
@@ -415,16 +420,16 @@ impl<'a, F: PullForwarder> Call<'a, F> {
 
 /// Drops retries that another group popped: `%RETRY%a_b` also holds those of topic `b` and group
 /// `a`. A message that a consumer sent back names its topic and is kept.
-fn leave_popped(pull: &Pull<'_>, found: &mut Found) {
-    if name::group_of_retry_topic(pull.topic) != Some(pull.group) {
+pub(crate) fn leave_popped(group: &str, topic: &str, found: &mut Found, most: usize) {
+    if name::group_of_retry_topic(topic) != Some(group) {
         return;
     }
     let is_own = |view: &MessageView<'_>| {
         let popped_by = view.property(PROPERTY_ORIGIN_GROUP);
-        popped_by.is_none_or(|group| group == pull.group)
+        popped_by.is_none_or(|popper| popper == group)
             || view.property(PROPERTY_RETRY_TOPIC).is_some()
     };
     if !views(&found.body).flatten().all(|view| is_own(&view)) {
-        found.keep(is_own, pull.messages_max);
+        found.keep(is_own, most);
     }
 }

@@ -4,6 +4,7 @@
 //! and past samples, which a task takes every [`SAMPLE_INTERVAL`]. Volatile: counters start at zero after a
 //! restart, as in RocketMQ.
 
+pub(crate) mod readers;
 mod summary;
 
 use std::{
@@ -249,6 +250,7 @@ pub type Rates = [f64; 3];
 /// The counters of one broker process.
 #[derive(Debug)]
 pub struct Stats {
+    pub(crate) readers: readers::Readers,
     stored: Item,
     pulled: Item,
     missed_pulls: AtomicU64,
@@ -275,6 +277,7 @@ impl Stats {
             ..Totals::default()
         };
         Self {
+            readers: readers::Readers::default(),
             stored: Item::new(now_ms),
             pulled: Item::new(now_ms),
             missed_pulls: AtomicU64::new(0),

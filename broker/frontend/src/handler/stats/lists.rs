@@ -7,10 +7,7 @@ use raftmq_remoting::{
     RequestCode,
     body::{self, MessageQueue},
 };
-use raftmq_service::{
-    error::Error,
-    monitoring::{GetAllProgress, GetTimeSpans, TopicProgress},
-};
+use raftmq_service::monitoring::{AllProgress, GetAllProgress, GetTimeSpans};
 use serde::Serialize;
 
 use super::{queue_of, signed, write_progress};
@@ -73,7 +70,7 @@ pub(in crate::handler) async fn of_all_groups(broker: &Broker, request: &Request
         .read_all_progress(asked, move |all| {
             let mut writer = GroupsWriter::new(&name, &address)?;
             for group in all.groups() {
-                writer.add(&group, all.of_group(&group))?;
+                writer.add(&group, all)?;
             }
             writer.finish()
         });
@@ -86,6 +83,7 @@ struct GroupsWriter<'a> {
     answer: Answer,
     broker_name: &'a str,
     total_diff: i64,
+    total_in_flight: i64,
 }
 
 impl<'a> GroupsWriter<'a> {
@@ -98,27 +96,27 @@ impl<'a> GroupsWriter<'a> {
             answer,
             broker_name,
             total_diff: 0,
+            total_in_flight: 0,
         })
     }
 
-    fn add(
-        &mut self,
-        group: &str,
-        topics: impl Iterator<Item = Result<TopicProgress, Error>>,
-    ) -> Result<(), Refusal> {
+    fn add(&mut self, group: &str, all: &AllProgress<'_>) -> Result<(), Refusal> {
         let answer = &mut self.answer;
         answer.separate()?;
         answer.raw("{")?;
         answer.value(&group)?;
         answer.raw(":[")?;
-        for progress in topics {
+        for progress in all.of_group(group) {
             let progress = progress?;
-            for queue in &progress.queues {
+            let delivered = all.delivered(group, &progress);
+            for (queue, delivered) in progress.queues.iter().zip(&delivered) {
+                let in_flight = signed(delivered - queue.committed);
+                self.total_in_flight = self.total_in_flight.saturating_add(in_flight);
                 let diff = signed(queue.max_offset) - signed(queue.committed);
                 self.total_diff = self.total_diff.saturating_add(diff);
             }
             answer.separate()?;
-            write_progress(answer, self.broker_name, from_ref(&progress))?;
+            write_progress(answer, self.broker_name, from_ref(&progress), &[delivered])?;
         }
         answer.raw("]}")
     }
@@ -126,7 +124,9 @@ impl<'a> GroupsWriter<'a> {
     fn finish(mut self) -> Result<Bytes, Refusal> {
         self.answer.raw(r#"],"totalDiff":"#)?;
         self.answer.value(&self.total_diff)?;
-        self.answer.raw(r#","totalInflightDiff":0}"#)?;
+        self.answer.raw(r#","totalInflightDiff":"#)?;
+        self.answer.value(&self.total_in_flight)?;
+        self.answer.raw("}")?;
         Ok(self.answer.finish())
     }
 }

@@ -57,6 +57,7 @@ impl Reader<'_> {
         let sources = chosen.filter_map(|name| {
             let queue = state.topics.lite.get(name)?.queue.number;
             Some(Source {
+                is_hidden: false,
                 kind: PopSource::Topic,
                 topic: Arc::clone(name),
                 queue_id: 0,

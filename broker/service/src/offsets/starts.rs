@@ -1,0 +1,225 @@
+//! Where a group begins in a queue in which it has no offset. It is owed every message that was stored after it first
+//! consumed the topic under any broker name of the cluster: a queue that was added since begins at its first message.
+//!
+//! Names tell each other only their own starts, and as ages, because their clocks may differ.
+
+mod adoption;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use raftmq_replica::lag;
+use raftmq_state::{State, level::LEVEL_DELIVERY};
+use tokio::{
+    sync::{Notify, OnceCell},
+    time::Instant,
+};
+
+use super::OffsetService;
+use crate::{
+    access::Authorized,
+    catalog::{ListStarts, Registry, StartList, Untold, start_list::is_told},
+    error::Error,
+    lookup,
+    node::Node,
+};
+
+/// Most starts in one answer.
+const STARTS_MAX: usize = 10_000;
+/// How long it is kept what other names have said about one group and topic: a consumer asks for each of its queues.
+const ANSWER_KEPT: Duration = Duration::from_secs(3);
+/// How long the list of broker names is kept.
+const NAMES_KEPT: Duration = Duration::from_secs(5);
+
+impl OffsetService {
+    pub fn list_starts(&self, asked: Authorized<'_, ListStarts>) -> StartList {
+        let (now_ms, is_leader) = (self.node.clock.now_ms(), self.node.is_serving());
+        let state = self.node.machine.state();
+        let row = |group: &str, topic: &str| {
+            let consumes = state.group(group).is_some() && !state.claims.is_broadcasting(group);
+            let start = state.start_of(group, topic);
+            let age_ms = start.map(|start| now_ms.saturating_sub(start.time_ms));
+            (consumes && is_told(group, topic))
+                .then(|| (group.to_owned(), topic.to_owned(), age_ms))
+        };
+        let mut list = StartList {
+            version: Some(version_of(&state)),
+            ..StartList::default()
+        };
+        if let Some((group, topic)) = &asked.only {
+            let offsets = state.offsets.in_topic(group, topic);
+            list.starts.extend(offsets.and_then(|_| row(group, topic)));
+            list.is_refuted = is_leader && list.starts.is_empty() && state.topic(topic).is_some();
+        } else if asked.known != list.version || state.level() < LEVEL_DELIVERY {
+            let pairs = state.offsets.after(&asked.after.0, &asked.after.1);
+            let rows = pairs.filter_map(|(group, topic, _)| row(group, topic));
+            list.starts.extend(rows.take(STARTS_MAX));
+            list.has_more = list.starts.len() == STARTS_MAX;
+        }
+        list
+    }
+}
+
+/// Changes when a start is recorded, and when a group is created or deleted.
+fn version_of(state: &State) -> String {
+    let (formation, groups) = (state.formation(), state.groups.version().counter);
+    let revision = match state.level() < LEVEL_DELIVERY {
+        true => state.applied_index(),
+        false => state.claims.revision(),
+    };
+    format!("{} {revision} {groups}", formation.unwrap_or_default())
+}
+
+/// The other broker names, each with the client addresses of its members.
+type Names = Arc<BTreeMap<String, Vec<String>>>;
+/// The earliest start under other names. Unit: ms since 1970.
+type Answer = Arc<OnceCell<Option<u64>>>;
+
+/// Finds the starts of groups.
+#[derive(Debug)]
+pub(crate) struct Starts {
+    node: Arc<Node>,
+    registry: Arc<dyn Registry>,
+    names: tokio::sync::Mutex<Option<(Instant, Option<Names>)>>,
+    known: Mutex<Known>,
+    /// Notified when a drain waits for a round of [`adoption`].
+    wanted: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    answers: BTreeMap<(String, String), (Instant, Answer)>,
+    /// The names whose starts this process has adopted at least once.
+    heard: BTreeSet<String>,
+    /// When the last round began, and whom it has not heard.
+    round: Option<(Instant, Vec<String>)>,
+}
+
+impl Starts {
+    pub(crate) fn new(node: Arc<Node>, registry: Arc<dyn Registry>) -> Self {
+        Self {
+            node,
+            registry,
+            names: tokio::sync::Mutex::default(),
+            known: Mutex::default(),
+            wanted: Notify::new(),
+        }
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the first offset that a group is owed in the queue with this number; `None` if it is new to the topic.
+    pub(crate) async fn first_owed(
+        &self,
+        group: &str,
+        topic: &str,
+        queue: u32,
+    ) -> Result<Option<u64>, Error> {
+        let node = &self.node;
+        if node.machine.level() < LEVEL_DELIVERY {
+            return Ok(None);
+        }
+        let (own, adopted_ms) = {
+            let state = node.machine.state();
+            let adopted = state.claims.adopted(group, topic);
+            (state.start_of(group, topic), adopted.map(|one| one.time_ms))
+        };
+        let elsewhere_ms = match adopted_ms {
+            None if is_told(group, topic) => self.ask_all(group, topic).await,
+            known => known,
+        };
+        let reader = Arc::clone(node);
+        let find = move || -> Result<Option<u64>, Error> {
+            let by_place =
+                own.map(|own| lag::first_from(&reader.machine, queue, own.physical_offset));
+            let by_time = elsewhere_ms.map(|time_ms| reader.offset_since(queue, time_ms));
+            let offsets = [by_place.transpose()?, by_time.transpose()?];
+            Ok(offsets.into_iter().flatten().min())
+        };
+        node.cold_reads.run(find).await?
+    }
+
+    /// Returns where a group without an offset begins if it does not ask for the oldest message; `None` if that is up
+    /// to its consumer. The second offset is that of the oldest message.
+    pub(crate) async fn begin_of(
+        &self,
+        group: &str,
+        topic: &str,
+        queue: u32,
+    ) -> Result<Option<(u64, u64)>, Error> {
+        let reader = Arc::clone(&self.node);
+        let is_young = move || lookup::is_young(&reader, queue);
+        if self.node.cold_reads.run(is_young).await?? {
+            return Ok(Some((0, 0)));
+        }
+        let Some(first) = self.first_owed(group, topic, queue).await? else {
+            return Ok(None);
+        };
+        let (min, _) = lookup::bounds_of(&self.node, queue).await?;
+        Ok(Some((first.max(min), min)))
+    }
+
+    /// Returns `None` if no name server answers.
+    async fn names(&self) -> Option<Names> {
+        let mut kept = self.names.lock().await;
+        if kept
+            .as_ref()
+            .is_none_or(|(at, _)| at.elapsed() > NAMES_KEPT)
+        {
+            let names = self.registry.other_names().await.map(Arc::new);
+            *kept = Some((Instant::now(), names));
+        }
+        kept.as_ref()?.1.clone()
+    }
+
+    /// Any member of a name can answer. Only the first two are asked, because a consumer may be waiting.
+    async fn ask(&self, addresses: &[String], asked: &ListStarts) -> Result<StartList, Untold> {
+        let mut answer = Err(Untold::Silent);
+        for address in addresses.iter().take(2) {
+            answer = self.registry.list_starts(address, asked).await;
+            if !matches!(answer, Err(Untold::Silent)) {
+                break;
+            }
+        }
+        answer
+    }
+
+    /// Returns the earliest start under other names. If one is silent and was never heard, the group may be owed
+    /// anything.
+    async fn ask_all(&self, group: &str, topic: &str) -> Option<u64> {
+        let pair = (group.to_owned(), topic.to_owned());
+        let answer = {
+            let answers = &mut self.known().answers;
+            if !answers.contains_key(&pair) || answers[&pair].0.elapsed() > ANSWER_KEPT {
+                answers.retain(|_, (asked, _)| asked.elapsed() <= ANSWER_KEPT);
+            }
+            let new = || (Instant::now(), Answer::default());
+            Arc::clone(&answers.entry(pair.clone()).or_insert_with(new).1)
+        };
+        let asked = &ListStarts {
+            only: Some(pair),
+            ..ListStarts::default()
+        };
+        let ask_each = async || {
+            let (names, now_ms) = (self.names().await?, self.node.clock.now_ms());
+            let mut each = Vec::new();
+            for (name, addresses) in names.iter() {
+                each.push(async move {
+                    match self.ask(addresses, asked).await {
+                        Ok(list) => Some(now_ms.saturating_sub(list.starts.first()?.2?)),
+                        Err(Untold::Silent) => (!self.known().heard.contains(name)).then_some(0),
+                        Err(Untold::Refused) => None,
+                    }
+                });
+            }
+            join_all(each).await.into_iter().flatten().min()
+        };
+        *answer.get_or_init(ask_each).await
+    }
+}

@@ -1,0 +1,199 @@
+//! The leader copies into its log when groups began under other broker names, for as long as they lack an offset in
+//! some queue here. Lag and drains then count what these groups are owed, and it stays owed when that name is gone.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use raftmq_state::{AdoptedStart, ClaimChange, Command, State, level::LEVEL_DELIVERY};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{ListStarts, StartList, Starts, Untold};
+
+/// Interval between rounds, and the shortest one while a drain waits.
+const INTERVAL: Duration = Duration::from_secs(30);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// Starts in one command.
+const CHANGES_MAX: usize = 512;
+/// Ages differ from round to round by the time of a call. Unit: ms.
+const SLACK_MS: u64 = 10_000;
+
+type Change = (String, String, Option<AdoptedStart>);
+
+/// The last complete answer of a name.
+struct Heard {
+    /// Unit: ms since 1970.
+    asked_ms: u64,
+    /// Its version, and that of the own topics then.
+    versions: (Option<String>, u64),
+}
+
+/// Whether a group lacks an offset in some queue of a topic that exists.
+fn lacks_offset(state: &State, group: &str, topic: &str) -> bool {
+    let offsets = state
+        .offsets
+        .in_topic(group, topic)
+        .map_or(0, BTreeMap::len);
+    state
+        .topic(topic)
+        .is_some_and(|topic| offsets < topic.queues.len())
+}
+
+impl Starts {
+    /// Adopts starts for as long as the process runs. Idle while this node does not lead.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let (node, mut heard) = (&self.node, BTreeMap::new());
+        loop {
+            node.until_serving().await;
+            sleep(PAUSE_MIN).await;
+            if node.machine.level() >= LEVEL_DELIVERY {
+                let began = Instant::now();
+                let unheard = self.round(&mut heard).await;
+                self.known().round = Some((began, unheard));
+            }
+            // A timeout is a reason for the next round, too.
+            let _ = timeout(node.until_tick(INTERVAL), self.wanted.notified()).await;
+        }
+    }
+
+    /// Returns who has not told its starts within this time, in words, and has them asked again.
+    pub(crate) fn unheard_within(&self, time: Duration) -> Vec<String> {
+        if self.node.machine.level() < LEVEL_DELIVERY {
+            return Vec::new();
+        }
+        let unheard = match &self.known().round {
+            Some((began, unheard)) if began.elapsed() <= time => unheard.clone(),
+            _ => vec!["the other broker names".to_owned()],
+        };
+        if !unheard.is_empty() {
+            self.wanted.notify_one();
+        }
+        unheard
+    }
+
+    async fn round(&self, heard: &mut BTreeMap<String, Heard>) -> Vec<String> {
+        let needless: Vec<Change> = {
+            let state = self.node.machine.state();
+            let all = state.claims.all_adopted();
+            let needless = all.filter(|(group, topic, _)| !lacks_offset(&state, group, topic));
+            Vec::from_iter(needless.map(|(group, topic, _)| (group.into(), topic.into(), None)))
+        };
+        // The next round tries again.
+        let _ = self.propose(needless).await;
+        let Some(names) = self.names().await else {
+            return vec!["a name server".to_owned()];
+        };
+        heard.retain(|name, _| names.contains_key(name));
+        let mut unheard = Vec::new();
+        for (name, addresses) in names.iter() {
+            match self.adopt_from(name, addresses, heard.get(name)).await {
+                Ok(now) => drop(heard.insert(name.clone(), now)),
+                Err(Untold::Silent) => unheard.push(format!("broker name {name}")),
+                Err(Untold::Refused) => {
+                    unheard.push(format!(
+                        "broker name {name}, which refuses this broker's user,"
+                    ));
+                }
+            }
+        }
+        self.known().heard = heard.keys().cloned().collect();
+        unheard
+    }
+
+    async fn adopt_from(
+        &self,
+        name: &str,
+        addresses: &[String],
+        before: Option<&Heard>,
+    ) -> Result<Heard, Untold> {
+        let node = &self.node;
+        let (asked_ms, topics) = (node.clock.now_ms(), node.machine.state().topics.version());
+        let known = before.filter(|before| before.versions.1 == topics.counter);
+        let mut asked = ListStarts {
+            known: known.and_then(|known| known.versions.0.clone()),
+            ..ListStarts::default()
+        };
+        // A start of unknown age came after the last answer, or may be older than this process.
+        let booted_ms = asked_ms.saturating_sub(node.uptime_ms());
+        let unknown_ms = before.map_or(booted_ms, |before| before.asked_ms);
+        let mut list = self.ask(addresses, &asked).await?;
+        let now = Heard {
+            asked_ms,
+            versions: (list.version.clone(), topics.counter),
+        };
+        let mut untold = self.adopted_from(name);
+        if asked
+            .known
+            .take()
+            .is_some_and(|known| list.version == Some(known))
+        {
+            return Ok(now);
+        }
+        loop {
+            let changes = self.news(name, &list, (asked_ms, unknown_ms));
+            self.propose(changes).await?;
+            for (group, topic, _) in list.starts {
+                asked.after = (group, topic);
+                untold.remove(&asked.after);
+            }
+            if !list.has_more {
+                break;
+            }
+            list = self.ask(addresses, &asked).await?;
+        }
+        for (group, topic) in untold.into_iter().filter(|_| now.versions.0.is_some()) {
+            // If only the topic is gone there, the group is still owed the messages here.
+            asked.only = Some((group.clone(), topic.clone()));
+            if self.ask(addresses, &asked).await?.is_refuted {
+                self.propose(vec![(group, topic, None)]).await?;
+            }
+        }
+        Ok(now)
+    }
+
+    fn adopted_from(&self, name: &str) -> BTreeSet<(String, String)> {
+        let state = self.node.machine.state();
+        let all = state.claims.all_adopted();
+        let from = all.filter(|(.., start)| start.broker_name == name);
+        from.map(|(group, topic, _)| (group.to_owned(), topic.to_owned()))
+            .collect()
+    }
+
+    /// Returns the starts of an answer that matter here, and are earlier than what is known.
+    fn news(
+        &self,
+        name: &str,
+        list: &StartList,
+        (asked_ms, unknown_ms): (u64, u64),
+    ) -> Vec<Change> {
+        let state = self.node.machine.state();
+        let news = list.starts.iter().filter_map(|(group, topic, age_ms)| {
+            let time_ms = age_ms.map_or(unknown_ms, |age_ms| asked_ms.saturating_sub(age_ms));
+            let known = state.claims.adopted(group, topic);
+            let is_earlier = known.is_none_or(|known| time_ms + SLACK_MS < known.time_ms);
+            let start = || {
+                (
+                    group.clone(),
+                    topic.clone(),
+                    Some(AdoptedStart::new(name, time_ms)),
+                )
+            };
+            (is_earlier && lacks_offset(&state, group, topic)).then(start)
+        });
+        news.collect()
+    }
+
+    /// What is not in the log counts as not heard.
+    async fn propose(&self, changes: Vec<Change>) -> Result<(), Untold> {
+        for some in changes.chunks(CHANGES_MAX) {
+            let command = Command::Claim(ClaimChange::Adopt(some.to_vec()));
+            if let Err(error) = self.node.propose(command).await {
+                tracing::debug!(%error, "failed to store where groups began under other broker names");
+                return Err(Untold::Silent);
+            }
+        }
+        Ok(())
+    }
+}

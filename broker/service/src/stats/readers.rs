@@ -1,0 +1,121 @@
+//! How each group reads each topic from this node at present: by pulls or by pops, and how far it has pulled.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+/// How long a reader is remembered after its last call.
+const KEPT_FOR: Duration = Duration::from_secs(600);
+/// Most groups that are remembered. System groups need not exist, so clients can make up any number.
+const GROUPS_MAX: usize = 1 << 17;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Way {
+    Pull = 0,
+    Pop = 1,
+}
+
+#[derive(Debug, Default)]
+struct Reader {
+    /// By [`Way`]: the calls in progress, and when the last one ended.
+    calls: [(u32, Option<Instant>); 2],
+    /// By queue id: the offset that the last pull was told to continue at.
+    pulled: BTreeMap<u32, u64>,
+}
+
+impl Reader {
+    fn reads(&self, way: Way, within: Duration) -> bool {
+        let (open, ended) = self.calls[way as usize];
+        open > 0 || ended.is_some_and(|ended| ended.elapsed() < within)
+    }
+}
+
+type Shared = Arc<Mutex<Reader>>;
+
+fn lock(reader: &Shared) -> MutexGuard<'_, Reader> {
+    reader.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// By group and topic.
+#[derive(Debug, Default)]
+pub(crate) struct Readers(RwLock<BTreeMap<String, BTreeMap<String, Shared>>>);
+
+/// Counts as a call in progress until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Reading(Shared, Way);
+
+impl Reading {
+    pub(crate) fn note_pulled(&self, queue_id: u32, next: u64) {
+        lock(&self.0).pulled.insert(queue_id, next);
+    }
+}
+
+impl Drop for Reading {
+    fn drop(&mut self) {
+        let mut reader = lock(&self.0);
+        let (open, ended) = &mut reader.calls[self.1 as usize];
+        (*open, *ended) = (*open - 1, Some(Instant::now()));
+    }
+}
+
+impl Readers {
+    fn get(&self, group: &str, topic: &str) -> Option<Shared> {
+        let groups = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        groups.get(group)?.get(topic).cloned()
+    }
+
+    pub(crate) fn enter(&self, group: &str, topic: &str, way: Way) -> Reading {
+        let reader = self.get(group, topic).unwrap_or_else(|| {
+            let mut groups = self.0.write().unwrap_or_else(PoisonError::into_inner);
+            if groups.len() >= GROUPS_MAX && !groups.contains_key(group) {
+                return Shared::default();
+            }
+            let topics = groups.entry(group.to_owned()).or_default();
+            Arc::clone(topics.entry(topic.to_owned()).or_default())
+        });
+        lock(&reader).calls[way as usize].0 += 1;
+        Reading(reader, way)
+    }
+
+    /// Whether a call is in progress, or has ended within this time.
+    pub(crate) fn reads(&self, group: &str, topic: &str, way: Way, within: Duration) -> bool {
+        let reader = self.get(group, topic);
+        reader.is_some_and(|reader| lock(&reader).reads(way, within))
+    }
+
+    /// Returns by queue id where the group's last pulls have ended.
+    pub(crate) fn pulled(&self, group: &str, topic: &str) -> BTreeMap<u32, u64> {
+        let reader = self.get(group, topic);
+        reader.map_or_else(BTreeMap::new, |reader| lock(&reader).pulled.clone())
+    }
+
+    /// Returns the topics that each group reads in this way, see [`Self::reads`].
+    pub(crate) fn all(&self, way: Way, within: Duration) -> Vec<(String, Vec<String>)> {
+        let groups = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let all = groups.iter().filter_map(|(group, topics)| {
+            let read = topics
+                .iter()
+                .filter(|(_, one)| lock(one).reads(way, within));
+            let read = Vec::from_iter(read.map(|(topic, _)| topic.clone()));
+            (!read.is_empty()).then(|| (group.clone(), read))
+        });
+        all.collect()
+    }
+
+    pub(crate) fn forget_idle(&self) {
+        let is_kept = |reader: &Shared| {
+            let is_entering = Arc::strong_count(reader) > 1;
+            let reader = lock(reader);
+            is_entering || reader.reads(Way::Pull, KEPT_FOR) || reader.reads(Way::Pop, KEPT_FOR)
+        };
+        let mut groups = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        groups.retain(|_, topics| {
+            topics.retain(|_, reader| is_kept(reader));
+            !topics.is_empty()
+        });
+    }
+}
