@@ -24,6 +24,8 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
+use crate::outages::Outages;
+
 /// Age up to which an answer is as good as a new one.
 const CURRENT: Duration = Duration::from_secs(1);
 /// Age from which an answer is renewed in the background.
@@ -126,6 +128,8 @@ pub(crate) struct Directory {
     topics: Mutex<BTreeMap<String, Arc<Cache<QueueData>>>>,
     addresses: Arc<Cache<Vec<String>>>,
     lookups: Semaphore,
+    /// As routes show them.
+    pub(crate) outages: Outages,
 }
 
 impl Directory {
@@ -135,6 +139,7 @@ impl Directory {
             topics: Mutex::default(),
             addresses: Arc::default(),
             lookups: Semaphore::new(LOOKUPS_MAX),
+            outages: Outages::default(),
         }
     }
 
@@ -244,6 +249,8 @@ impl Directory {
                 if let Some(broker) = broker.filter(|broker| !broker.is_send_only())
                     && queues.read_queue_nums.max(queues.write_queue_nums) <= QUEUES_MAX
                 {
+                    self.outages
+                        .note(&broker.broker_name, broker.broker_addrs.contains_key(&0));
                     // A new broker name must be reachable as soon as it is in a route.
                     let addresses = (None, broker.broker_addrs.values().cloned().collect());
                     self.addresses

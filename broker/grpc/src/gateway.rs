@@ -1,6 +1,6 @@
 //! What the gRPC calls of one broker share.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use raftmq_frontend::broker::Broker;
 use raftmq_host::{budget::Account, net::Net};
@@ -10,10 +10,14 @@ use tokio::sync::watch;
 
 use crate::{
     directory::{Directory, Freshness},
+    outages::Outages,
     relay::Links,
-    session::Linked,
+    session::{Linked, Streaming},
     status::Failure,
 };
+
+/// How long a broker name counts as down after it was last found so.
+const DOWN_FOR: Duration = Duration::from_secs(6);
 
 /// The gRPC front end. It serves relayed calls for as long as it lives, also at a broker without the port.
 #[derive(Debug)]
@@ -25,6 +29,9 @@ pub struct Gateway {
     pub(crate) directory: Arc<Directory>,
     pub(crate) links: Links,
     pub(crate) linked: Linked,
+    pub(crate) streaming: Streaming,
+    /// As calls to leaders find them.
+    pub(crate) outages: Outages,
     /// Pays for the long polls that other members relay, so that these leave room for their sends.
     pub(crate) relayed_polls: Arc<Account>,
 }
@@ -42,6 +49,8 @@ impl Gateway {
             directory: Arc::new(Directory::new(Arc::clone(&broker))),
             links: Links::new(net),
             linked: Linked::default(),
+            streaming: Streaming::default(),
+            outages: Outages::default(),
             relayed_polls: broker.budget.account(),
             broker,
         }
@@ -56,6 +65,16 @@ impl Gateway {
                 return;
             }
         }
+    }
+
+    /// Whether a broker name has had no leader for longer than an election takes, as calls or name servers have found
+    /// a moment ago.
+    pub(crate) fn is_down(&self, broker_name: &str) -> bool {
+        let found = [&self.outages, &self.directory.outages].map(|one| one.down_at(broker_name));
+        found
+            .into_iter()
+            .flatten()
+            .any(|at| at.elapsed() < DOWN_FOR)
     }
 
     /// Returns the queues of a topic on at least one broker name, sorted by that name.

@@ -12,6 +12,7 @@ mod gateway;
 mod lite;
 mod message;
 mod metadata;
+mod outages;
 mod port;
 mod recall;
 mod receipt;

@@ -26,7 +26,7 @@ use crate::{
     message::outgoing,
     receipt::{Delivery, Handle},
     relay::LeaderCall,
-    status::Failure,
+    status::{Failure, Outcome},
     time::duration_ms,
     validation::{self, ensure},
 };
@@ -77,18 +77,20 @@ pub(crate) struct Received {
 }
 
 /// Returns the wait for at least one message. Thousands of these may be parked, so it keeps only the checked request.
+/// `await_ms` is the time in the client's settings, which counts if the request has none.
 pub(crate) fn receive(
     gateway: Arc<Gateway>,
     mut call: Call,
     request: ReceiveMessageRequest,
+    await_ms: Option<i64>,
 ) -> BoxFuture<'static, Result<Vec<Message>, Failure>> {
-    let checked = check(&mut call, request);
+    let checked = check(&mut call, request, await_ms);
     Box::pin(async move {
         let (broker_name, asked) = checked.as_ref().map_err(Failure::clone)?;
         let broker_name = broker_name.as_deref().unwrap_or(&gateway.name);
         let messages = tokio::select! {
             biased;
-            received = gateway.at_leader(broker_name, &call, asked) => received?.messages,
+            received = at_leader(&gateway, broker_name, &call, asked) => received?.messages,
             () = gateway.stopped() => Vec::new(),
         };
         ensure(
@@ -100,15 +102,44 @@ pub(crate) fn receive(
     })
 }
 
+/// Waits for a leader as long as the client does, unless other broker names may have messages for it meanwhile.
+async fn at_leader(
+    gateway: &Arc<Gateway>,
+    broker_name: &str,
+    call: &Call,
+    asked: &Receive,
+) -> Result<Received, Failure> {
+    match gateway.at_leader_if_any(broker_name, call, asked).await {
+        Err(failure) if failure.outcome != Outcome::Refused => {}
+        answered => return answered,
+    }
+    Box::pin(async {
+        match gateway
+            .route(&asked.topic)
+            .await
+            .is_ok_and(|route| route.len() > 1)
+        {
+            true => {
+                gateway
+                    .at_leader_unless_down(broker_name, call, asked)
+                    .await
+            }
+            false => gateway.at_leader(broker_name, call, asked).await,
+        }
+    })
+    .await
+}
+
 /// Returns the broker name and the request for its leader, and limits the deadline.
 fn check(
     call: &mut Call,
     request: ReceiveMessageRequest,
+    await_ms: Option<i64>,
 ) -> Result<(Option<String>, Receive), Failure> {
     let queue = request.message_queue.unwrap_or_default();
     let poll_ms = request
         .long_polling_timeout
-        .map_or(POLL_MS_DEFAULT, duration_ms)
+        .map_or(await_ms.unwrap_or(POLL_MS_DEFAULT), duration_ms)
         .clamp(POLL_MS_MIN, POLL_MS_MAX);
     let end = Instant::now() + Duration::from_millis(poll_ms.unsigned_abs()) + POLL_EXTRA;
     call.deadline = call.deadline.min(end + MARGIN_MAX);

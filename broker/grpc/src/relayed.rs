@@ -116,9 +116,20 @@ impl RelayHandler for Gateway {
             call.body = Bytes::copy_from_slice(&call.body);
         }
         Box::pin(async move {
-            answer(&self, sender, &call)
-                .await
-                .unwrap_or_else(|failure| wire::encode_failure(&call, failure))
+            // Frames between members have checksums of their own.
+            let is_outsider = matches!(sender, Sender::Outsider { .. });
+            let answered = if is_outsider && !wire::is_intact_call(&call) {
+                self.broker.metrics.raft.checksum_mismatches_total.inc();
+                Err(Failure::no_leader("the call has changed on its way"))
+            } else {
+                answer(&self, sender, &call).await
+            };
+            let mut response =
+                answered.unwrap_or_else(|failure| wire::encode_failure(&call, failure));
+            if let Some(of_call) = wire::checksum_in(&call).filter(|_| is_outsider) {
+                wire::seal_answer(of_call, &mut response);
+            }
+            response
         })
     }
 }

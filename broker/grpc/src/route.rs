@@ -132,8 +132,18 @@ pub(crate) async fn query_route(
         group: None,
     };
     check_echo(&request, &request.endpoints)?;
-    let (route, description) = find(gateway, call, &asked).await?;
+    let (mut route, description) = find(gateway, call, &asked).await?;
     let _memory = reserve(call, &request, &route)?;
+    // Simple consumers ask all readable queues in turn. Producers keep theirs, so that no key moves.
+    let is_up = |queues: &QueueData| !gateway.is_down(&queues.broker_name);
+    if route
+        .iter()
+        .any(|queues| readable(queues) > 0 && is_up(queues))
+    {
+        for queues in route.iter_mut().filter(|queues| !is_up(queues)) {
+            queues.perm &= !PERM_READ;
+        }
+    }
     let mut message_queues = Vec::new();
     for queues in &route {
         message_queues.extend((0..).zip(permissions(queues)).map(|(id, permission)| {

@@ -41,7 +41,15 @@ pub(crate) static METHODS: [(&str, Method); 17] = [
     }),
     ("ChangeInvisibleDuration", |exchange| {
         exchange.finite(|sessions, call, request| async move {
-            receipt::change_invisible_duration(&sessions.gateway, &call, request).await
+            let changed = receipt::change_invisible_duration(&sessions.gateway, &call, request);
+            let mut response = changed.await?;
+            if let Some(status) = &mut response.status
+                && status.code() == Code::InvalidReceiptHandle
+                && sessions.repeats_nacks(&call)
+            {
+                *status = status::ok();
+            }
+            Ok(response)
         })
     }),
     ("EndTransaction", |exchange| {
@@ -112,16 +120,16 @@ fn receive_message(
     call: Call,
     request: v2::ReceiveMessageRequest,
 ) -> impl Future<Output = Result<Delivered, Failure>> {
-    let renewing = sessions
-        .note_receive(&call, &request)
-        .filter(|_| request.auto_renew);
-    receive::receive(Arc::clone(&sessions.gateway), call, request).map(move |received| {
+    let session = sessions.note_receive(&call, &request);
+    let await_ms = session.as_ref().and_then(|session| session.await_ms());
+    let renewing = session.filter(|_| request.auto_renew);
+    receive::receive(Arc::clone(&sessions.gateway), call, request, await_ms).map(move |received| {
         let (status, messages) = match received {
             Ok(messages) => (status::ok(), messages),
             Err(failure) => (failure.status(), Vec::new()),
         };
         if let Some(session) = renewing {
-            session.note_delivery(&messages);
+            session.note_delivery(&messages, sessions.unconfirming(&session));
         }
         Ok(Delivered {
             status,

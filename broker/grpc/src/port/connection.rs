@@ -155,9 +155,10 @@ impl Connection {
         }
     }
 
-    pub(super) fn close(&self) {
+    /// `is_orderly`: its other end has closed it without an error.
+    pub(super) fn close(&self, is_orderly: bool) {
         self.account.close();
-        self.sessions.close();
+        self.sessions.close(is_orderly);
     }
 }
 

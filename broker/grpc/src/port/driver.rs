@@ -38,6 +38,8 @@ pub(super) struct Driver {
     calls_signal: Signal,
     /// Of the last call.
     metadata: Arc<Metadata>,
+    /// The peer ended the connection as HTTP/2 prescribes, and it did not break.
+    pub(super) has_closed_orderly: bool,
 }
 
 impl Driver {
@@ -61,6 +63,7 @@ impl Driver {
             calls: FuturesUnordered::new(),
             calls_signal: Signal::new(),
             metadata: Arc::default(),
+            has_closed_orderly: false,
         }))
     }
 
@@ -74,6 +77,7 @@ impl Driver {
             }
             self.poll_closed(task).map(|ended| {
                 tracing::debug!(peer = %self.connection.peer, ?ended, "gRPC connection closed");
+                self.has_closed_orderly = ended.is_ok();
                 None
             })
         })

@@ -70,13 +70,11 @@ pub async fn serve(gateway: Arc<Gateway>, listener: Box<dyn Listener>) -> io::Re
                 return;
             };
             let serving = pin!(serve_client(&connection, accepted.stream));
-            if Pass::unless_evicted(connection.pass.as_deref(), serving)
-                .await
-                .is_none()
-            {
+            let is_orderly = Pass::unless_evicted(connection.pass.as_deref(), serving).await;
+            if is_orderly.is_none() {
                 connection.gateway.broker.metrics.quotas.evicted_total.inc();
             }
-            connection.close();
+            connection.close(is_orderly == Some(true));
             drop(open);
         })
     };
@@ -95,7 +93,8 @@ pub async fn serve(gateway: Arc<Gateway>, listener: Box<dyn Listener>) -> io::Re
     .await
 }
 
-async fn serve_client(connection: &Arc<Connection>, stream: Stream) {
+/// Returns whether the other end has closed the connection without an error.
+async fn serve_client(connection: &Arc<Connection>, stream: Stream) -> bool {
     let gateway = &connection.gateway;
     let opening = Box::pin(async {
         let tls = &gateway.broker.tls;
@@ -120,7 +119,7 @@ async fn serve_client(connection: &Arc<Connection>, stream: Stream) {
         opened = opening => opened,
     };
     let Some((pings, mut driver, revoked)) = opened else {
-        return;
+        return false;
     };
     let may_drain = pin!(async {
         tokio::select! {
@@ -135,4 +134,5 @@ async fn serve_client(connection: &Arc<Connection>, stream: Stream) {
         driver.http.graceful_shutdown();
         driver.serve_until(pin!(sleep(DRAIN_TIMEOUT))).await;
     }
+    driver.has_closed_orderly
 }

@@ -17,7 +17,7 @@ use futures::FutureExt as _;
 use raftmq_proto::v2::Code;
 use raftmq_remoting::RemotingCommand;
 use raftmq_service::leader::{Attempt, Policy, Repeat, Tried};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 pub(crate) use self::link::Links;
 use crate::{
@@ -29,6 +29,9 @@ use crate::{
 
 /// A call is given up this long before its deadline, so that the client learns why.
 const ANSWER_TIME: Duration = Duration::from_millis(100);
+
+/// How long a call to a broker name that is down takes at least. Its client asks again at once.
+const DOWN_PAUSE: Duration = Duration::from_millis(250);
 
 /// A request that only the leader of a broker name can carry out. Each has a line in `relayed.rs`.
 pub(crate) trait LeaderCall: prost::Message + Default {
@@ -57,7 +60,30 @@ impl Gateway {
         call: &Call,
         request: &R,
     ) -> Result<R::Response, Failure> {
-        self.reach(broker_name, call, request, true).await
+        self.reach(broker_name, call, request, Some(call.deadline))
+            .await
+    }
+
+    /// Like [`Self::at_leader`], but it gives up on a broker name that is down.
+    pub(crate) async fn at_leader_unless_down<R: LeaderCall>(
+        self: &Arc<Self>,
+        broker_name: &str,
+        call: &Call,
+        request: &R,
+    ) -> Result<R::Response, Failure> {
+        loop {
+            let until = Instant::now() + DOWN_PAUSE;
+            match self.reach(broker_name, call, request, Some(until)).await {
+                Err(failure) if failure.outcome != Outcome::Refused => {
+                    let is_late = Instant::now() + DOWN_PAUSE + ANSWER_TIME >= call.deadline;
+                    if is_late || self.is_down(broker_name) {
+                        return Err(failure);
+                    }
+                    sleep_until(until).await;
+                }
+                answered => return answered,
+            }
+        }
     }
 
     /// Like [`Self::at_leader`], but it waits only to learn an outcome that is unknown.
@@ -67,7 +93,7 @@ impl Gateway {
         call: &Call,
         request: &R,
     ) -> Result<R::Response, Failure> {
-        self.reach(broker_name, call, request, false).await
+        self.reach(broker_name, call, request, None).await
     }
 
     async fn reach<R: LeaderCall>(
@@ -75,15 +101,15 @@ impl Gateway {
         broker_name: &str,
         call: &Call,
         request: &R,
-        may_wait: bool,
+        wait_until: Option<Instant>,
     ) -> Result<R::Response, Failure> {
         let deadline = call
             .deadline
             .checked_sub(ANSWER_TIME)
             .unwrap_or(call.deadline);
-        let policy = Policy::new(deadline, R::REPEAT)
+        let policy = Policy::new(deadline.min(wait_until.unwrap_or(deadline)), R::REPEAT)
             .to_own_name(broker_name == self.name)
-            .waiting(may_wait);
+            .waiting(wait_until.is_some());
         let try_once = |attempt| async move {
             let result = self.attempt(broker_name, call, request, attempt).await;
             let tried = match result.as_ref().map_err(|failure| failure.outcome) {
@@ -91,6 +117,7 @@ impl Gateway {
                 Err(Outcome::NoLeader) => Tried::NoLeader,
                 Err(Outcome::Unknown) => Tried::Unknown,
             };
+            self.outages.note(broker_name, tried == Tried::Answered);
             (result, tried)
         };
         let leader = &self.broker.services.leader;
@@ -177,9 +204,10 @@ impl Gateway {
         &self,
         broker_name: &str,
         unknown: Code,
-        command: RemotingCommand,
+        mut command: RemotingCommand,
         deadline: Instant,
     ) -> Result<RemotingCommand, Failure> {
+        let checksum = wire::seal_call(&mut command);
         let mut failure = Failure::new(
             unknown,
             format!("no name server knows the broker {broker_name:.127}"),
@@ -189,9 +217,13 @@ impl Gateway {
                 continue;
             };
             if let Some(link) = self.links.to_any(&self.broker, &addresses) {
-                return timeout_at(deadline, link.ask(command))
-                    .await
-                    .map_err(|_| Failure::leader_gone())?;
+                let answer = timeout_at(deadline, link.ask(command)).await;
+                let answer = answer.map_err(|_| Failure::leader_gone())??;
+                if !wire::is_intact_answer(checksum, &answer) {
+                    self.broker.metrics.raft.checksum_mismatches_total.inc();
+                    return Err(Failure::leader_gone());
+                }
+                return Ok(answer);
             }
             failure = Failure::no_leader(format!(
                 "{broker_name} has no leader that this broker can reach"

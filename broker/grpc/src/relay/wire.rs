@@ -5,8 +5,12 @@
 //! answer     code 0: the response; code 1: a refusal
 //! ```
 //! All parts are protobuf. A failure without a body comes from a broker that has not read the call.
+//!
+//! Between broker names, both have a header field with a CRC-32C, unless they come from an earlier release. That of a
+//! call covers its body. That of an answer goes on from there over its code and body, so it fits no other call.
 
 use bytes::Bytes;
+use crc32c::{crc32c, crc32c_append};
 use prost::Message;
 use raftmq_frontend::grpc_relay::{CALL, CANCEL, WAIT_ID};
 use raftmq_host::process::random_number;
@@ -24,6 +28,8 @@ use crate::{
 
 /// Leaves room for the header of the frame, with a signature.
 pub(crate) const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - (4 << 10);
+
+const CHECKSUM: &str = "crc32c";
 
 #[derive(Message)]
 pub(crate) struct Header {
@@ -82,6 +88,38 @@ pub(super) fn encode_call<R: LeaderCall>(
         command.ext_fields.insert(WAIT_ID, random_number() >> 1);
     }
     Ok(command)
+}
+
+/// Adds the checksum of a call, and returns it.
+pub(super) fn seal_call(call: &mut RemotingCommand) -> u32 {
+    let checksum = crc32c(&call.body);
+    call.ext_fields.insert(CHECKSUM, checksum);
+    checksum
+}
+
+/// Returns the checksum that a call or an answer has.
+pub(crate) fn checksum_in(command: &RemotingCommand) -> Option<u32> {
+    let field = command.ext_fields.get(CHECKSUM)?;
+    Some(field.parse().unwrap_or(0))
+}
+
+pub(crate) fn is_intact_call(call: &RemotingCommand) -> bool {
+    checksum_in(call).is_none_or(|told| told == crc32c(&call.body))
+}
+
+fn answer_checksum(of_call: u32, answer: &RemotingCommand) -> u32 {
+    let with_code = crc32c_append(of_call, &answer.code.to_le_bytes());
+    crc32c_append(with_code, &answer.body)
+}
+
+/// Adds the checksum of the answer to a call that had one.
+pub(crate) fn seal_answer(of_call: u32, answer: &mut RemotingCommand) {
+    let checksum = answer_checksum(of_call, answer);
+    answer.ext_fields.insert(CHECKSUM, checksum);
+}
+
+pub(super) fn is_intact_answer(of_call: u32, answer: &RemotingCommand) -> bool {
+    checksum_in(answer).is_none_or(|told| told == answer_checksum(of_call, answer))
 }
 
 /// Returns the header and the encoded request.

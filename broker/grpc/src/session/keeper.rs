@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     future::pending,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -47,6 +47,8 @@ pub(crate) struct Session {
     /// Its first call, with whose signature it speaks for the client.
     call: Call,
     id: u64,
+    /// Whether its connection has broken.
+    pub(super) connection_broken: Arc<AtomicBool>,
     pub(super) state: watch::Sender<State>,
     heard: Mutex<Instant>,
     pub(super) outbox: Outbox,
@@ -58,11 +60,17 @@ pub(super) struct State {
     /// As the first of its broker names has last reported it.
     pub(super) policy: Option<GroupPolicy>,
     pub(super) has_ended: bool,
+    /// How long a simple consumer waits for messages, by its settings. Unit: ms.
+    pub(super) await_ms: Option<i64>,
     memory: Permit,
 }
 
 impl Session {
-    pub(super) fn new(gateway: Arc<Gateway>, call: &Call) -> Result<Arc<Self>, Failure> {
+    pub(super) fn new(
+        gateway: Arc<Gateway>,
+        call: &Call,
+        connection_broken: Arc<AtomicBool>,
+    ) -> Result<Arc<Self>, Failure> {
         let mut profile = Profile::default();
         profile.set_sdk(&call.metadata.language, &call.metadata.version);
         let memory = memory_for(call, &profile)?;
@@ -70,10 +78,12 @@ impl Session {
             gateway,
             call: call.clone(),
             id: random_number(),
+            connection_broken,
             state: watch::Sender::new(State {
                 profile: Arc::new(profile),
                 policy: None,
                 has_ended: false,
+                await_ms: None,
                 memory,
             }),
             heard: Mutex::new(Instant::now()),
@@ -117,6 +127,10 @@ impl Session {
         if policy.is_some() && self.state.borrow().policy != policy {
             self.state.send_modify(|state| state.policy = policy);
         }
+    }
+
+    pub(crate) fn await_ms(&self) -> Option<i64> {
+        self.state.borrow().await_ms
     }
 
     pub(super) fn hear(&self) {

@@ -8,6 +8,9 @@
 //!
 //! A link is a long poll, so the relay takes it to the next leader. A session learns of its client from settings,
 //! heartbeats, receives and half messages: after a failover, the SDKs for Python and Rust go on without a stream.
+//!
+//! A proxy may open a connection for each call. Such calls belong to the session that has the client's stream, if that
+//! is at this member.
 
 mod channel;
 mod keeper;
@@ -20,11 +23,15 @@ mod telemetry;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use raftmq_host::budget::NoRoom;
 use raftmq_proto::v2::{self, ClientType};
+use raftmq_remoting::LanguageCode;
 use raftmq_service::{
     access::{Action, Permission},
     error::Error,
@@ -42,10 +49,38 @@ use crate::{call::Call, gateway::Gateway, status::Failure, validation};
 /// Client id and user. Anyone can claim an id. Boxed, because a table has room for eleven.
 type Key = Box<(String, Option<String>)>;
 
+fn key_of(call: &Call) -> Key {
+    let user = call.caller.user().map(str::to_owned);
+    Box::new((call.metadata.client_id.clone(), user))
+}
+
+/// The sessions of all connections that have opened a telemetry stream, the newest of each client.
+#[derive(Debug, Default)]
+pub(crate) struct Streaming(Mutex<BTreeMap<Key, Weak<Session>>>);
+
+impl Streaming {
+    fn get(&self, key: &Key) -> Option<Arc<Session>> {
+        let session = lock(&self.0).get(key)?.upgrade()?;
+        (!session.has_ended() && session.profile().streams > 0).then_some(session)
+    }
+
+    fn remove(&self, key: &Key, session: &Arc<Session>) {
+        let mut table = lock(&self.0);
+        if table
+            .get(key)
+            .is_some_and(|known| known.as_ptr() == Arc::as_ptr(session))
+        {
+            table.remove(key);
+        }
+    }
+}
+
 /// The sessions of one connection: usually one, and many behind a proxy. The memory budget bounds them.
 pub(crate) struct Sessions {
     pub(crate) gateway: Arc<Gateway>,
     table: Mutex<BTreeMap<Key, Arc<Session>>>,
+    /// Whether the connection has ended, other than by an orderly close from its other end.
+    is_broken: Arc<AtomicBool>,
 }
 
 impl Sessions {
@@ -53,12 +88,28 @@ impl Sessions {
         Arc::new(Self {
             gateway,
             table: Mutex::default(),
+            is_broken: Arc::default(),
         })
     }
 
     /// Ends all sessions. The account of the connection must be closed, so that none begins later.
-    pub(crate) fn close(&self) {
+    pub(crate) fn close(&self, is_orderly: bool) {
+        self.is_broken.store(!is_orderly, Ordering::Relaxed);
         self.table().values().for_each(|session| session.end());
+    }
+
+    /// Returns whether this connection has broken, unless it has the stream of this session. Only then is the client
+    /// sure to call on it again.
+    pub(crate) fn unconfirming(&self, session: &Arc<Session>) -> Option<Arc<AtomicBool>> {
+        let is_own = Arc::ptr_eq(&session.connection_broken, &self.is_broken);
+        (!is_own || session.profile().streams == 0).then(|| Arc::clone(&self.is_broken))
+    }
+
+    /// Whether the client is a push consumer of Go's SDK, which repeats a nack until it succeeds. After a lost answer,
+    /// the handle is invalid for good.
+    pub(crate) fn repeats_nacks(&self, call: &Call) -> bool {
+        let profile = self.find(&key_of(call)).map(|session| session.profile());
+        profile.is_some_and(|profile| profile.is_push() && profile.language() == LanguageCode::GO)
     }
 
     pub(crate) fn heartbeat(
@@ -158,12 +209,32 @@ impl Sessions {
         Ok(session)
     }
 
+    /// Returns the client's session on this connection, or else the one with its stream.
+    fn find(&self, key: &Key) -> Option<Arc<Session>> {
+        let own = self
+            .table()
+            .get(key)
+            .filter(|own| !own.has_ended())
+            .cloned();
+        // A call on another connection says nothing of whether that of the stream works.
+        own.inspect(|own| own.hear())
+            .or_else(|| self.gateway.streaming.get(key))
+    }
+
     /// Returns the session of a call, which may begin with it.
     fn of(self: &Arc<Self>, call: &Call) -> Result<Arc<Session>, Failure> {
-        let key = Box::new((
-            call.metadata.client_id.clone(),
-            call.caller.user().map(str::to_owned),
-        ));
+        let key = key_of(call);
+        self.find(&key).map_or_else(|| self.own(key, call), Ok)
+    }
+
+    /// Returns the session of a call that opens a stream, and which ends with this connection.
+    fn for_stream(self: &Arc<Self>, call: &Call) -> Result<Arc<Session>, Failure> {
+        let session = self.own(key_of(call), call)?;
+        lock(&self.gateway.streaming.0).insert(key_of(call), Arc::downgrade(&session));
+        Ok(session)
+    }
+
+    fn own(self: &Arc<Self>, key: Key, call: &Call) -> Result<Arc<Session>, Failure> {
         let mut table = self.table();
         if let Some(session) = table.get(&key).filter(|session| !session.has_ended()) {
             session.hear();
@@ -172,11 +243,12 @@ impl Sessions {
         if call.account.is_closed() {
             return Err(Error::from(NoRoom::Closed).into());
         }
-        let session = Session::new(Arc::clone(&self.gateway), call)?;
+        let session = Session::new(Arc::clone(&self.gateway), call, Arc::clone(&self.is_broken))?;
         table.insert(key.clone(), Arc::clone(&session));
         let (sessions, kept) = (Arc::clone(self), Arc::clone(&session));
         tokio::spawn(async move {
             kept.run().await;
+            sessions.gateway.streaming.remove(&key, &kept);
             let mut table = sessions.table();
             if table
                 .get(&key)

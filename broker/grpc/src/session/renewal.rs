@@ -1,12 +1,16 @@
 //! Tells the leaders which messages a push consumer has received, so that they renew them.
 //!
 //! A message that never arrived must not be hidden for hours. So a delivery counts only once the client has been heard
-//! again on the same connection, as it is at its next receive.
+//! again on the same connection, as it is at its next receive. A connection without the client's stream may be a
+//! proxy's, which carries no further call. There it is enough that the connection has not broken.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     mem,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -77,7 +81,18 @@ struct Delivery {
     broker_name: String,
     /// The topic that was popped, and the receipt handle.
     messages: Vec<(String, String)>,
+    /// Whether its connection has broken, unless that has the client's stream.
+    is_broken: Option<Arc<AtomicBool>>,
     _memory: Permit,
+}
+
+impl Delivery {
+    fn has_arrived(&self, heard: Instant) -> bool {
+        match &self.is_broken {
+            Some(is_broken) => !is_broken.load(Ordering::Relaxed),
+            None => self.at < heard,
+        }
+    }
 }
 
 fn receipt_of(message: &v2::Message) -> Option<(String, String)> {
@@ -96,7 +111,11 @@ fn receipt_of(message: &v2::Message) -> Option<(String, String)> {
 
 impl Session {
     /// Notes the answer to a receive with automatic renewal.
-    pub(crate) fn note_delivery(self: &Arc<Self>, messages: &[v2::Message]) {
+    pub(crate) fn note_delivery(
+        self: &Arc<Self>,
+        messages: &[v2::Message],
+        is_broken: Option<Arc<AtomicBool>>,
+    ) {
         let messages = Vec::from_iter(messages.iter().filter_map(receipt_of));
         let Some(first) = messages
             .first()
@@ -112,6 +131,7 @@ impl Session {
             at: Instant::now(),
             broker_name: first.broker_name.to_owned(),
             messages,
+            is_broken,
             _memory: self.outbox.account.take(Holder::Sessions, bytes),
         };
         let mut deliveries = lock(&self.deliveries);
@@ -126,11 +146,12 @@ impl Session {
         let invisible = Duration::from_millis(self.gateway.broker.config().grpc_invisible_ms);
         while timeout(DELAY, self.gateway.stopped()).await.is_err() {
             let (heard, has_ended) = (self.heard(), self.has_ended());
-            self.lease(|at| at < heard && at.elapsed() >= DELAY).await;
+            self.lease(|one| one.has_arrived(heard) && one.at.elapsed() >= DELAY)
+                .await;
             let mut deliveries = lock(&self.deliveries);
-            deliveries
-                .queue
-                .retain(|left| left.at.elapsed() < invisible && (left.at < heard || !has_ended));
+            deliveries.queue.retain(|left| {
+                left.at.elapsed() < invisible && (left.has_arrived(heard) || !has_ended)
+            });
             if deliveries.queue.is_empty() {
                 *deliveries = Deliveries::default();
                 return;
@@ -141,16 +162,16 @@ impl Session {
 
     pub(super) async fn lease_all(&self) {
         let heard = self.heard();
-        self.lease(|at| at < heard).await;
+        self.lease(|one| one.has_arrived(heard)).await;
     }
 
     /// Reports the deliveries that are due, and keeps those of broker names that cannot be reached.
-    async fn lease(&self, is_due: impl Fn(Instant) -> bool) {
+    async fn lease(&self, is_due: impl Fn(&Delivery) -> bool) {
         let mut by_name = BTreeMap::<String, Vec<Arc<Delivery>>>::new();
         for delivery in lock(&self.deliveries)
             .queue
             .iter()
-            .take_while(|delivery| is_due(delivery.at))
+            .filter(|delivery| is_due(delivery))
         {
             by_name
                 .entry(delivery.broker_name.clone())
@@ -166,7 +187,6 @@ impl Session {
     }
 
     async fn lease_at(&self, broker_name: &str, deliveries: &[Arc<Delivery>]) {
-        let mut done = None;
         for chunk in deliveries.chunks(DELIVERIES_MAX) {
             let mut lease = Lease {
                 group: self.profile().group.clone(),
@@ -188,10 +208,8 @@ impl Session {
             {
                 break;
             }
-            done = chunk.last().map(|delivery| delivery.at);
+            let is_done = |left: &Arc<Delivery>| chunk.iter().any(|done| Arc::ptr_eq(done, left));
+            lock(&self.deliveries).queue.retain(|left| !is_done(left));
         }
-        lock(&self.deliveries)
-            .queue
-            .retain(|left| left.broker_name != broker_name || Some(left.at) > done);
     }
 }

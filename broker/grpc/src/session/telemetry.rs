@@ -8,7 +8,9 @@ use futures::{
     stream::{self, BoxStream},
 };
 use prost::Message as _;
-use raftmq_proto::v2::{self, Code, TelemetryCommand, telemetry_command::Command};
+use raftmq_proto::v2::{
+    self, Code, TelemetryCommand, settings::PubSub, telemetry_command::Command,
+};
 use raftmq_remoting::LanguageCode;
 use raftmq_service::access::Caller;
 use tokio::time::sleep;
@@ -24,6 +26,7 @@ use super::{
 use crate::{
     call::Call,
     status::{self, Failure},
+    time::duration_ms,
 };
 
 /// With several topics, the SDK for Node.js listens for its settings only once it has all routes, and then waits
@@ -59,7 +62,7 @@ impl Telemetry {
                 .change(|profile| profile.streams += 1)
                 .map(|()| session)
         };
-        let session = match sessions.of(call).and_then(counted) {
+        let session = match sessions.for_stream(call).and_then(counted) {
             Ok(session) => session,
             Err(failure) => return stream::iter([Ok(bare(&failure))]).boxed(),
         };
@@ -167,6 +170,14 @@ impl Telemetry {
     fn declare(&self, settings: &v2::Settings) -> Result<(), Failure> {
         let declared = settings::declared(settings)?;
         self.authorize(&declared)?;
+        if let Some(PubSub::Subscription(subscription)) = &settings.pub_sub
+            && !declared.is_push()
+        {
+            let await_ms = subscription.long_polling_timeout.map(duration_ms);
+            self.session
+                .state
+                .send_modify(|state| state.await_ms = await_ms);
+        }
         self.session.change(|profile| {
             profile.enter(declared.kind(), &declared.group);
             profile.kind = declared.kind;
