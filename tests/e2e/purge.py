@@ -58,6 +58,8 @@ MAY_BE_ZERO = {
     # No topic has a window; test_dedup.py covers these.
     "raftmq_dedup_keys",
     "raftmq_dedup_repeats_total",
+    # The simulation changes bytes on links.
+    "raftmq_raft_checksum_mismatches_total",
     "raftmq_connections_refused_total",
     "raftmq_disk_full",
     "raftmq_flush_oldest_seconds",
