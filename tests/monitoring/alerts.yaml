@@ -522,6 +522,9 @@ tests:
       - {series: 'raftmq_problem{namespace="prod", instance="1", reason="ReadForbidden"}', values: '1x10'}
       - {series: 'raftmq_problem{namespace="prod", instance="1", reason="FilesRemoved"}', values: '0x7 1x2'}
       - {series: 'raftmq_problem{namespace="prod", instance="2", reason="LogGap"}', values: '1x10'}
+      - {series: 'raftmq_problem{namespace="prod", instance="2", reason="LogDiffers"}', values: '1x10'}
+      - {series: 'raftmq_raft_checksum_mismatches_total{namespace="prod", instance="1"}', values: '0x4 1x5'}
+      - {series: 'raftmq_raft_checksum_mismatches_total{namespace="staging", instance="1"}', values: '1x10'}
       - {series: 'raftmq_problem{namespace="staging", instance="1", reason="ClockSkew"}', values: '0x6 1x3'}
       - {series: 'raftmq_problem{namespace="staging", instance="2", reason="LogGap"}', values: '0x6 1x3'}
       - {series: 'raftmq_problem{namespace="prod", instance="3", reason="DiskFull"}', values: '1x10'}
@@ -529,7 +532,7 @@ tests:
       - {series: 'raftmq_log_lines_dropped_total{namespace="prod", instance="1"}', values: '0x4 50x5'}
       - {series: 'raftmq_log_lines_dropped_total{namespace="staging", instance="1"}', values: '50x10'}
     promql_expr_test:
-      - {expr: 'count(ALERTS{alertstate="firing", namespace!=""})', eval_time: 8m, exp_samples: [{value: 5}]}
+      - {expr: 'count(ALERTS{alertstate="firing", namespace!=""})', eval_time: 8m, exp_samples: [{value: 7}]}
     alert_rule_test:
       - eval_time: 8m
         alertname: RaftmqClockSkew
@@ -547,6 +550,22 @@ tests:
               summary: another program has deleted files of prod/1
               description: Messages are lost if it deletes the same files at all members.
               runbook: broker/docs/monitoring.md#raftmqfilesremoved
+      - eval_time: 8m
+        alertname: RaftmqLogDiffers
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: prod, instance: 2, reason: LogDiffers}
+            exp_annotations:
+              summary: the log of prod/2 differs from that of another member
+              description: Consumers may get changed messages from this broker.
+              runbook: broker/docs/monitoring.md#raftmqlogdiffers
+      - eval_time: 8m
+        alertname: RaftmqChecksumMismatch
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: prod, instance: 1}
+            exp_annotations:
+              summary: bytes change on their way to prod/1
+              description: They were sent again, but a network or a machine is faulty.
+              runbook: broker/docs/monitoring.md#raftmqchecksummismatch
       - eval_time: 8m
         alertname: RaftmqLogGap
         exp_alerts:

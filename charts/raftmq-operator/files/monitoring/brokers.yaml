@@ -149,6 +149,21 @@ groups:
           summary: "a part of the log of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is missing or damaged"
           description: No other member has supplied it, so consumers cannot get the messages there from this broker.
           runbook: broker/docs/monitoring.md#raftmqloggap
+      - alert: RaftmqLogDiffers
+        expr: raftmq_problem{reason="LogDiffers"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "the log of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} differs from that of another member"
+          description: Consumers may get changed messages from this broker.
+          runbook: broker/docs/monitoring.md#raftmqlogdiffers
+      - alert: RaftmqChecksumMismatch
+        expr: increase(raftmq_raft_checksum_mismatches_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "bytes change on their way to {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }}"
+          description: They were sent again, but a network or a machine is faulty.
+          runbook: broker/docs/monitoring.md#raftmqchecksummismatch
       - alert: RaftmqFilesRemoved
         expr: raftmq_problem{reason="FilesRemoved"} == 1
         labels: {severity: warning}
