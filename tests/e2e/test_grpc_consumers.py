@@ -1,4 +1,4 @@
-"""A gRPC consumer is served as its settings say, whatever connections its calls take and whichever broker name is down."""
+"""A gRPC consumer is served as its settings say, over any connections, and while a broker name is down."""
 
 import time
 
@@ -63,7 +63,8 @@ def test_a_broker_name_without_a_leader_leaves_the_consumers_route_until_it_is_b
             def await_readable(*names):
                 def readable():
                     permissions = (messaging.definition.READ, messaging.definition.READ_WRITE)
-                    return {one.broker.name for one in client.route("both").message_queues if one.permission in permissions}
+                    queues = client.route("both").message_queues
+                    return {one.broker.name for one in queues if one.permission in permissions}
 
                 e2e.await_that(f"a route to {names}", 90, lambda: readable() == set(names))
 

@@ -1,4 +1,4 @@
-"""A log whose bytes have changed under valid CRCs, as replication without checksums left them, is found and replaced."""
+"""A log whose bytes have changed under valid CRCs, as earlier releases may have left them, is found and replaced."""
 
 import signal
 import struct

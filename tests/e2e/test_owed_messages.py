@@ -169,7 +169,8 @@ def test_a_dead_letter_that_is_resent_reaches_a_grpc_group(first, client, name):
         (message,) = consumer.receive(name, name, "a").messages
         messaging.ok(consumer.dead_letter(name, message))
         e2e.await_that("the route", SOON, lambda: remoting.master(first.name_server(), dead))
-        resent = delivery.command(first, "message", "resend", dead, message.system_properties.message_id, "--group", name)
+        message_id = message.system_properties.message_id
+        resent = delivery.command(first, "message", "resend", dead, message_id, "--group", name)
         assert resent.returncode == 0, resent.stderr
         (again,) = gather(1, lambda: consumer.receive(name, name, "a").messages)
         assert (again.body, again.topic.name) == (b"dead", name)

@@ -43,14 +43,19 @@ def name(root):
 def team(brokers, root, name):
     """A user who has rights to these alone."""
     rights = {f"Topic:{name}": "Pub,Sub", f"Group:{name}": "Sub"}
-    with Client(brokers, remoting.create_user(root.node["address"], name, "password", rights, credentials=ROOT)) as user:
+    credentials = remoting.create_user(root.node["address"], name, "password", rights, credentials=ROOT)
+    with Client(brokers, credentials) as user:
         yield user
 
 
 def let_one_expire(root, name):
     root.send(name, b"invoice")
     assert bodies(root.pop(name, name, invisible_ms=200, initMode=0)) == [b"invoice"]
-    e2e.await_that("the retry", SOON, lambda: any("%RETRY%" in topic and row["brokerOffset"] for (topic, _), row in root.progress(name).items()))
+
+    def has_retry():
+        return any(topic != name and row["brokerOffset"] for (topic, _), row in root.progress(name).items())
+
+    e2e.await_that("the retry", SOON, has_retry)
 
 
 @pytest.mark.parametrize("neighbour_comes", ["before", "after"])

@@ -74,7 +74,7 @@ fn a_checkpoint_keeps_the_claims() {
 
 #[test]
 fn bytes_of_level_9_are_frozen() {
-    let frozen = super::bytes_format::assert_frozen;
+    let frozen = bytes_format::assert_frozen;
     frozen(
         &adopt("g", "T", Some(7)),
         "1d090000 1c000000 01000000 01000000 67 01000000 54 01 01000000 62 0700000000000000",

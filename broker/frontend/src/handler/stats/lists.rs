@@ -7,7 +7,10 @@ use raftmq_remoting::{
     RequestCode,
     body::{self, MessageQueue},
 };
-use raftmq_service::monitoring::{AllProgress, GetAllProgress, GetTimeSpans};
+use raftmq_service::{
+    error::Error,
+    monitoring::{GetAllProgress, GetTimeSpans, TopicProgress},
+};
 use serde::Serialize;
 
 use super::{queue_of, signed, write_progress};
@@ -70,7 +73,8 @@ pub(in crate::handler) async fn of_all_groups(broker: &Broker, request: &Request
         .read_all_progress(asked, move |all| {
             let mut writer = GroupsWriter::new(&name, &address)?;
             for group in all.groups() {
-                writer.add(&group, all)?;
+                let delivered = |progress: &TopicProgress| all.delivered(&group, progress);
+                writer.add(&group, all.of_group(&group), delivered)?;
             }
             writer.finish()
         });
@@ -100,15 +104,20 @@ impl<'a> GroupsWriter<'a> {
         })
     }
 
-    fn add(&mut self, group: &str, all: &AllProgress<'_>) -> Result<(), Refusal> {
+    fn add(
+        &mut self,
+        group: &str,
+        topics: impl Iterator<Item = Result<TopicProgress, Error>>,
+        delivered: impl Fn(&TopicProgress) -> Vec<u64>,
+    ) -> Result<(), Refusal> {
         let answer = &mut self.answer;
         answer.separate()?;
         answer.raw("{")?;
         answer.value(&group)?;
         answer.raw(":[")?;
-        for progress in all.of_group(group) {
+        for progress in topics {
             let progress = progress?;
-            let delivered = all.delivered(group, &progress);
+            let delivered = delivered(&progress);
             for (queue, delivered) in progress.queues.iter().zip(&delivered) {
                 let in_flight = signed(delivered - queue.committed);
                 self.total_in_flight = self.total_in_flight.saturating_add(in_flight);
@@ -153,20 +162,24 @@ mod tests {
         })
     }
 
+    fn delivered(_: &TopicProgress) -> Vec<u64> {
+        vec![5, 5]
+    }
+
     #[test]
     fn the_progress_of_all_groups_is_written_as_tools_read_it() {
         let mut writer = GroupsWriter::new("b", "host:1").unwrap();
         writer
-            .add("g", [progress("T"), progress("T")].into_iter())
+            .add("g", [progress("T"), progress("T")].into_iter(), delivered)
             .unwrap();
-        writer.add("h", empty()).unwrap();
+        writer.add("h", empty(), delivered).unwrap();
         let row = |queue_id| {
             let (broker_name, topic) = ("b".to_owned(), "T".to_owned());
             let offsets = OffsetWrapper {
                 broker_offset: 10,
                 consumer_offset: 4,
                 last_timestamp: 123,
-                pull_offset: 4,
+                pull_offset: 5,
             };
             (
                 MessageQueue {
@@ -184,7 +197,7 @@ mod tests {
         let stats = String::from_utf8(stats.encode().into()).unwrap();
         let list = format!(r#"[{{"g":[{stats},{stats}]}},{{"h":[]}}]"#);
         let expected = format!(
-            r#"{{"brokerAddr":"host:1","consumeStatsList":{list},"totalDiff":24,"totalInflightDiff":0}}"#
+            r#"{{"brokerAddr":"host:1","consumeStatsList":{list},"totalDiff":24,"totalInflightDiff":4}}"#
         );
         assert_eq!(writer.finish().unwrap(), expected);
     }
@@ -196,7 +209,7 @@ mod tests {
             "T".repeat(1 << 20),
         );
         let mut topics = repeat_with(|| progress(&topic)).take(100);
-        let refusal = writer.add("g", topics.by_ref()).unwrap_err();
+        let refusal = writer.add("g", topics.by_ref(), delivered).unwrap_err();
         assert!(
             refusal.remark.ends_with("one group at a time"),
             "{refusal:?}"
