@@ -186,6 +186,16 @@ TOPIC_CONFIG = {
     "writeQueueNums": 3,
 }
 
+FIRST_PLACE = {"gen": 0, "queueId": 0, "bname": "broker-a", "logicOffset": 0, "startOffset": 0, "endOffset": -1}
+FIRST_MAPPING = {
+    "topic": "$T",
+    "scope": "__global__",
+    "totalQueues": 1,
+    "bname": "broker-a",
+    "epoch": 1,
+    "hostedQueues": {"0": [FIRST_PLACE]},
+}
+
 # The requests that most cases start with.
 TOPIC = Request(17, topic_fields())
 GROUP = Request(200, {}, group_config())
@@ -354,6 +364,7 @@ CASES = [
     Case("query offset in an empty queue", Request(14, {**OF_GROUP, "setZeroIfNotFound": "true"}), [TOPIC, GROUP]),
     Case("update offset", Request(15, {**OF_GROUP, "commitOffset": 1}), FULL, [SHOW_OFFSET]),
     Case("create topic", Request(17, topic_fields(attributes="+message.type=NORMAL")), [], [SHOW_TOPIC]),
+    Case("create a static topic", Request(513, topic_fields(), FIRST_MAPPING), vary=False),
     Case(
         "create topics",
         Request(

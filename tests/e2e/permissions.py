@@ -15,6 +15,9 @@ PREFIXES = {"$T2": "second", "$T": "topic", "$G": "group", "$P": "party", "$C": 
 TOPIC, SECOND_TOPIC, GROUP, SECOND_GROUP = "Topic:topic*", "Topic:second*", "Group:group*", "Group:party*"
 CLUSTER = "Cluster:E2eCluster"
 
+# Broker names ask each other with this request which groups have consumed.
+LIST_STARTS = 0x5272
+
 PUBLISH = {TOPIC: "Pub"}
 CONSUME = {TOPIC: "Sub", GROUP: "Sub"}
 CONSUME_BOTH = {**CONSUME, SECOND_TOPIC: "Sub"}
@@ -133,10 +136,12 @@ INSPECTING = [
     Row(Request(315, {"statsName": "TOPIC_PUT_NUMS", "statsKey": "$T2"}), VIEW, (), 1, "not exist"),
     Row(Request(45), VIEW),
     *stock_rows({CLUSTER: "List"}, 21, 43, 201, 305),
+    Row(Request(LIST_STARTS, {}, {"after": ["", ""]}), {CLUSTER: "List"}),
 ]
 
 MANAGING = [
     *stock_rows({TOPIC: "Create"}, 17),
+    Row(Request(513, stock.topic_fields("$T2"), stock.FIRST_MAPPING), {SECOND_TOPIC: "Create"}),
     *stock_rows({TOPIC: "Delete"}, 215),
     *stock_rows({GROUP: "Create"}, 200),
     *stock_rows({GROUP: "Delete"}, 207),

@@ -9,7 +9,7 @@ use raftmq_remoting::{
     version,
 };
 use raftmq_service::{
-    monitoring::{RuntimeInfo, ViewCluster},
+    monitoring::{Backlog, RuntimeInfo, ViewCluster},
     stats::{Rates, Summary},
 };
 use serde::Serialize;
@@ -32,7 +32,8 @@ pub(super) async fn runtime_info(broker: &Broker, request: &Request) -> Handled 
     store_rows(&info, &mut rows);
     schedule_rows(&info, &mut rows);
     queue_rows(&info, &mut rows);
-    backlog_rows(broker, &mut rows);
+    let backlog = (broker.services.monitoring).backlog(request.authorize(ViewCluster)?);
+    backlog_rows(broker, &backlog, &mut rows);
     Ok(success(request).with_body(body::encode(&KvTable { table: rows })))
 }
 
@@ -216,15 +217,9 @@ fn queue_rows(info: &RuntimeInfo, rows: &mut Rows) {
 }
 
 /// What waits for the disk, for the consume queue, and for its time.
-fn backlog_rows(broker: &Broker, rows: &mut Rows) {
-    let log = broker.node.machine.log();
-    let at_disk = log.waits_for_disk_since().unwrap_or_default();
-    put(rows, "pageCacheLockTimeMills", at_disk.as_millis());
-    let status = broker.consensus().status().borrow().clone();
-    let end_of = |index: Option<u64>| log.end_near(index?);
-    let ends = end_of(status.committed_index).zip(end_of(status.applied_index));
-    let behind = ends.map_or(0, |(committed, applied)| committed.saturating_sub(applied));
-    put(rows, "dispatchBehindBytes", behind);
+fn backlog_rows(broker: &Broker, backlog: &Backlog, rows: &mut Rows) {
+    put(rows, "pageCacheLockTimeMills", backlog.at_disk.as_millis());
+    put(rows, "dispatchBehindBytes", backlog.unapplied_bytes);
     put(rows, "timerCongestNum", broker.metrics.timers.waiting.get());
 }
 

@@ -25,7 +25,10 @@ struct Place {
 
 pub(super) async fn create(broker: &Broker, request: &Request) -> Handled {
     let mapping: Mapping = request.body()?;
-    let is_first = |places: &Vec<Place>| matches!(&places[..], [only] if only.logic_offset == 0 && only.start_offset == 0);
+    let is_first = |places: &Vec<Place>| match &places[..] {
+        [only] => only.logic_offset == 0 && only.start_offset == 0,
+        _ => false,
+    };
     let fields = &request.command.ext_fields;
     let wanted = u32::try_from(fields.required_i32("readQueueNums")?).ok();
     let present = (broker.node).topic(fields.required_str("topic")?, |config| {

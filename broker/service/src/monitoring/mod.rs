@@ -21,7 +21,7 @@ pub use self::{
         QueueProgress, QueueStats, TimeSpan, TopicProgress, TopicStats,
     },
     reporting::{GetReport, ReportPeers, ReportToMember, VisitBroker},
-    runtime::{DelayLevel, GetCounter, RuntimeInfo},
+    runtime::{Backlog, DelayLevel, GetCounter, RuntimeInfo},
     sampler::SendTimes,
 };
 use crate::{

@@ -58,6 +58,16 @@ pub struct RuntimeInfo {
     pub delay_levels: Vec<DelayLevel>,
 }
 
+/// Work that this broker has accepted and not finished.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Backlog {
+    /// How long the oldest call to the disk has taken so far.
+    pub at_disk: Duration,
+    /// Committed, and not in the consume queue yet.
+    pub unapplied_bytes: u64,
+}
+
 /// The queue of a delay level. Its messages from the offset `delivered` to `end` are waiting.
 #[derive(Debug)]
 pub struct DelayLevel {
@@ -72,6 +82,17 @@ impl MonitoringService {
         _: Authorized<'_, ViewCluster>,
     ) -> Result<RuntimeInfo, Error> {
         self.read(|this| Ok(this.read_runtime_info())).await
+    }
+
+    pub fn backlog(&self, _: Authorized<'_, ViewCluster>) -> Backlog {
+        let log = self.node.machine.log();
+        let status = self.node.consensus.status().borrow().clone();
+        let end_of = |index: Option<u64>| log.end_near(index?);
+        let ends = end_of(status.committed_index).zip(end_of(status.applied_index));
+        Backlog {
+            at_disk: log.waits_for_disk_since().unwrap_or_default(),
+            unapplied_bytes: ends.map_or(0, |(end, applied)| end.saturating_sub(applied)),
+        }
     }
 
     /// Returns how far the messages of each delay level have been delivered.
