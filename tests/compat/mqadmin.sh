@@ -81,12 +81,12 @@ also() { # NAME PATTERN COUNT: exactly COUNT lines of the last output match
 
 drain() { # NAME COUNT: a consumer of the group gets COUNT messages
   local begin=$SECONDS
-  if out=$("$here/java/run.sh" client55 compat.Drain "$namesrv" "$group" "$topic" "$2" 75 2>/dev/null); then
+  if out=$("$here/java/run.sh" client55 compat.Drain "$namesrv" "$group" "$topic" "$2" 75 2>&1); then
     echo "PASS $1 ($((SECONDS - begin)) s)"
     return
   fi
   failed=1
-  echo "FAIL $1: consumed $(grep -c . <<<"$out") instead of $2"
+  echo "FAIL $1: it wanted $2 messages, and ended after $((SECONDS - begin)) s: $(tail -n 20 <<<"$out")"
 }
 
 re() { sed 's/[.[\*^$()+?{|]/\\&/g' <<<"$1"; }

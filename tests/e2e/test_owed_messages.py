@@ -3,6 +3,8 @@ how it consumes."""
 
 import contextlib
 import itertools
+import json
+import time
 
 import pytest
 
@@ -15,6 +17,7 @@ from delivery import SOON, Client, bodies, gather
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("owed_messages")]
 
+LOCK = 41
 SEGMENT_BYTES = 2 << 20
 SETTINGS = {"mappedFileSizeCommitLog": SEGMENT_BYTES, "maxMessageSize": 1 << 19, "messageDelayLevel": "1s 1s 1s 1s"}
 NUMBERS = itertools.count()
@@ -59,8 +62,8 @@ def consume_one(client, name):
     client.commit(name, name, 1)
 
 
-@pytest.mark.parametrize("way", ["pull", "pop", "ordered pop"])
-def test_a_queue_that_was_added_is_read_from_its_beginning(client, name, way):
+@pytest.mark.parametrize("way", ["pull", "pop", "ordered pop", "command"])
+def test_a_queue_that_was_added_is_read_from_its_beginning(first, client, name, way):
     consume_one(client, name)
     client.topic(name, 2)
     client.send(name, b"a", b"b", queueId=1)
@@ -68,6 +71,10 @@ def test_a_queue_that_was_added_is_read_from_its_beginning(client, name, way):
     client.await_lag(name, 2)
     if way == "pull":
         assert client.offset(name, name, 1) == 0
+    elif way == "command":
+        options = ("--group", name, "--from", "latest", "--max", "2", "-o", "json")
+        read = delivery.command(first, "consume", name, *options)
+        assert [json.loads(line)["body"] for line in read.stdout.splitlines()] == ["a", "b"]
     else:
         assert bodies(client.pop(name, name, order=str(way != "pop").lower())) == [b"a", b"b"]
 
@@ -100,6 +107,18 @@ def test_a_queue_that_was_hidden_still_reaches_both_kinds_of_consumers(client, n
     assert (message.body, message.properties["RETRY_TOPIC"]) == (b"hidden", name)
 
 
+def test_a_hidden_message_without_room_for_a_copy_is_a_dead_letter_and_holds_up_no_other(client, name):
+    retry = f"%RETRY%{name}"
+    client.topic(name, 2)
+    client.commit(name, name, 0)
+    client.send(name, b"long", properties={"long": "x" * 32_600}, queueId=1)
+    client.send(name, b"short", queueId=1)
+    client.topic(name, 1)
+    client.heartbeat(name, [name, retry])
+    assert bodies(gather(1, lambda: client.pull(name, name) + client.pull(name, retry))) == [b"short"]
+    assert bodies(client.pull(name, f"%DLQ%{name}")) == [b"long"]
+
+
 @pytest.mark.parametrize("way", ["pull", "pop"])
 def test_a_new_broker_name_is_read_from_its_beginning(first, client, name, way):
     consume_one(client, name)
@@ -111,6 +130,58 @@ def test_a_new_broker_name_is_read_from_its_beginning(first, client, name, way):
             assert there.offset(name, name) == 0
         else:
             assert bodies(there.pop(name, name)) == [b"a", b"b"]
+
+
+def test_a_topic_that_comes_when_the_other_name_is_gone_is_read_from_its_beginning(first, client):
+    with broker_name("former", first) as former, Client(former) as there:
+        for topic in ("moved", "shared"):
+            there.topic(topic)
+        there.group("movers")
+        for topic in ("moved", "shared"):
+            there.commit("movers", topic, 0)
+        client.topic("shared")
+        e2e.await_that("the group to be known", 2 * SOON, lambda: client.progress("movers"))
+    client.topic("moved")
+    client.send("moved", b"a", b"b")
+    age(client)
+    assert bodies(client.pop("movers", "moved")) == [b"a", b"b"]
+
+
+def test_a_clone_is_owed_the_queues_that_its_original_has_not_begun(first, client, name):
+    consume_one(client, name)
+    client.topic(name, 2)
+    client.group(f"{name}clone")
+    client.send(name, b"a", b"b", queueId=1)
+    age(client)
+    cloned = delivery.command(first, "group", "clone-offsets", name, f"{name}clone", "--yes", "-o", "json")
+    assert [(row["queue"], row["toOffset"]) for row in json.loads(cloned.stdout)["queues"]] == [(0, 1), (1, 0)]
+    assert bodies(client.pop(f"{name}clone", name)) == [b"a", b"b"]
+
+
+def test_nothing_is_moved_that_a_member_tends_or_does_not_subscribe_to(client, name):
+    """The retries of another group show when these would have been moved."""
+    tending, away = f"{name}tending", f"{name}away"
+    client.send(name, b"failed")
+    for group in (name, tending, away):
+        client.group(group)
+        client.pop(group, name, invisible_ms=500, initMode=0)
+    retries = f"%RETRY%{tending}_{name}"
+    e2e.await_that("the retries", SOON, lambda: client.offset(tending, retries) is not None)
+    for group, topics in ((name, [name]), (tending, [name]), (away, [])):
+        client.heartbeat(group, [*topics, f"%RETRY%{group}"])
+    moved = []
+
+    def has_message(group):
+        return client.pull(group, name, 1) + client.pull(group, f"%RETRY%{group}")
+
+    def is_moved():
+        client.commit(tending, retries, 0)
+        moved.append([group for group in (tending, away, name) if has_message(group)])
+        time.sleep(0.5)
+        return moved.count([name]) == 8 or moved[-1] not in ([], [name])
+
+    e2e.await_that("the move", SOON, is_moved)
+    assert moved[-1] == [name]
 
 
 def test_a_drain_waits_for_a_group_of_another_name_and_for_dead_letters(first, client, name):
@@ -127,8 +198,9 @@ def test_a_drain_waits_for_a_group_of_another_name_and_for_dead_letters(first, c
         there.send_back("failing", there.pull("failing", name)[0], delay_level=-1)
         assert delivery.command(second, "admin", "drain", "--notice", "1s", *address).returncode == 0
         await_status(f"consumer group {name} in topic {name}")
-        there.group(name)
-        there.commit(name, name, 1)
+        e2e.await_that("the route", SOON, lambda: f"{name}b" in delivery.command(first, "topic", "show", name).stdout)
+        reset = delivery.command(first, "group", "reset", name, name, "--to", "latest", "--yes")
+        assert reset.returncode == 0, reset.stderr
         await_status(f"waiting for the dead letters in {dead} ")
         there.commit("failing", dead, 1)
         await_status(", drained")
@@ -159,6 +231,16 @@ def test_the_retries_of_a_group_reach_it_when_it_has_become_orderly(client, name
     assert bodies(client.pop(name, name, invisible_ms=500, initMode=0)) == [b"failed"]
     client.group(name, consumeMessageOrderly=True)
     assert bodies(gather(1, lambda: client.pop(name, name, order="true"))) == [b"failed"]
+
+
+def test_a_message_that_is_resent_to_a_group_with_locks_is_no_dead_letter(first, client, name):
+    client.send(name, b"again", properties={"UNIQ_KEY": "A" * 32})
+    client.heartbeat(name, [name])
+    queues = [{"brokerName": "a", "topic": name, "queueId": 0}]
+    client.ok(LOCK, {}, json.dumps({"consumerGroup": name, "clientId": "orderly", "mqSet": queues}).encode())
+    resent = delivery.command(first, "message", "resend", name, "A" * 32, "--group", name)
+    assert resent.returncode == 0, resent.stderr
+    assert bodies(client.pull(name, f"%RETRY%{name}")) == [b"again"]
 
 
 def test_a_dead_letter_that_is_resent_reaches_a_grpc_group(first, client, name):

@@ -85,6 +85,30 @@ def test_a_group_has_no_lag_while_it_broadcasts(client, name):
     client.await_lag(name, 9)
 
 
+def test_a_group_is_owed_its_messages_again_when_the_member_that_broadcast_is_gone(brokers, client, name):
+    client.commit(name, name, 1)
+    with Client(brokers) as mistaken:
+        mistaken.heartbeat(name, [name], "BROADCASTING")
+        assert client.progress(name) == {}
+    e2e.await_that("the lag", SOON, lambda: client.progress(name))
+    assert offsets(client.progress(name)[name, 0]) == (1, 1, 10)
+
+
+def test_one_member_that_broadcasts_hides_no_lag_of_the_others(brokers, client, name):
+    client.commit(name, name, 1)
+    client.heartbeat(name, [name])
+    with Client(brokers) as mistaken:
+        mistaken.heartbeat(name, [name], "BROADCASTING")
+        assert offsets(client.progress(name)[name, 0]) == (1, 1, 10)
+
+
+def test_the_command_shows_the_lag_in_a_topic_that_no_member_reads(brokers, client, name):
+    client.topic("subscribed")
+    client.commit(name, name, 5)
+    client.heartbeat(name, ["subscribed"])
+    assert json.loads(delivery.command(brokers, "group", "lag", name, "-o", "json").stdout)["lag"] == 5
+
+
 def test_a_reset_reaches_every_member_that_broadcasts_or_is_refused(brokers, client, name):
     reset = {"topic": name, "group": name, "timestamp": 0, "isForce": "true", "queueId": -1, "offset": -1}
     with contextlib.ExitStack() as stack:

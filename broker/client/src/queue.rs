@@ -134,17 +134,30 @@ impl Queue<'_> {
             .with_ext("setZeroIfNotFound", "false")
     }
 
+    /// Like [`Self::committed_request`]. Without a committed offset, a RaftMQ broker answers with the first message that
+    /// the group is owed, unless the group is new to the topic.
+    #[must_use]
+    pub fn resume_request(&self) -> RemotingCommand {
+        self.committed_request().with_ext("owedIfNotFound", "true")
+    }
+
     /// Returns the committed offset of the group, or `None` when there is none in this queue.
     ///
     /// # Errors
     /// When the broker does not return it.
     pub async fn committed(&self, connection: &mut Connection) -> Result<Option<u64>, ClientError> {
-        let answered = connection
-            .call(&self.committed_request(), CALL_TIMEOUT)
-            .await?;
-        if answered.code() == ResponseCode::QUERY_NOT_FOUND {
-            return Ok(None);
-        }
-        answered.success()?.number("offset").map(Some)
+        offset_by(connection, &self.committed_request()).await
     }
+}
+
+/// Returns the answer to a query for a group's offset.
+pub(crate) async fn offset_by(
+    connection: &mut Connection,
+    query: &RemotingCommand,
+) -> Result<Option<u64>, ClientError> {
+    let answered = connection.call(query, CALL_TIMEOUT).await?;
+    if answered.code() == ResponseCode::QUERY_NOT_FOUND {
+        return Ok(None);
+    }
+    answered.success()?.number("offset").map(Some)
 }

@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::queue::offset_by;
 use crate::{Answered, ClientError, Connection, Connector, Place, Pull, Queue, Router, Start};
 
 /// Batches that wait for the caller. Each has up to 256 KiB.
@@ -286,6 +287,9 @@ impl BrokerReader {
         let reading = self.reading.clone();
         let queue = queue_of(&reading, self.queues[at].queue_id);
         let committed = match reading.goes_on {
+            true if reading.start == Start::Last => {
+                offset_by(connection, &queue.resume_request()).await?
+            }
             true => queue.committed(connection).await?,
             false => None,
         };

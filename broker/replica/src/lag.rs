@@ -55,8 +55,15 @@ pub fn waiting(committed: Option<u64>, min: u64, end: u64) -> u64 {
 #[must_use]
 pub fn groups(state: &State) -> Vec<String> {
     let own = state.groups.iter().map(|group| group.group_name.as_str());
-    let all = own.chain(state.claims.adopted_groups());
+    let is_owed = |group: &&str| adopted_topics(state, group).next().is_some();
+    let all = own.chain(state.claims.adopted_groups().filter(is_owed));
     sorted(all.filter(|group| !name::is_system_group(group)))
+}
+
+/// Returns the topics of this broker name that a group has consumed under another.
+fn adopted_topics<'a>(state: &'a State, group: &str) -> impl Iterator<Item = &'a str> {
+    let topics = state.claims.adopted_topics(group);
+    topics.filter(|topic| state.topic(topic).is_some())
 }
 
 fn sorted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
@@ -81,7 +88,7 @@ pub fn topics_of(machine: &Machine, group: &str) -> Vec<String> {
     let has_retries =
         retries.any(|queue| queue.next_offset > 0) || state.schedule.waiting_retries(group) > 0;
     let topics = (state.offsets.topics_of_group(group))
-        .chain(state.claims.adopted_topics(group))
+        .chain(adopted_topics(&state, group))
         .chain(has_retries.then_some(retry.as_str()))
         .chain(parent_of(&state, group));
     sorted(topics)

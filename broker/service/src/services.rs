@@ -155,7 +155,7 @@ impl Services {
             Arc::clone(&sessions),
             Arc::clone(&long_poll),
             Arc::clone(&peers) as _,
-            Arc::clone(&starts),
+            (Arc::clone(&starts), Arc::clone(&stats)),
         ));
 
         let produce = Arc::new(ProduceService::new(

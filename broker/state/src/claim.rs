@@ -85,7 +85,7 @@ impl Start {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClaimChange {
-    /// For each group and topic, sets the adopted start or removes it. Those of missing topics are skipped.
+    /// For each group and topic, sets the adopted start or removes it. The topic need not exist yet.
     Adopt(Vec<(String, String, Option<AdoptedStart>)>),
     /// Says whether the members of a group broadcast. A commit or a pop also ends that.
     Broadcast { group: String, is_on: bool },
@@ -174,6 +174,16 @@ impl Claims {
     /// Whether the group's members broadcast, or did so when they were last heard.
     pub fn is_broadcasting(&self, group: &str) -> bool {
         self.broadcasting.contains(group)
+    }
+
+    /// The groups that broadcast, sorted.
+    pub fn broadcasting(&self) -> impl Iterator<Item = &str> {
+        self.broadcasting.iter().map(String::as_str)
+    }
+
+    /// Whether starts may be adopted for topics that do not exist here yet. They get half of the room at most.
+    pub fn has_spare_room(&self) -> bool {
+        self.adopted.len() < ADOPTED_STARTS_MAX / 2
     }
 
     pub(crate) fn remove_topic(&mut self, topic: &str) {
@@ -293,7 +303,7 @@ impl State {
         }
         for (group, topic, start) in starts {
             match start {
-                Some(start) if name_is_legal(&group) && self.topic(&topic).is_some() => {
+                Some(start) if name_is_legal(&group) && name_is_legal(&topic) => {
                     self.claims.adopted.insert(&group, &topic, 0, start);
                 }
                 Some(_) => {}

@@ -242,8 +242,9 @@ async fn ask_progress(
     group: &str,
     topic: Option<&str>,
 ) -> Result<(ConsumeStats, i64), CliError> {
-    let mut request =
-        RemotingCommand::request(RequestCode::GET_CONSUME_STATS).with_ext("consumerGroup", group);
+    let mut request = RemotingCommand::request(RequestCode::GET_CONSUME_STATS)
+        .with_ext("consumerGroup", group)
+        .with_ext("allTopics", true);
     if let Some(topic) = topic {
         request = request.with_ext("topic", topic);
     }

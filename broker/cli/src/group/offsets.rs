@@ -255,10 +255,15 @@ async fn committed(
     broker: &str,
     queue: &Queue<'_>,
 ) -> Result<Option<u64>, CliError> {
-    let answered = context
-        .cluster
-        .ask_leader(broker, &queue.committed_request())
-        .await?;
+    offset_by(context, broker, &queue.committed_request()).await
+}
+
+async fn offset_by(
+    context: &mut Context,
+    broker: &str,
+    query: &RemotingCommand,
+) -> Result<Option<u64>, CliError> {
+    let answered = context.cluster.ask_leader(broker, query).await?;
     match answered.code() {
         ResponseCode::QUERY_NOT_FOUND => Ok(None),
         _ => Ok(Some(answered.success()?.number("offset")?)),
@@ -339,22 +344,28 @@ async fn check_single_queue(context: &mut Context, broker: &str) -> Result<(), C
 
 pub(super) async fn clone(args: &CloneArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
-    let brokers = find(&mut context, &args.from).await?;
+    find(&mut context, &args.from).await?;
+    // A group may be owed messages under broker names that it has never reached.
+    let brokers = context.broker_names(&BrokerArgs::all()).await?;
     let goes_to = find(&mut context, &args.to).await?;
     let mut moves = Moves {
         group: args.to.clone(),
         ..Moves::default()
     };
-    for (broker, _) in &brokers {
+    for broker in &brokers {
         let topic = args.topic.as_deref();
         let stats = consume_stats(&mut context, broker, &args.from, topic).await?;
         // Retry topics belong to one group and are not cloned.
         let rows = stats.offset_table.into_iter();
-        for (row, _) in rows.filter(|(row, _)| !name::is_retry_topic(&row.topic)) {
+        for (row, offsets) in rows.filter(|(row, _)| !name::is_retry_topic(&row.topic)) {
             let queue_id = u32::try_from(row.queue_id).unwrap_or(0);
-            // The statistics report 0 for a queue without a committed offset too; there is nothing to clone then.
+            // Without a committed offset, the clone begins where the group would.
             let taken = queue(&args.from, &row.topic, queue_id);
-            let Some(to_offset) = committed(&mut context, broker, &taken).await? else {
+            let taken = match offsets.broker_offset > 0 {
+                true => taken.resume_request(),
+                false => taken.committed_request(),
+            };
+            let Some(to_offset) = offset_by(&mut context, broker, &taken).await? else {
                 continue;
             };
             let given = queue(&args.to, &row.topic, queue_id);

@@ -33,13 +33,21 @@ pub(super) async fn query(broker: &Broker, request: &Request) -> Handled {
     let (topic, queue_id) = queue_of(fields)?;
     // A malformed value matters only if the group has no offset.
     let set_zero = fields.optional_bool("setZeroIfNotFound");
-    let asked = request.authorize(QueryOffset {
-        group: fields.text("consumerGroup"),
-        topic,
-        queue_id,
-        zero_if_young: matches!(set_zero, Ok(None | Some(true))),
-    })?;
-    if let Some(offset) = broker.services.offsets.query(asked).await? {
+    let asked = || {
+        request.authorize(QueryOffset {
+            group: fields.text("consumerGroup"),
+            topic,
+            queue_id,
+            zero_if_young: matches!(set_zero, Ok(None | Some(true))),
+        })
+    };
+    let offsets = &broker.services.offsets;
+    let mut offset = offsets.query(asked()?).await?;
+    // Not part of RocketMQ's protocol.
+    if offset.is_none() && fields.get("owedIfNotFound") == Some("true") {
+        offset = offsets.first_owed(asked()?).await?;
+    }
+    if let Some(offset) = offset {
         return Ok(success(request).with_ext("offset", offset));
     }
     let remark = match set_zero? {

@@ -63,7 +63,10 @@ pub(super) async fn consume_stats(broker: &Broker, request: &Request) -> Handled
         }),
     };
     let asked = request.authorize(GetProgress { group, topics })?;
-    let progress = broker.services.monitoring.progress_in_detail(asked).await?;
+    // Not part of RocketMQ's protocol.
+    let all = fields.optional_bool("allTopics")? == Some(true);
+    let monitoring = &broker.services.monitoring;
+    let progress = monitoring.progress_in_detail(asked, all).await?;
     let delayed_retries = progress.delayed_retries;
     let broker_name = broker.config().broker_name.clone();
     let (mut rows, mut bytes) = (0, 0);

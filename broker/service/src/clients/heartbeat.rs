@@ -145,12 +145,11 @@ impl ClientService {
     /// Returns the commands that bring the log up to date with a heartbeat: its filters, and which groups broadcast.
     fn changes(&self, data: &HeartbeatData) -> Vec<Command> {
         let mut changes = subscriptions::changes(&self.node, &self.sessions, data);
-        let state = self.node.machine.state();
         for consumer in &data.consumer_data_set {
-            let (group, is_on) = (
-                &consumer.group_name,
-                consumer.message_model == "BROADCASTING",
-            );
+            let group = &consumer.group_name;
+            let is_on = consumer.message_model == "BROADCASTING"
+                && !self.sessions.has_clustering_member(group);
+            let state = self.node.machine.state();
             let may_be_stored = state.level() >= LEVEL_DELIVERY && state.group(group).is_some();
             if may_be_stored && state.claims.is_broadcasting(group) != is_on {
                 let group = group.clone();
@@ -158,6 +157,35 @@ impl ClientService {
             }
         }
         changes
+    }
+
+    /// A group that has offsets is owed its messages again when no member broadcasts any more: that may have been one
+    /// member with a wrong setting.
+    pub(super) async fn end_broadcasts(&self) {
+        if !self.node.is_serving() {
+            return;
+        }
+        let with_offsets: Vec<String> = {
+            let state = self.node.machine.state();
+            let has_offsets = |group: &&str| {
+                let own = state.offsets.topics_of_group(group);
+                own.chain(state.claims.adopted_topics(group))
+                    .next()
+                    .is_some()
+            };
+            let marked = state.claims.broadcasting();
+            marked.filter(has_offsets).map(str::to_owned).collect()
+        };
+        let ended = with_offsets
+            .into_iter()
+            .filter(|group| !self.sessions.is_broadcasting(group));
+        let end = |group| {
+            Command::Claim(ClaimChange::Broadcast {
+                group,
+                is_on: false,
+            })
+        };
+        self.store(ended.map(end).collect()).await;
     }
 
     /// Returns the filter of a group's members that pull.

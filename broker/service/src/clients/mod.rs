@@ -65,6 +65,7 @@ impl ClientService {
                 sleep(SESSION_SCAN_INTERVAL).await;
                 self.notify_changed(self.sessions.expire(Instant::now()));
                 self.notices.expire(Instant::now());
+                self.end_broadcasts().await;
             }
         };
         tokio::join!(biased; expire, self.notices.run(&self.sessions));

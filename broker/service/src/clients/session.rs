@@ -96,6 +96,8 @@ pub struct ConsumerGroup {
     is_all_grpc: bool,
     /// Number of `clients` that use the remoting protocol.
     remoting_clients: usize,
+    /// When a member last said that it does not broadcast.
+    clustered: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -224,6 +226,9 @@ impl ConsumerGroup {
         self.is_all_grpc = client.is_grpc();
         self.consume_type.clone_from(&data.consume_type);
         self.message_model.clone_from(&data.message_model);
+        if !self.is_broadcasting() {
+            self.clustered = Some(client.seen);
+        }
         self.consume_from_where.clone_from(&data.consume_from_where);
         let memory = Arc::clone(&client.memory);
         let mut changed = self.insert(client);
@@ -386,6 +391,12 @@ impl Sessions {
     pub fn is_broadcasting(&self, group: &str) -> bool {
         self.with_group(group, ConsumerGroup::is_broadcasting)
             .unwrap_or(false)
+    }
+
+    /// Whether a member of a consumer group has lately said that it does not broadcast, whatever the others say.
+    pub(crate) fn has_clustering_member(&self, group: &str) -> bool {
+        let last = self.with_group(group, |group| group.clustered).flatten();
+        last.is_some_and(|last| last.elapsed() < CLIENT_EXPIRY)
     }
 
     /// Whether the members of a consumer group skip the messages of a queue in which it has no offset; `None` if none

@@ -181,17 +181,22 @@ impl MonitoringService {
         self: &Arc<Self>,
         request: Authorized<'_, GetProgress<'_>>,
     ) -> Result<Vec<TopicProgress>, Error> {
-        Ok(self.progress_in_detail(request).await?.topics)
+        Ok(self.progress_in_detail(request, false).await?.topics)
     }
 
+    /// `with_unsubscribed` adds the topics that the group has consumed, and that its present members do not read.
     pub async fn progress_in_detail(
         self: &Arc<Self>,
         request: Authorized<'_, GetProgress<'_>>,
+        with_unsubscribed: bool,
     ) -> Result<GroupProgress, Error> {
         let GetProgress { group, topics } = request.into_inner();
         let group = group.to_owned();
         let read = self.read(move |this| {
-            let topics = topics.unwrap_or_else(|| this.current_topics(&group));
+            let topics = topics.unwrap_or_else(|| match with_unsubscribed {
+                true => this.committed_topics(&group),
+                false => this.current_topics(&group),
+            });
             let delayed = topics
                 .iter()
                 .map(|topic| lag::delayed_in(&this.node.machine, &group, topic));

@@ -1,7 +1,9 @@
 //! How far a consumer group has got in a queue.
 
+use std::collections::BTreeSet;
+
 use raftmq_remoting::name;
-use raftmq_state::{Command, CommitMode, OffsetCommit};
+use raftmq_state::{Command, CommitMode, OffsetCommit, State};
 
 use super::{
     OffsetService,
@@ -12,6 +14,7 @@ use crate::{
     catalog,
     error::{Cause, Error},
     lookup,
+    node::Node,
 };
 
 /// Reads a group's offset in a queue.
@@ -78,6 +81,31 @@ pub enum Committed {
     Superseded,
 }
 
+/// Returns the topics that a group has consumed under any broker name, without those of retries. Some may come twice.
+fn started_topics<'a>(state: &'a State, group: &'a str) -> impl Iterator<Item = &'a str> {
+    let adopted = state.claims.adopted_topics(group);
+    let adopted = adopted.filter(|topic| state.topic(topic).is_some());
+    let all = state.offsets.topics_of_group(group).chain(adopted);
+    all.filter(|topic| !name::is_retry_topic(topic))
+}
+
+/// Returns topic, id and number of the queues that have messages for a group, but no offset of it.
+fn unbegun_queues(node: &Node, group: &str, only: Option<&str>) -> BTreeSet<(String, u32, u32)> {
+    let (state, mut found) = (node.machine.state(), BTreeSet::new());
+    for name in started_topics(&state, group).filter(|name| only.is_none_or(|only| only == *name)) {
+        let queues = state
+            .topic(name)
+            .into_iter()
+            .flat_map(|topic| &topic.queues);
+        for (id, queue) in (0..).zip(queues) {
+            if queue.next_offset > 0 && state.consumer_offset(group, name, id).is_none() {
+                found.insert((name.to_owned(), id, queue.number));
+            }
+        }
+    }
+    found
+}
+
 impl OffsetService {
     /// On the leader, call [`Self::settle`] first, and then confirm the leadership.
     pub async fn query(
@@ -103,12 +131,13 @@ impl OffsetService {
             .machine
             .state()
             .consumer_offset(group, topic, queue_id);
+        let Some(queue) = lookup::queue_number(&self.node, topic, request.queue_id) else {
+            return Ok(committed);
+        };
+        self.stats.readers.note_tended(group, topic, queue_id);
         if committed.is_some() || !request.zero_if_young {
             return Ok(committed);
         }
-        let Some(queue) = lookup::queue_number(&self.node, topic, request.queue_id) else {
-            return Ok(None);
-        };
         let Some((owed, oldest)) = self.starts.begin_of(group, topic, queue).await? else {
             return Ok(None);
         };
@@ -118,6 +147,18 @@ impl OffsetService {
             Some(_) => Some(owed),
             None => Some(oldest),
         })
+    }
+
+    /// Returns the first message that a group without an offset is owed in a queue; `None` if it is new to the topic.
+    pub async fn first_owed(
+        &self,
+        request: Authorized<'_, QueryOffset<'_>>,
+    ) -> Result<Option<u64>, Error> {
+        let (group, topic) = (request.group, request.topic);
+        match lookup::queue_number(&self.node, topic, request.queue_id) {
+            Some(queue) => self.starts.first_owed(group, topic, queue).await,
+            None => Ok(None),
+        }
     }
 
     /// Commits an offset and waits for the outcome.
@@ -161,12 +202,10 @@ impl OffsetService {
     ) -> Result<(), Error> {
         let (from, to, only) = (request.from, request.to, request.topic);
         if only.is_none() {
-            for (topic, _, _) in self.node.machine.state().offsets.of_group(from) {
-                if !name::is_retry_topic(topic) {
-                    request
-                        .caller()
-                        .require(Permission::topic(Action::Update, topic))?;
-                }
+            let state = self.node.machine.state();
+            for topic in started_topics(&state, from) {
+                let permission = Permission::topic(Action::Update, topic);
+                request.caller().require(permission)?;
             }
         }
         catalog::find_or_create_group(&self.node, to).await?;
@@ -175,7 +214,7 @@ impl OffsetService {
         if !self.commits.flush(&self.node).await {
             return Err(Error::disk_full());
         }
-        let commits: Vec<OffsetCommit> = {
+        let mut commits: Vec<OffsetCommit> = {
             let state = self.node.machine.state();
             let offsets = state.offsets.of_group(from);
             let wanted = offsets.filter(|(topic, _, _)| only.is_none_or(|only| only == *topic));
@@ -188,6 +227,17 @@ impl OffsetService {
             };
             wanted.map(commit).collect()
         };
+        for (topic, queue_id, queue) in unbegun_queues(&self.node, from, only) {
+            if let Some(offset) = self.starts.first_owed(from, &topic, queue).await? {
+                commits.push(OffsetCommit {
+                    group: to.to_owned(),
+                    topic,
+                    queue_id,
+                    offset,
+                    mode: CommitMode::Set,
+                });
+            }
+        }
         // In batches, since an entry is applied as a whole.
         for some in commits.chunks(COMMITS_MAX) {
             let commits = some.to_vec();
@@ -226,6 +276,9 @@ impl OffsetService {
             let text = format!("queueId[{queue_id}] or commitOffset[{offset}] is negative");
             return Err(Error::new(Cause::InvalidArgument, text));
         };
+        if has_queue {
+            self.stats.readers.note_tended(group, topic, queue_id);
+        }
         let commit = Commit {
             group,
             topic,

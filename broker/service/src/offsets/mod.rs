@@ -30,6 +30,7 @@ pub use self::{
 use crate::{
     clients::{ClientService, session::Sessions},
     node::Node,
+    stats::Stats,
 };
 
 /// What [`OffsetService`] asks of other members.
@@ -61,6 +62,7 @@ pub struct OffsetService {
     long_poll: Arc<LongPoll>,
     peers: Arc<dyn OffsetPeers>,
     starts: Arc<Starts>,
+    stats: Arc<Stats>,
     /// The version of the held offsets that their file has. Locked while the file is written.
     saved: Mutex<u64>,
 }
@@ -73,7 +75,7 @@ impl OffsetService {
         sessions: Arc<Sessions>,
         long_poll: Arc<LongPoll>,
         peers: Arc<dyn OffsetPeers>,
-        starts: Arc<Starts>,
+        (starts, stats): (Arc<Starts>, Arc<Stats>),
     ) -> Self {
         Self {
             node,
@@ -83,6 +85,7 @@ impl OffsetService {
             long_poll,
             peers,
             starts,
+            stats,
             saved: Mutex::default(),
         }
     }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::OffsetService;
 use crate::{
     access::{Action, Authorized, Operation, Permission},
+    catalog,
     channel::{Notification, OffsetsReset, QueueOffsets},
     error::{Cause, Error},
     lookup,
@@ -84,8 +85,16 @@ impl OffsetService {
         request: Authorized<'_, ResetOffsets<'_>>,
     ) -> Result<QueueOffsets, Error> {
         let (group, topic) = (request.group, request.topic);
-        let broadcasts = self.node.machine.state().claims.is_broadcasting(group)
-            || self.sessions.is_broadcasting(group);
+        let is_only_elsewhere = {
+            let state = self.node.machine.state();
+            state.group(group).is_none() && state.claims.adopted(group, topic).is_some()
+        };
+        if is_only_elsewhere {
+            catalog::find_or_create_group(&self.node, group).await?;
+        }
+        let is_marked = self.node.machine.state().claims.is_broadcasting(group);
+        let broadcasts = (is_marked || self.sessions.is_broadcasting(group))
+            && !self.sessions.has_clustering_member(group);
         let commits = self.commits_of(&request, broadcasts).await?;
         if commits.is_empty() {
             return Ok(Vec::new());

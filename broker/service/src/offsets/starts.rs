@@ -40,7 +40,7 @@ impl OffsetService {
         let (now_ms, is_leader) = (self.node.clock.now_ms(), self.node.is_serving());
         let state = self.node.machine.state();
         let row = |group: &str, topic: &str| {
-            let consumes = state.group(group).is_some() && !state.claims.is_broadcasting(group);
+            let consumes = state.group(group).is_some();
             let start = state.start_of(group, topic);
             let age_ms = start.map(|start| now_ms.saturating_sub(start.time_ms));
             (consumes && is_told(group, topic))

@@ -13,6 +13,7 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::{Bytes, BytesMut};
 use raftmq_remoting::{
     body::TopicConfig,
+    limits::PROPERTIES_BYTES_MAX,
     message::{MessageRecord, views},
     name,
     pop::PopSource,
@@ -31,7 +32,6 @@ use super::{
 };
 use crate::{
     catalog::{PERM_READ_WRITE, ensure_topic},
-    clients::subscriptions,
     error::{Cause, Error},
     filter::Filter,
     node::purged,
@@ -51,6 +51,9 @@ const MESSAGES_MAX: usize = 256;
 const BYTES_MAX: usize = 1 << 20;
 /// Nothing is added to a retry topic with this many unread messages, so that a backlog is not stored twice at once.
 const UNREAD_MAX: u64 = 1_024;
+
+/// Room for the receipt that a pop adds to the properties of a retry. Unit: bytes.
+const RECEIPT_BYTES: usize = 256;
 
 /// A queue with messages that its group does not read.
 struct Stranded {
@@ -101,7 +104,8 @@ impl PopService {
         let (node, readers) = (&self.parts.node, &self.parts.stats.readers);
         let reads = |group: &str, topic: &str, way| readers.reads(group, topic, way, QUIET_TIME);
         let mut found = Vec::new();
-        let mut add = |group: &str, pulled: Option<&String>, sources: Vec<Source>| {
+        let mut add = |group: &str, pulled: Option<&String>, mut sources: Vec<Source>| {
+            sources.retain(|source| !readers.is_tended(group, &source.topic, source.queue_id));
             found.extend(sources.into_iter().map(|source| Stranded {
                 group: group.to_owned(),
                 source,
@@ -124,10 +128,12 @@ impl PopService {
             if !topics.contains(&retry) || !self.has_room(&group, &retry) {
                 continue;
             }
-            for topic in topics
-                .iter()
-                .filter(|topic| !reads(&group, topic, Way::Pop))
-            {
+            // Whoever gets a copy hands it to its listener, so the members of now must want the topic.
+            let is_pulled = |topic: &&String| {
+                let subscription = self.parts.clients.subscription(&group, topic);
+                subscription.is_some() && !reads(&group, topic, Way::Pop)
+            };
+            for topic in topics.iter().filter(is_pulled) {
                 let state = node.machine.state();
                 let mut sources = unread(&state, &group, topic, PopSource::Topic);
                 sources.retain(|source| source.is_hidden);
@@ -157,15 +163,13 @@ impl PopService {
             return Ok(Filter::default());
         }
         let heard = self.parts.clients.subscription(group, &source.topic);
-        let stored =
-            || subscriptions::stored(&self.parts.node.machine.state(), group, &source.topic);
         let unknown = || {
             Error::new(
                 Cause::SubscriptionNotFound,
                 "the group's filter is not known",
             )
         };
-        let subscription = heard.or_else(stored).ok_or_else(unknown)?;
+        let subscription = heard.ok_or_else(unknown)?;
         self.parts.filters.of_subscription(&subscription)
     }
 
@@ -214,7 +218,12 @@ impl PopService {
         for view in views(&found.body) {
             let record =
                 view.and_then(|view| MessageRecord::decode(&found.body.slice_ref(view.record())));
-            let copy = self.copy_of(stranded, record.map_err(illegal)?);
+            let record = record.map_err(illegal)?;
+            let mut copy = self.copy_of(stranded, record.clone());
+            // What a copy adds may not fit. Unchanged, it can still be a dead letter, and holds up no other message.
+            if copy.properties.as_str().len() + RECEIPT_BYTES > PROPERTIES_BYTES_MAX {
+                (copy.topic, copy.properties) = (name::dlq_topic(group), record.properties);
+            }
             let mut bytes = BytesMut::with_capacity(copy.encoded_bytes());
             copy.encode(&mut bytes).map_err(illegal)?;
             let stored = (

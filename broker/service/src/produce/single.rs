@@ -100,7 +100,9 @@ impl ProduceService {
         let state = self.node.machine.state();
         let group_max = state.group(group).map_or(16, |group| group.retry_max_times);
         let is_used_up = request.reconsume_times > request.max_reconsume_times.unwrap_or(group_max);
-        is_used_up || state.locks.has_any(group, now_ms)
+        // A message that an administrator resends counts no attempts.
+        let is_returned = request.reconsume_times > 0 || request.max_reconsume_times.is_some();
+        is_used_up || is_returned && state.locks.has_any(group, now_ms)
     }
 }
 

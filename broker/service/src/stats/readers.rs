@@ -10,6 +10,8 @@ use tokio::time::Instant;
 
 /// How long a reader is remembered after its last call.
 const KEPT_FOR: Duration = Duration::from_secs(600);
+/// Clients commit every 5 s, and for the first time 10 s after their start.
+const TENDED_FOR: Duration = Duration::from_secs(12);
 /// Most groups that are remembered. System groups need not exist, so clients can make up any number.
 const GROUPS_MAX: usize = 1 << 17;
 
@@ -25,6 +27,8 @@ struct Reader {
     calls: [(u32, Option<Instant>); 2],
     /// By queue id: the offset that the last pull was told to continue at.
     pulled: BTreeMap<u32, u64>,
+    /// By queue id: when a client last read or committed the group's offset.
+    tended: BTreeMap<u32, Instant>,
 }
 
 impl Reader {
@@ -68,15 +72,32 @@ impl Readers {
         groups.get(group)?.get(topic).cloned()
     }
 
-    pub(crate) fn enter(&self, group: &str, topic: &str, way: Way) -> Reading {
-        let reader = self.get(group, topic).unwrap_or_else(|| {
+    fn get_or_add(&self, group: &str, topic: &str) -> Shared {
+        self.get(group, topic).unwrap_or_else(|| {
             let mut groups = self.0.write().unwrap_or_else(PoisonError::into_inner);
             if groups.len() >= GROUPS_MAX && !groups.contains_key(group) {
                 return Shared::default();
             }
             let topics = groups.entry(group.to_owned()).or_default();
             Arc::clone(topics.entry(topic.to_owned()).or_default())
-        });
+        })
+    }
+
+    /// Notes that a client has read or committed the group's offset in a queue that exists.
+    pub(crate) fn note_tended(&self, group: &str, topic: &str, queue_id: u32) {
+        let reader = self.get_or_add(group, topic);
+        lock(&reader).tended.insert(queue_id, Instant::now());
+    }
+
+    /// Whether a client keeps the group's offset in a queue, so that its next commit would undo that of another.
+    pub(crate) fn is_tended(&self, group: &str, topic: &str, queue_id: u32) -> bool {
+        let reader = self.get(group, topic);
+        let last = reader.and_then(|reader| lock(&reader).tended.get(&queue_id).copied());
+        last.is_some_and(|last| last.elapsed() < TENDED_FOR)
+    }
+
+    pub(crate) fn enter(&self, group: &str, topic: &str, way: Way) -> Reading {
+        let reader = self.get_or_add(group, topic);
         lock(&reader).calls[way as usize].0 += 1;
         Reading(reader, way)
     }
@@ -109,8 +130,12 @@ impl Readers {
     pub(crate) fn forget_idle(&self) {
         let is_kept = |reader: &Shared| {
             let is_entering = Arc::strong_count(reader) > 1;
-            let reader = lock(reader);
-            is_entering || reader.reads(Way::Pull, KEPT_FOR) || reader.reads(Way::Pop, KEPT_FOR)
+            let mut reader = lock(reader);
+            reader.tended.retain(|_, last| last.elapsed() < TENDED_FOR);
+            is_entering
+                || !reader.tended.is_empty()
+                || reader.reads(Way::Pull, KEPT_FOR)
+                || reader.reads(Way::Pop, KEPT_FOR)
         };
         let mut groups = self.0.write().unwrap_or_else(PoisonError::into_inner);
         groups.retain(|_, topics| {

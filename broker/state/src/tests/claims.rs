@@ -48,9 +48,10 @@ fn starts_end_with_their_topic() {
     let commit = commit_one("g", "T", 0, 0, CommitMode::Set);
     replica.apply(2, &[RAISE, commit.clone(), adopt("h", "T", Some(1))]);
     assert!(replica.state.has_started("h", "T"));
-    replica.apply(3, &[delete_topic("T"), adopt("h", "T", Some(1))]);
+    replica.apply(3, &[delete_topic("T"), adopt("h", "V", Some(1))]);
     replica.apply(4, &[put_topic("T", 1, 1), commit]);
     assert!(!replica.state.has_started("h", "T"));
+    assert!(replica.state.has_started("h", "V"), "it may be created");
     assert_eq!(started_ms(&replica, "T"), Some(4));
 }
 

@@ -30,7 +30,7 @@ struct Heard {
     versions: (Option<String>, u64),
 }
 
-/// Whether a group lacks an offset in some queue of a topic that exists.
+/// Whether a group lacks an offset in some queue of a topic, or the topic may be created here when the other name is gone.
 fn lacks_offset(state: &State, group: &str, topic: &str) -> bool {
     let offsets = state
         .offsets
@@ -38,7 +38,7 @@ fn lacks_offset(state: &State, group: &str, topic: &str) -> bool {
         .map_or(0, BTreeMap::len);
     state
         .topic(topic)
-        .is_some_and(|topic| offsets < topic.queues.len())
+        .is_none_or(|topic| offsets < topic.queues.len())
 }
 
 impl Starts {
@@ -146,7 +146,8 @@ impl Starts {
         for (group, topic) in untold.into_iter().filter(|_| now.versions.0.is_some()) {
             // If only the topic is gone there, the group is still owed the messages here.
             asked.only = Some((group.clone(), topic.clone()));
-            if self.ask(addresses, &asked).await?.is_refuted {
+            let is_nowhere = node.machine.state().topic(&topic).is_none();
+            if is_nowhere || self.ask(addresses, &asked).await?.is_refuted {
                 self.propose(vec![(group, topic, None)]).await?;
             }
         }
@@ -180,7 +181,8 @@ impl Starts {
                     Some(AdoptedStart::new(name, time_ms)),
                 )
             };
-            (is_earlier && lacks_offset(&state, group, topic)).then(start)
+            let has_room = state.topic(topic).is_some() || state.claims.has_spare_room();
+            (is_earlier && has_room && lacks_offset(&state, group, topic)).then(start)
         });
         news.collect()
     }
