@@ -3,7 +3,8 @@
 //!
 //! `RAFTMQ_SIM_SEEDS` sets the number of seeds, `RAFTMQ_SIM_SEED` the first one, `RAFTMQ_SIM_SECONDS`
 //! how long each has faults, in simulated time, `RAFTMQ_SIM_JOBS` how many run in parallel. With
-//! `RAFTMQ_SIM_MODE=master-slave` the brokers are a master and its slaves. Use the dev profile, whose
+//! `RAFTMQ_SIM_MODE=master-slave` the brokers are a master and its slaves, and `delivery` runs `sim/delivery.rs`.
+//! Use the dev profile, whose
 //! line tables `sim/cost.rs` needs:
 //!
 //!     RAFTMQ_SIM_SEEDS=200 RAFTMQ_SIM_SECONDS=1800 cargo run -p raftmq-tests --bin simulation
@@ -31,6 +32,7 @@ use std::time::{Duration, Instant};
 use raftmq::config::BrokerRole;
 use raftmq_tests::sim::classes::Classes;
 use raftmq_tests::sim::cluster::{STEP_MS, STEPS};
+use raftmq_tests::sim::delivery;
 use raftmq_tests::sim::random::Random;
 use raftmq_tests::sim::trial::{Plan, Report, run};
 
@@ -71,11 +73,15 @@ fn setting(name: &str, default: u64) -> u64 {
 fn master_of(seed: u64) -> Option<BrokerRole> {
     let mode = std::env::var("RAFTMQ_SIM_MODE").ok();
     match mode.as_deref() {
-        None | Some("group") => None,
+        None | Some("group" | "delivery") => None,
         Some("master-slave") if seed.is_multiple_of(2) => Some(BrokerRole::AsyncMaster),
         Some("master-slave") => Some(BrokerRole::SyncMaster),
-        Some(other) => panic!("RAFTMQ_SIM_MODE is group or master-slave, not {other}"),
+        Some(other) => panic!("RAFTMQ_SIM_MODE is group, master-slave or delivery, not {other}"),
     }
+}
+
+fn is_delivery() -> bool {
+    std::env::var("RAFTMQ_SIM_MODE").is_ok_and(|mode| mode == "delivery")
 }
 
 fn main() -> ExitCode {
@@ -142,6 +148,7 @@ fn live(seed: u64, seconds: u64) -> ExitCode {
     // On its own thread, whose hash keys have not been drawn yet, so that logging changes nothing.
     let life = std::thread::spawn(move || {
         CHANCE.set(seed);
+        let run = if is_delivery() { delivery::run } else { run };
         run(Plan {
             seed,
             faults_ms: seconds * 1_000,
@@ -211,7 +218,8 @@ fn problems(lines: &[String]) -> impl Iterator<Item = &String> {
 
 /// Prints the result of one life.
 fn tell_life(seed: u64, lines: &[String]) {
-    let mode = master_of(seed).map_or("", |_| "master-slave ");
+    let other = if is_delivery() { "delivery " } else { "" };
+    let mode = master_of(seed).map_or(other, |_| "master-slave ");
     let problems: String = problems(lines).map(|line| format!("\n  {line}")).collect();
     println!(
         "test {mode}seed {seed}: {} simulated s in {} ms, {} operations ... {}{problems}",

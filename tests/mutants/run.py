@@ -126,6 +126,7 @@ class Lives(typing.NamedTuple):
     seconds: int
     # The classes of faults; without them, each life chooses its own.
     classes: str = None
+    mode: str = "group"
 
     def find(self, copy, mutant):
         """Returns how the lives find the mutant, or None."""
@@ -148,7 +149,7 @@ class Lives(typing.NamedTuple):
     def live(self, copy, program, seed):
         """Runs the life of a seed; returns why it fails, or None."""
         # The simulation starts its own lives with these settings.
-        settings = [f"RAFTMQ_SIM_CHILD={seed}", f"RAFTMQ_SIM_SECONDS={self.seconds}"]
+        settings = [f"RAFTMQ_SIM_CHILD={seed}", f"RAFTMQ_SIM_SECONDS={self.seconds}", f"RAFTMQ_SIM_MODE={self.mode}"]
         settings += [f"RAFTMQ_SIM_FAULTS={self.classes}"] if self.classes else []
         code, output = copy.run(["env", *settings, program], LIFE_TIMEOUT)
         problem = re.search(r"^problem (.{1,90})", output, re.MULTILINE)
@@ -175,6 +176,7 @@ CHECKS = {
     "simulation": Lives(24, 200),
     # Few lives choose this fault by themselves.
     "cloned": Lives(4, 300, "cloned"),
+    "delivery": Lives(8, 300, mode="delivery"),
 }
 
 

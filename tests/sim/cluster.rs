@@ -86,6 +86,8 @@ pub struct Cluster {
     /// Record of what all processes did to the log.
     pub ledger: SharedLedger,
     archiving: Option<Archiving>,
+    /// Additional lines in the configuration of every node.
+    lines: Vec<String>,
 }
 
 impl Cluster {
@@ -135,7 +137,16 @@ impl Cluster {
             problems: Vec::new(),
             ledger,
             archiving: None,
+            lines: Vec::new(),
         }
+    }
+
+    /// Adds lines to the configuration of all nodes, and of those that replace them.
+    pub fn configure(&mut self, lines: Vec<String>) {
+        for node in &mut self.nodes {
+            node.lines.clone_from(&lines);
+        }
+        self.lines = lines;
     }
 
     /// Gives an archive to all nodes, which must not have started yet.
@@ -209,6 +220,7 @@ impl Cluster {
         let shared = (&self.network, &self.ledger);
         let mut node = Node::new(id, self.settings, shared, self.random.number());
         node.waits = true;
+        node.lines.clone_from(&self.lines);
         node.archiving.clone_from(&self.archiving);
         Some(node)
     }

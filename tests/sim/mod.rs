@@ -7,6 +7,7 @@ pub mod classes;
 pub mod client;
 pub mod cluster;
 mod damage;
+pub mod delivery;
 pub mod drain;
 pub mod history;
 pub mod ledger;

@@ -1,7 +1,7 @@
 //! A network in memory: connections between hosts, with a clock that the simulation advances.
 //!
 //! It behaves like TCP: the bytes of a connection arrive in order, delayed if some are lost or the link is cut for a
-//! while, and never with gaps. When one end is gone, the other finds out only by sending to it. One seed decides
+//! while, and never with gaps. Bits flip only on request. When one end is gone, the other finds out only by sending to it. One seed decides
 //! everything random.
 
 mod stream;
@@ -77,6 +77,9 @@ struct Inner {
     refusing_until_ms: BTreeMap<HostId, u64>,
     /// Window sizes by port, where not [`WINDOW_BYTES`].
     windows: BTreeMap<u16, usize>,
+    /// A port, and in one of how many of its segments a bit is flipped.
+    garbles: Option<(u16, u64)>,
+    garbled: u64,
     /// Checksum of everything that arrived, with the time: the same for equal runs.
     trace: u64,
     segments: u64,
@@ -162,6 +165,8 @@ impl Network {
             events_begun: 0,
             refusing_until_ms: BTreeMap::new(),
             windows: BTreeMap::new(),
+            garbles: None,
+            garbled: 0,
             trace: 0,
             segments: 0,
         };
@@ -216,6 +221,16 @@ impl Network {
             Some(bytes) => inner.windows.insert(port, bytes),
             None => inner.windows.remove(&port),
         };
+    }
+
+    /// Flips a bit in one of so many segments of connections to a port, as a broken proxy would; `None` ends that.
+    pub fn garble(&self, port_and_one_in: Option<(u16, u64)>) {
+        self.lock().garbles = port_and_one_in;
+    }
+
+    /// Returns the number of segments that were changed.
+    pub fn garbled(&self) -> u64 {
+        self.lock().garbled
     }
 
     /// Sets the link from one host to another, and returns its former state.
@@ -298,11 +313,20 @@ impl Inner {
     }
 
     /// Sends a segment to one end of a connection.
-    fn send(&mut self, connection: u64, to: usize, segment: Segment) {
+    fn send(&mut self, connection: u64, to: usize, mut segment: Segment) {
         let Some(known) = self.connections.get(&connection) else {
             return;
         };
         let way = self.way(known.ends[1 - to].host, known.ends[to].host);
+        if let (Some((port, one_in)), Segment::Bytes(bytes)) = (self.garbles, &mut segment)
+            && port == known.port
+            && !bytes.is_empty()
+            && self.random.once_in(one_in)
+        {
+            let at = self.random.below(bytes.len() as u64) as usize;
+            bytes[at] ^= 1 << self.random.below(8);
+            self.garbled += 1;
+        }
         let at_ms = self.now_ms + self.delay_ms(way);
         let end = self.end(connection, to);
         end.arrives_ms = end.arrives_ms.max(at_ms);
