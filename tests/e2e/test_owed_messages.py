@@ -62,7 +62,7 @@ def consume_one(client, name):
     client.commit(name, name, 1)
 
 
-@pytest.mark.parametrize("way", ["pull", "pop", "ordered pop", "command"])
+@pytest.mark.parametrize("way", ["pull", "pop", "ordered pop", "latest", "0s"])
 def test_a_queue_that_was_added_is_read_from_its_beginning(first, client, name, way):
     consume_one(client, name)
     client.topic(name, 2)
@@ -71,8 +71,8 @@ def test_a_queue_that_was_added_is_read_from_its_beginning(first, client, name, 
     client.await_lag(name, 2)
     if way == "pull":
         assert client.offset(name, name, 1) == 0
-    elif way == "command":
-        options = ("--group", name, "--from", "latest", "--max", "2", "-o", "json")
+    elif way in ("latest", "0s"):
+        options = ("--group", name, "--from", way, "--max", "2", "-o", "json")
         read = delivery.command(first, "consume", name, *options)
         assert [json.loads(line)["body"] for line in read.stdout.splitlines()] == ["a", "b"]
     else:
@@ -145,6 +145,20 @@ def test_a_topic_that_comes_when_the_other_name_is_gone_is_read_from_its_beginni
     client.send("moved", b"a", b"b")
     age(client)
     assert bodies(client.pop("movers", "moved")) == [b"a", b"b"]
+
+
+def test_a_group_that_began_just_before_its_name_failed_skips_nothing_under_another(first, client, name):
+    with broker_name(f"{name}b", first) as second, Client(second) as there:
+        there.topic(name)
+        there.group("witness")
+        there.commit("witness", name, 0)
+        e2e.await_that("the name to be heard", 2 * SOON, lambda: client.progress("witness"))
+        there.group(name)
+        there.commit(name, name, 0)
+        second.kill("n1")
+    client.send(name, b"a", b"b")
+    age(client)
+    assert bodies(client.pop(name, name)) == [b"a", b"b"]
 
 
 def test_a_clone_is_owed_the_queues_that_its_original_has_not_begun(first, client, name):

@@ -37,7 +37,7 @@ pub struct ConsumeArgs {
     follow: bool,
     /// Where to begin: earliest, latest, a time such as '2026-12-18 18:20:05' in UTC, or '2h' for two hours
     /// ago. With latest, only new messages are printed, as with --follow. With --group, it applies only to
-    /// queues without a committed offset of the group, and latest skips nothing that the group is owed.
+    /// queues without a committed offset of the group, and skips nothing that the group is owed.
     #[arg(long, value_name = "earliest|latest|TIME", default_value = "earliest", value_parser = parse_start)]
     from: Start,
     /// Begin at this queue offset. To move a group, use `raftmq group reset`.

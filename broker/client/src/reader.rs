@@ -287,14 +287,16 @@ impl BrokerReader {
         let reading = self.reading.clone();
         let queue = queue_of(&reading, self.queues[at].queue_id);
         let committed = match reading.goes_on {
-            true if reading.start == Start::Last => {
-                offset_by(connection, &queue.resume_request()).await?
-            }
             true => queue.committed(connection).await?,
             false => None,
         };
         let next_offset = match committed {
             Some(committed) => committed,
+            None if reading.goes_on && matches!(reading.start, Start::Last | Start::Time(_)) => {
+                let chosen = queue.offset_of(connection, reading.start).await?;
+                let owed = offset_by(connection, &queue.resume_request()).await?;
+                owed.map_or(chosen, |owed| owed.min(chosen))
+            }
             None => queue.offset_of(connection, reading.start).await?,
         };
         self.queues[at].end = queue.offset_of(connection, Start::Last).await?;

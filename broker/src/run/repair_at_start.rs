@@ -88,7 +88,7 @@ pub(super) async fn open(
     let mended = tokio::select! {
         biased;
         _ = shutdown.wait_for(|stop| *stop) => return Ok(None),
-        mended = repair_and_open(config, disk, error, &peers) => mended?,
+        mended = Box::pin(repair_and_open(config, disk, error, &peers)) => mended?,
     };
     let listener = server.stop().await?;
     Ok(Some((mended, listener)))

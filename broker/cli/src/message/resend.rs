@@ -8,7 +8,7 @@ use raftmq_remoting::body::ConsumeMessageDirectlyResult;
 use raftmq_remoting::message::MessageRecord;
 use raftmq_remoting::message_id;
 use raftmq_remoting::sys_flag::{COMPRESSED, COMPRESSION_MASK};
-use raftmq_remoting::{RemotingCommand, RequestCode};
+use raftmq_remoting::{RemotingCommand, RequestCode, name};
 use serde::Serialize;
 
 use super::find;
@@ -55,6 +55,10 @@ pub(super) async fn run(args: &ResendArgs) -> Result<(), CliError> {
             "a client that may not send to {origin} says that the message came from there; send it with --group, \
              or with --to {origin} if you believe that"
         )));
+    }
+    if name::is_dlq_topic(&origin) && args.to.is_none() {
+        let text = "this dead letter does not say where it came from; name the topic with --to";
+        return Err(CliError::Usage(text.to_owned()));
     }
     let topic = args.to.clone().unwrap_or(origin);
     let outgoing = Outgoing {

@@ -6,7 +6,7 @@
 mod adoption;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -32,6 +32,8 @@ use crate::{
 const STARTS_MAX: usize = 10_000;
 /// How long it is kept what other names have said about one group and topic: a consumer asks for each of its queues.
 const ANSWER_KEPT: Duration = Duration::from_secs(3);
+/// How long a name that the name servers have dropped counts as silent. Unit: ms.
+const MISSED_MS: u64 = 600_000;
 /// How long the list of broker names is kept.
 const NAMES_KEPT: Duration = Duration::from_secs(5);
 
@@ -93,8 +95,8 @@ pub(crate) struct Starts {
 #[derive(Debug, Default)]
 struct Known {
     answers: BTreeMap<(String, String), (Instant, Answer)>,
-    /// The names whose starts this process has adopted at least once.
-    heard: BTreeSet<String>,
+    /// By name, when this process last adopted its starts. Unit: ms since 1970.
+    heard: BTreeMap<String, u64>,
     /// When the last round began, and whom it has not heard.
     round: Option<(Instant, Vec<String>)>,
 }
@@ -190,8 +192,8 @@ impl Starts {
         answer
     }
 
-    /// Returns the earliest start under other names. If one is silent and was never heard, the group may be owed
-    /// anything.
+    /// Returns the earliest start under other names. Under a silent one, the group may have begun right after its last
+    /// answer, or at any time if there was none.
     async fn ask_all(&self, group: &str, topic: &str) -> Option<u64> {
         let pair = (group.to_owned(), topic.to_owned());
         let answer = {
@@ -213,12 +215,19 @@ impl Starts {
                 each.push(async move {
                     match self.ask(addresses, asked).await {
                         Ok(list) => Some(now_ms.saturating_sub(list.starts.first()?.2?)),
-                        Err(Untold::Silent) => (!self.known().heard.contains(name)).then_some(0),
+                        Err(Untold::Silent) => {
+                            Some(self.known().heard.get(name).copied().unwrap_or(0))
+                        }
                         Err(Untold::Refused) => None,
                     }
                 });
             }
-            join_all(each).await.into_iter().flatten().min()
+            let told = join_all(each).await.into_iter().flatten();
+            let known = self.known();
+            let gone = known.heard.iter().filter(|(name, heard_ms)| {
+                !names.contains_key(*name) && now_ms.saturating_sub(**heard_ms) < MISSED_MS
+            });
+            told.chain(gone.map(|(_, heard_ms)| *heard_ms)).min()
         };
         *answer.get_or_init(ask_each).await
     }

@@ -68,6 +68,8 @@ pub struct RaftMetrics {
     peer_answers: IntGaugeVec,
 }
 
+const ROLE_HELP: &str = "1 for the role of this node, else 0.";
+
 impl RaftMetrics {
     pub(super) fn register(registry: &Registry) -> Self {
         let counter = |name, help| counter(registry, name, help);
@@ -108,11 +110,7 @@ impl RaftMetrics {
                 "Names of this node; always 1.",
                 &["cluster", "group", "node"],
             ),
-            role: labelled(
-                "raft_role",
-                "1 for the role of this node, else 0.",
-                &["role"],
-            ),
+            role: labelled("raft_role", ROLE_HELP, &["role"]),
             term: gauge("raft_term", "Current term."),
             leader: gauge("raft_leader_id", "Node id of the leader; 0 while unknown."),
             voters: gauge("raft_voters", "Voting members."),

@@ -98,7 +98,10 @@ impl Starts {
                 }
             }
         }
-        self.known().heard = heard.keys().cloned().collect();
+        let times = heard
+            .iter()
+            .map(|(name, last)| (name.clone(), last.asked_ms));
+        self.known().heard.extend(times);
         unheard
     }
 
