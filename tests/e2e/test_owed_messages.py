@@ -161,6 +161,20 @@ def test_a_group_that_began_just_before_its_name_failed_skips_nothing_under_anot
     assert bodies(client.pop(name, name)) == [b"a", b"b"]
 
 
+def test_a_name_passes_on_the_groups_of_one_that_it_has_replaced(first, client, name):
+    with broker_name(f"{name}old", first) as old, Client(old) as there:
+        there.topic(name)
+        there.group(name)
+        there.commit(name, name, 0)
+        e2e.await_that("the group to be known", 2 * SOON, lambda: client.progress(name))
+    with broker_name(f"{name}new", first) as new, Client(new) as there:
+        there.topic(name)
+        there.send(name, b"a", b"b")
+        age(there)
+        e2e.await_that("the group to be passed on", 2 * SOON, lambda: there.progress(name))
+        assert bodies(there.pop(name, name)) == [b"a", b"b"]
+
+
 def test_a_clone_is_owed_the_queues_that_its_original_has_not_begun(first, client, name):
     consume_one(client, name)
     client.topic(name, 2)

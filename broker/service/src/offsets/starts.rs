@@ -1,7 +1,8 @@
 //! Where a group begins in a queue in which it has no offset. It is owed every message that was stored after it first
 //! consumed the topic under any broker name of the cluster: a queue that was added since begins at its first message.
 //!
-//! Names tell each other only their own starts, and as ages, because their clocks may differ.
+//! Names tell each other their own starts, and those of names that are gone. They tell ages, because their clocks may
+//! differ.
 
 mod adoption;
 
@@ -40,7 +41,14 @@ const NAMES_KEPT: Duration = Duration::from_secs(5);
 impl OffsetService {
     pub fn list_starts(&self, asked: Authorized<'_, ListStarts>) -> StartList {
         let (now_ms, is_leader) = (self.node.clock.now_ms(), self.node.is_serving());
+        let listed = self.starts.known().listed.clone();
         let state = self.node.machine.state();
+        let inherited = |group: &str, topic: &str| {
+            let start = state.claims.adopted(group, topic)?;
+            let is_gone = !listed.as_ref()?.contains_key(&start.broker_name);
+            let age_ms = Some(now_ms.saturating_sub(start.time_ms));
+            is_gone.then(|| (group.to_owned(), topic.to_owned(), age_ms))
+        };
         let row = |group: &str, topic: &str| {
             let consumes = state.group(group).is_some();
             let start = state.start_of(group, topic);
@@ -48,19 +56,29 @@ impl OffsetService {
             (consumes && is_told(group, topic))
                 .then(|| (group.to_owned(), topic.to_owned(), age_ms))
         };
-        let mut list = StartList {
-            version: Some(version_of(&state)),
-            ..StartList::default()
-        };
+        let mut list = StartList::default();
         if let Some((group, topic)) = &asked.only {
-            let offsets = state.offsets.in_topic(group, topic);
-            list.starts.extend(offsets.and_then(|_| row(group, topic)));
-            list.is_refuted = is_leader && list.starts.is_empty() && state.topic(topic).is_some();
-        } else if asked.known != list.version || state.level() < LEVEL_DELIVERY {
+            let own = state.offsets.in_topic(group, topic);
+            let own = own.and_then(|_| row(group, topic));
+            let both = own.into_iter().chain(inherited(group, topic));
+            list.starts.extend(both.max_by_key(|(.., age_ms)| *age_ms));
+            let knows = is_leader && listed.is_some() && state.topic(topic).is_some();
+            list.is_refuted = knows && list.starts.is_empty();
+            return list;
+        }
+        let adopted = state.claims.all_adopted();
+        let first = adopted.filter_map(|(group, topic, _)| inherited(group, topic));
+        let first = Vec::from_iter(first.take(STARTS_MAX));
+        list.version = Some(format!("{} {}", version_of(&state), first.len()));
+        if asked.known != list.version || state.level() < LEVEL_DELIVERY {
+            if asked.is_for_all() {
+                list.starts = first;
+            }
+            let inherited = list.starts.len();
             let pairs = state.offsets.after(&asked.after.0, &asked.after.1);
             let rows = pairs.filter_map(|(group, topic, _)| row(group, topic));
             list.starts.extend(rows.take(STARTS_MAX));
-            list.has_more = list.starts.len() == STARTS_MAX;
+            list.has_more = list.starts.len() - inherited == STARTS_MAX;
         }
         list
     }
@@ -97,6 +115,8 @@ struct Known {
     answers: BTreeMap<(String, String), (Instant, Answer)>,
     /// By name, when this process last adopted its starts. Unit: ms since 1970.
     heard: BTreeMap<String, u64>,
+    /// The other names as of the last round.
+    listed: Option<Names>,
     /// When the last round began, and whom it has not heard.
     round: Option<(Instant, Vec<String>)>,
 }

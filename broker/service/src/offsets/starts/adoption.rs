@@ -28,6 +28,8 @@ struct Heard {
     asked_ms: u64,
     /// Its version, and that of the own topics then.
     versions: (Option<String>, u64),
+    /// Whether it took back a start.
+    has_refuted: bool,
 }
 
 /// Whether a group lacks an offset in some queue of a topic, or the topic may be created here when the other name is gone.
@@ -86,6 +88,11 @@ impl Starts {
             return vec!["a name server".to_owned()];
         };
         heard.retain(|name, _| names.contains_key(name));
+        self.known().listed = Some(Arc::clone(&names));
+        // A start that one name takes back may still hold at another, which must then tell its starts again.
+        if heard.values().any(|last| last.has_refuted) {
+            heard.values_mut().for_each(|last| last.versions.0 = None);
+        }
         let mut unheard = Vec::new();
         for (name, addresses) in names.iter() {
             match self.adopt_from(name, addresses, heard.get(name)).await {
@@ -122,8 +129,9 @@ impl Starts {
         let booted_ms = asked_ms.saturating_sub(node.uptime_ms());
         let unknown_ms = before.map_or(booted_ms, |before| before.asked_ms);
         let mut list = self.ask(addresses, &asked).await?;
-        let now = Heard {
+        let mut now = Heard {
             asked_ms,
+            has_refuted: false,
             versions: (list.version.clone(), topics.counter),
         };
         let mut untold = self.adopted_from(name);
@@ -146,12 +154,14 @@ impl Starts {
             }
             list = self.ask(addresses, &asked).await?;
         }
-        for (group, topic) in untold.into_iter().filter(|_| now.versions.0.is_some()) {
+        untold.retain(|_| now.versions.0.is_some());
+        for (group, topic) in untold {
             // If only the topic is gone there, the group is still owed the messages here.
             asked.only = Some((group.clone(), topic.clone()));
             let is_nowhere = node.machine.state().topic(&topic).is_none();
             if is_nowhere || self.ask(addresses, &asked).await?.is_refuted {
                 self.propose(vec![(group, topic, None)]).await?;
+                now.has_refuted = true;
             }
         }
         Ok(now)
