@@ -77,6 +77,7 @@ def test_groups_that_share_a_retry_topic_get_only_their_own_messages(root, name)
     root.group(neighbour)
     root.send(f"%RETRY%{neighbour}", b"the neighbour's", reconsumeTimes=1)
     assert bodies(root.pull(neighbour, f"%RETRY%{neighbour}")) == [b"the neighbour's"]
+    assert bodies(root.pull("TOOLS_CONSUMER", f"%RETRY%{neighbour}")) == [b"invoice", b"the neighbour's"]
     assert bodies(root.pop(name, name)) == [b"invoice"]
 
 

@@ -97,23 +97,21 @@ fn bodies(answer: &RemotingCommand) -> Vec<String> {
 
 /// `%RETRY%order_pay` is the retry topic of group `order_pay`, and of group `order` for topic `pay`.
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_that_share_a_retry_topic_do_not_get_what_is_for_the_other() {
+async fn a_group_cannot_send_to_another_through_a_retry_topic_that_they_share() {
     let mut served = started().await;
     put_topic(&mut served, "pay", 1).await;
     put_group(&mut served, "order_pay").await;
     let shared = "%RETRY%order_pay";
     let sent_back = [("RETRY_TOPIC", "bills")];
     served.call(sending(shared, 0, "pulled", &sent_back)).await;
-    let popped = [("ORIGIN_GROUP", "order"), ("1ST_POP_TIME", "1")];
-    served.call(sending(shared, 0, "popped", &popped)).await;
+    let forged = [("ORIGIN_GROUP", "order"), ("1ST_POP_TIME", "1")];
+    served.call(sending(shared, 0, "forged", &forged)).await;
+    served.call(sending("pay", 0, "popped", &[])).await;
     let pulled = served.call(pulling("order_pay", shared, 0, 0)).await;
-    assert_eq!(bodies(&pulled), ["pulled"]);
+    assert_eq!(bodies(&pulled), ["pulled", "forged"]);
     assert_eq!(pulled.ext_fields.get("nextBeginOffset"), Some("2"));
     let popped = call_until_done(&mut served, popping("order", "pay")).await;
     assert_eq!(bodies(&popped), ["popped"]);
-    // Tools see all messages.
-    let seen = served.call(pulling("TOOLS_CONSUMER", shared, 0, 0)).await;
-    assert_eq!(bodies(&seen), ["pulled", "popped"]);
     served.stop().await;
 }
 
