@@ -42,6 +42,8 @@ jvm() {
   flags+=("--add-opens=java.base/java.nio=ALL-UNNAMED" "--add-opens=java.base/java.lang=ALL-UNNAMED")
   flags+=("-Drmq.logback.configurationFile=$here/logback.xml")
   flags+=("-Duser.home=$home" "-Drocketmq.home.dir=$home" "-Drocketmq.client.logRoot=$home/logs/client")
+  # RocksDB and Netty leave files there.
+  flags+=("-Djava.io.tmpdir=${TMPDIR:-/tmp}")
   # shellcheck disable=SC2086
   exec java "${flags[@]}" ${COMPAT_JAVA_OPTS:-} -cp "$classes" "$@"
 }
