@@ -65,6 +65,18 @@ class Client(remoting.Connection):
     def topic(self, topic, queues=1, **other):
         remoting.create_topic(self.node["address"], topic, queues, self.credentials, **other)
 
+    def await_route(self, topic, queues=1):
+        """Commands find brokers and queues through the name server, which learns of them a moment later."""
+
+        def is_known():
+            fields = {"topic": topic, "acceptStandardJsonOnly": "true"}
+            with remoting.Connection(self.brokers.name_server(), credentials=self.credentials) as names:
+                route = json.loads(names.call(remoting.GET_ROUTE, fields)[1] or "{}")
+            has_master = any("0" in broker["brokerAddrs"] for broker in route.get("brokerDatas", []))
+            return has_master and route["queueDatas"][0]["readQueueNums"] == queues
+
+        e2e.await_that("the route", SOON, is_known)
+
     def group(self, group, **config):
         self.ok(remoting.CREATE_GROUP, {}, json.dumps({"groupName": group, **config}).encode())
 

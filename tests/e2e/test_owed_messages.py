@@ -48,6 +48,7 @@ def name(client):
     name = f"case{next(NUMBERS)}"
     client.topic(name)
     client.group(name)
+    client.await_route(name)
     return name
 
 
@@ -72,9 +73,10 @@ def test_a_queue_that_was_added_is_read_from_its_beginning(first, client, name, 
     if way == "pull":
         assert client.offset(name, name, 1) == 0
     elif way in ("latest", "0s"):
+        client.await_route(name, 2)
         options = ("--group", name, "--from", way, "--max", "2", "-o", "json")
         read = delivery.command(first, "consume", name, *options)
-        assert [json.loads(line)["body"] for line in read.stdout.splitlines()] == ["a", "b"]
+        assert [json.loads(line)["body"] for line in read.stdout.splitlines()] == ["a", "b"], read.stderr
     else:
         assert bodies(client.pop(name, name, order=str(way != "pop").lower())) == [b"a", b"b"]
 

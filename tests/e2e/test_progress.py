@@ -39,6 +39,7 @@ def name(client):
     client.topic(name)
     client.group(name)
     client.send(name, *[b"job"] * 10)
+    client.await_route(name)
     return name
 
 

@@ -110,7 +110,8 @@ def test_a_send_over_a_quota_is_refused_until_the_quota_is_raised(case, unit, sc
     assert (case.stored(), case.exceeded(key, "refused")) == (600, 2)
     assert case.send(case.connect(user=ROOT))["code"] == (BUSY if scope == "Topic" else 0)
     assert case.send(producer, topic="other")["code"] == (BUSY if scope == "User" else 0)
-    assert case.send(producer, topic="%RETRY%g")["code"] == 0
+    returned = remoting.send_fields("%RETRY%g", "", reconsumeTimes=1)
+    assert case.connect().call(SEND, returned, b"m")[0]["code"] == 0
     case.limit(key, "unlimited")
     assert case.send(producer)["code"] == 0
 

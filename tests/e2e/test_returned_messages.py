@@ -36,6 +36,7 @@ def name(root):
     name = f"case{next(NUMBERS)}"
     root.topic(name)
     root.group(name)
+    root.await_route(name)
     return name
 
 

@@ -53,8 +53,8 @@ def test_locks_and_popped_messages_are_still_held(deployment, clients):
             granted = json.loads(client.lock(Code.LOCK, "other", [0, 1]))["lockOKMQSet"]
             assert [queue["queueId"] for queue in granted] == [1]
             assert client.bodies(f"%RETRY%{client.name}_{client.name}") == ["pop retried"]
-            with pytest.raises(remoting.Failed, match="answer 210 "):
-                client.pop(2, HOUR_MS, order="true")
+            _, popped = client.pop(2, HOUR_MS, order="true")
+            assert (b"pop retried" in popped, b"pop ordered" in popped) == (True, False)
 
 
 @every_release
