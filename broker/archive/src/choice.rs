@@ -42,6 +42,8 @@ pub(crate) fn choose<'a>(
                 let mut windows = outline.windows().into_iter();
                 windows.any(|window| (window.from_ms..=window.until_ms).contains(time_ms))
             });
+            candidates.retain(|outline| wanted.is_some() || !outline.leaves_out(*time_ms));
+            narrow(&mut candidates, |outline| outline.was_live_at(*time_ms));
         }
         Goal::Backup(name) => {
             candidates.retain(|outline| outline.backup(name).is_some());
@@ -88,6 +90,14 @@ fn describe(outline: &Outline) -> String {
         none if none.is_empty() => "nothing restorable".to_owned(),
         some => some,
     };
+    let windows = match outline.branch() {
+        Some(branch) => format!(
+            "{windows}, but not {} to {}",
+            utc(branch.until_ms),
+            utc(branch.since_ms)
+        ),
+        None => windows,
+    };
     match (&outline.timeline.id, outline.timeline.label.as_str()) {
         (id, "") => format!("{id} ({windows})"),
         (id, label) => format!("{id} ({}, {windows})", label.escape_debug()),
@@ -100,7 +110,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        object::{Meta, sample::backup},
+        object::{BranchPoint, Meta, sample::backup},
         outline::sample::outline,
     };
 
@@ -144,6 +154,41 @@ mod tests {
         assert!(
             chosen(&outlines, "", &Goal::Backup("x".to_owned()))
                 .starts_with("there is no backup 'x'")
+        );
+    }
+
+    #[test]
+    fn a_time_means_the_group_that_ran_then() {
+        let restored = |id, until: u64, (since, end): (u64, u64)| {
+            let mut outline = timeline(id, Some("a"), "", (0, end));
+            outline.timeline.created_ms = since * 1000;
+            outline.extend([Meta::Branch(BranchPoint {
+                physical: until * 1000,
+                until_ms: until * 1000,
+                since_ms: since * 1000,
+            })]);
+            outline
+        };
+        let mut outlines = [
+            timeline("a", None, "", (0, 100)),
+            restored("b", 20, (110, 120)),
+            restored("c", 60, (130, 200)),
+        ];
+        let at =
+            |outlines: &[Outline], second: u64| chosen(outlines, "", &Goal::Time(second * 1000));
+        assert_eq!(
+            [10, 40, 90, 115, 150].map(|second| at(&outlines, second)),
+            ["a", "a", "a", "b", "c"]
+        );
+        assert_eq!(at(&outlines[1..], 40), "c");
+        assert!(at(&outlines[1..], 90).contains("cannot be restored"));
+        // As earlier releases wrote them.
+        outlines
+            .iter_mut()
+            .for_each(|outline| outline.branches.clear());
+        assert_eq!(
+            [40, 115, 150].map(|second| at(&outlines, second)),
+            ["a", "b", "c"]
         );
     }
 

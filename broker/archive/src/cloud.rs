@@ -1,12 +1,16 @@
 //! Real buckets, through `object_store`: S3 and compatible stores, GCS, Azure, and a folder.
 
 use std::{
-    collections::BTreeMap,
     error::Error,
-    fmt, io,
+    fmt,
+    fs::DirBuilder,
+    io,
     ops::Range,
-    str::FromStr,
-    sync::{Arc, Mutex, PoisonError},
+    os::unix::fs::DirBuilderExt as _,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -25,7 +29,10 @@ use raftmq_host::bucket::{Bucket, Listed};
 use tokio::{runtime::Handle, sync::oneshot, time::timeout};
 use url::Url;
 
-use crate::task::Task;
+use crate::{
+    store_options::{self, AUTHORITIES, Options},
+    task::Task,
+};
 
 /// Timeout for the next sign of life of a call.
 const SILENCE: Duration = Duration::from_secs(10);
@@ -35,10 +42,10 @@ const UPLOAD_RATE_MIN: u64 = 256 << 10;
 const OBJECT_BYTES_MAX: u64 = 4 << 30;
 /// Longest text of an error; servers answer with whole pages. Unit: characters.
 const ERROR_CHARS_MAX: usize = 400;
-/// Name of the credential with further certificate authorities, as in a Kubernetes Secret.
-const AUTHORITIES: &str = "ca.crt";
-
-type Options = BTreeMap<String, String>;
+/// Names in order, beyond the wanted ones, after which a listing counts as sorted and ends. No store promises an order.
+const SORTED_AFTER: usize = 1_000;
+/// The mode of a broker name's folder in an archive that is a folder, as of a data folder: the log has users' secrets.
+const FOLDER_MODE: u32 = 0o750;
 
 /// A bucket whose calls run on a thread of their own: signing and encrypting megabytes must not delay clients.
 pub(crate) struct CloudBucket {
@@ -55,6 +62,8 @@ struct Client {
     prefix: Path,
     /// The store, and the credentials that it was built with.
     store: Mutex<Option<(Options, Arc<dyn ObjectStore>)>>,
+    /// Whether the bucket has asked for checksums, as one with Object Lock does.
+    needs_checksums: AtomicBool,
 }
 
 impl fmt::Debug for CloudBucket {
@@ -75,7 +84,7 @@ pub(crate) fn parse(location: &ArchiveLocation) -> Result<(Url, Path), String> {
         "file" => Path::default(),
         _ => Path::from_url_path(url.path()).map_err(|error| invalid(&error))?,
     };
-    check_options(&url).map_err(|error| invalid(&error))?;
+    store_options::check(&url).map_err(|error| invalid(&error))?;
     Ok((url, prefix))
 }
 
@@ -100,6 +109,7 @@ impl CloudBucket {
             url,
             prefix,
             store: Mutex::default(),
+            needs_checksums: AtomicBool::default(),
         };
         Ok(Self {
             client: Arc::new(client),
@@ -124,7 +134,11 @@ impl CloudBucket {
 impl Client {
     /// Returns the store for the credentials as they are now.
     fn store(&self) -> io::Result<Arc<dyn ObjectStore>> {
-        let credentials = credentials(&self.location, &self.url)?;
+        let mut credentials =
+            store_options::credentials(&self.location, &self.url).map_err(refusal)?;
+        if self.needs_checksums.load(Ordering::Relaxed) {
+            credentials.insert("checksum_algorithm".to_owned(), "sha256".to_owned());
+        }
         let mut known = self.store.lock().unwrap_or_else(PoisonError::into_inner);
         match &*known {
             // A folder that has gone is noticed by opening it again.
@@ -142,65 +156,34 @@ impl Client {
         }
     }
 
+    /// Creates the folder of a key's broker name, if the archive is a folder.
+    fn make_folder(&self, key: &str) -> io::Result<()> {
+        let Some(mut path) = self
+            .url
+            .to_file_path()
+            .ok()
+            .filter(|_| self.url.scheme() == "file")
+        else {
+            return Ok(());
+        };
+        path.extend(key.split('/').take(2).take(key.matches('/').count()));
+        DirBuilder::new()
+            .recursive(true)
+            .mode(FOLDER_MODE)
+            .create(path)
+    }
+
     fn path(&self, key: &str) -> io::Result<Path> {
-        Path::parse(format!("{}/{key}", self.prefix)).map_err(io::Error::other)
+        Path::parse(format!("{}/{key}", self.prefix).trim_matches('/')).map_err(io::Error::other)
     }
 }
 
-fn is_option(url: &Url, name: &str) -> bool {
-    match url.scheme() {
-        "s3" => AmazonS3ConfigKey::from_str(name).is_ok(),
-        "gs" => object_store::gcp::GoogleConfigKey::from_str(name).is_ok(),
-        "az" => object_store::azure::AzureConfigKey::from_str(name).is_ok(),
-        _ => false,
-    }
-}
-
-/// Refuses options in the URL that the store does not know, since a misspelt endpoint would lead to another service.
-fn check_options(url: &Url) -> Result<(), String> {
-    match url
-        .query_pairs()
-        .find(|(name, _)| !is_option(url, &name.to_ascii_lowercase()))
-    {
-        Some((name, _)) => Err(format!("unknown option '{}'", name.escape_debug())),
-        None => Ok(()),
-    }
-}
-
-/// Reads the credentials. Misspelt ones must not make the client fall back to the identity of the machine.
-fn credentials(location: &ArchiveLocation, url: &Url) -> io::Result<Options> {
-    let mut found = location.read_credentials().map_err(io::Error::other)?;
-    let is_usable = |name: &String| name == AUTHORITIES || is_option(url, name);
-    if let Some(path) = &location.credentials_path
-        && url.scheme() != "file"
-        && !found.keys().any(is_usable)
-    {
-        let text = format!(
-            "{} has no credentials for this store, such as AWS_ACCESS_KEY_ID=...",
-            path.display()
-        );
-        return Err(io::Error::other(text));
-    }
-    // As in the files that shells read.
-    for value in found.values_mut() {
-        let inner = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-        if let Some(inner) = inner('"').or(inner('\'')) {
-            *value = inner.to_owned();
-        }
-    }
-    Ok(found)
-}
-
-/// Options of the URL override the credentials, and those override the environment.
 fn build(
     url: &Url,
     credentials: &Options,
     trusts_system: bool,
 ) -> object_store::Result<Arc<dyn ObjectStore>> {
-    let of_url = url
-        .query_pairs()
-        .map(|(name, value)| (name.to_ascii_lowercase(), value.into_owned()));
-    let options: Vec<(String, String)> = credentials.clone().into_iter().chain(of_url).collect();
+    let options = store_options::merged(url, credentials, store_options::environment(url));
     // Another part of the process may have been first.
     let _ = rustls::crypto::ring::default_provider().install_default();
     // The endpoint is the administrator's choice, and the calls have timeouts that grow with their size.
@@ -221,7 +204,7 @@ fn build(
     let bucket = format!("{}://{}", url.scheme(), url.host_str().unwrap_or_default());
     macro_rules! built {
         ($builder:ty) => {{
-            let mut builder = <$builder>::from_env().with_client_options(client);
+            let mut builder = <$builder>::new().with_client_options(client);
             for (name, value) in options {
                 if let Ok(key) = name.parse() {
                     builder = builder.with_config(key, value);
@@ -283,7 +266,17 @@ fn failed(error: object_store::Error) -> io::Error {
         .filter(|word| !word.is_empty())
         .collect::<Vec<_>>()
         .join(" ");
-    io::Error::other(line.chars().take(ERROR_CHARS_MAX).collect::<String>())
+    let line: String = line.chars().take(ERROR_CHARS_MAX).collect();
+    // The library has no other way to tell the status of a failed listing.
+    match text.contains("status code: 4") {
+        true => refusal(line),
+        false => io::Error::other(line),
+    }
+}
+
+/// Marks an error after which the bucket is known to be there, or was not asked.
+fn refusal(error: impl Into<Box<dyn Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, error)
 }
 
 async fn within<T>(limit: Duration, call: impl Future<Output = T>) -> io::Result<T> {
@@ -300,7 +293,14 @@ impl Bucket for CloudBucket {
     fn put(&self, key: String, content: Bytes) -> BoxFuture<'_, io::Result<()>> {
         self.run(|client, store| async move {
             let limit = SILENCE + Duration::from_secs(content.len() as u64 / UPLOAD_RATE_MIN);
+            client.make_folder(&key)?;
             let put = within(limit, store.put(&client.path(&key)?, content.into())).await?;
+            if put
+                .as_ref()
+                .is_err_and(|error| error.to_string().contains("Content-MD5"))
+            {
+                client.needs_checksums.store(true, Ordering::Relaxed);
+            }
             put.map(drop).map_err(failed)
         })
     }
@@ -338,11 +338,14 @@ impl Bucket for CloudBucket {
                     store.list_with_offset(Some(&path), &client.path(&format!("{folder}/{first}"))?)
                 }
             };
-            let mut listing = Vec::new();
+            let (mut listing, mut last, mut beyond) = (Vec::new(), String::new(), 0);
+            let mut is_sorted = client.url.scheme() != "file";
             while let Some(object) = within(SILENCE, objects.next()).await? {
                 let object = object.map_err(failed)?;
                 let name = object.location.as_ref().get(path.as_ref().len() + 1..);
                 let name = name.unwrap_or_default().to_owned();
+                is_sorted &= last < name;
+                last.clone_from(&name);
                 if names.contains(&name) {
                     let stored_ms =
                         u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0);
@@ -351,13 +354,28 @@ impl Bucket for CloudBucket {
                         bytes: object.size,
                         stored_ms,
                     });
-                } else if name > names.end && client.url.scheme() != "file" {
-                    // Only a folder is listed in no order.
-                    break;
+                } else if name > names.end {
+                    beyond += 1;
+                    if is_sorted && beyond >= SORTED_AFTER {
+                        break;
+                    }
                 }
             }
             listing.sort_unstable_by(|one, other| one.name.cmp(&other.name));
             Ok(listing)
+        })
+    }
+
+    fn folders(&self, folder: String) -> BoxFuture<'_, io::Result<Vec<String>>> {
+        self.run(|client, store| async move {
+            let path = client.path(&folder)?;
+            let listed = within(3 * SILENCE, store.list_with_delimiter(Some(&path))).await?;
+            let folders = listed.map_err(failed)?.common_prefixes;
+            Ok(folders
+                .iter()
+                .filter_map(Path::filename)
+                .map(str::to_owned)
+                .collect())
         })
     }
 
@@ -436,29 +454,6 @@ mod tests {
         ]
         .map(is_unsigned);
         assert_eq!(found.map(Option::unwrap), ["true", "true", "false"]);
-    }
-
-    #[test]
-    fn credentials_may_be_quoted_but_not_misspelt() {
-        let dir = tempfile::tempdir().unwrap();
-        let read = |text: &str| {
-            let location = ArchiveLocation {
-                credentials_path: Some(dir.path().join("credentials")),
-                ..ArchiveLocation::default()
-            };
-            std::fs::write(dir.path().join("credentials"), text).unwrap();
-            credentials(&location, &Url::parse("s3://b").unwrap())
-        };
-        let quoted = read("AWS_ACCESS_KEY_ID=\"a\"\nAWS_SECRET_ACCESS_KEY='b\"'\n").unwrap();
-        assert_eq!(quoted.into_values().collect::<Vec<_>>(), ["a", "b\""]);
-        for text in ["", "accessKey=a\n", "export AWS_ACCESS_KEY_ID=a\n"] {
-            assert!(
-                read(text)
-                    .unwrap_err()
-                    .to_string()
-                    .contains("has no credentials")
-            );
-        }
     }
 
     #[test]

@@ -24,6 +24,16 @@ impl DiskLimits {
             optional: below(retention.max_used_ratio),
         }
     }
+
+    /// A standby must hold all that its original does, on a disk of the same size.
+    pub(crate) fn for_standby(self) -> Self {
+        Self {
+            needed: (self.needed + 2 * MARGIN)
+                .min(100 - MARGIN)
+                .max(self.needed),
+            ..self
+        }
+    }
 }
 
 impl Default for DiskLimits {

@@ -85,6 +85,12 @@ impl ArchiveError {
         self
     }
 
+    /// Whether the bucket may be gone: it is silent, or fails without refusing the request.
+    #[must_use]
+    pub fn is_unreachable(&self) -> bool {
+        matches!(self, Self::Bucket { source, .. } if source.kind() != io::ErrorKind::PermissionDenied)
+    }
+
     /// Whether the same call may succeed later.
     #[must_use]
     pub fn is_transient(&self) -> bool {

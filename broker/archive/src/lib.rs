@@ -29,6 +29,7 @@ mod replay;
 mod repository;
 mod restore;
 mod standby;
+mod store_options;
 mod task;
 mod timeline;
 mod upload;
@@ -37,10 +38,10 @@ mod verify;
 pub use self::{
     disk_limits::DiskLimits,
     error::{ArchiveError, LastPoint},
-    object::{Backup, Base, Gap, check_backup_name},
+    object::{Backup, Base, BranchPoint, Gap, check_backup_name},
     outline::{Outline, Window},
     plan::{End, Goal, Plan, Source},
-    replay::Replay,
+    replay::{Replay, Replayed},
     repository::Archive,
     restore::{Progress, Restored, Target, restore, restore_within},
     standby::{follow, follow_within},

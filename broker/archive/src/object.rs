@@ -4,10 +4,12 @@
 //!  CLUSTER/BROKER/timelines/ID                                   JSON, see `timeline.rs`
 //!  CLUSTER/BROKER/ID/log/START_END_TIME_COMPLETE                 a slice: entries, as in the segments
 //!  CLUSTER/BROKER/ID/meta/base_AT_VALID_TIME_NEWEST              a checkpoint; nothing for the start of the log
+//!                         spare_AT_TIME_NEWEST                   a later checkpoint, for a restore that damage would end
 //!                         mark_AT_TIME                           the others are empty
 //!                         backup_NAME_AT_TIME_EXPIRES
 //!                         gap_FROM_TO_TIME
 //!                         floor_ADDRESS
+//!                         branch_ADDRESS_UNTIL_SINCE
 //! ```
 //! START, END and AT are boundaries: `ADDRESS.NEXT_INDEX.CRC`, with 20 digits and 8 hexadecimal ones, so that slices
 //! are listed in the order of the log. Times are in ms since 1970. Other names are ignored.
@@ -75,6 +77,16 @@ pub struct Gap {
     pub time_ms: u64,
 }
 
+/// Where a log has left the history of another group, at a restore, a recovery or a forced promotion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct BranchPoint {
+    pub physical: u64,
+    /// The time of the last message that both have, and that at which the new group began. It has no moment in between.
+    pub until_ms: u64,
+    pub since_ms: u64,
+}
+
 /// An object in the folder `meta`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Meta {
@@ -82,6 +94,7 @@ pub(crate) enum Meta {
     Mark(Mark),
     Backup(Backup),
     Gap(Gap),
+    Branch(BranchPoint),
     /// The address below which retention deletes everything that no backup needs.
     Floor(u64),
 }
@@ -168,6 +181,9 @@ impl Slice {
 }
 
 impl Base {
+    /// The `valid_from` of a spare base, at which the group's log has never begun.
+    pub(crate) const SPARE: u64 = u64::MAX;
+
     /// Returns the earliest moment that can be restored from it.
     #[must_use]
     pub fn since_ms(&self) -> u64 {
@@ -178,6 +194,14 @@ impl Base {
 impl Meta {
     pub(crate) fn name(&self) -> String {
         match self {
+            Self::Base(base) if base.valid_from == Base::SPARE => {
+                format!(
+                    "spare_{}_{}_{}",
+                    text_of(base.at),
+                    base.time_ms,
+                    base.newest_ms
+                )
+            }
             Self::Base(base) => {
                 let (at, valid) = (text_of(base.at), base.valid_from);
                 format!("base_{at}_{valid}_{}_{}", base.time_ms, base.newest_ms)
@@ -191,6 +215,9 @@ impl Meta {
                 )
             }
             Self::Gap(gap) => format!("gap_{}_{}_{}", gap.from, gap.to, gap.time_ms),
+            Self::Branch(one) => {
+                format!("branch_{}_{}_{}", one.physical, one.until_ms, one.since_ms)
+            }
             Self::Floor(physical) => format!("floor_{physical}"),
         }
     }
@@ -204,6 +231,18 @@ impl Meta {
                 time_ms: number(time)?,
                 newest_ms: number(newest)?,
                 stored_ms: listed.stored_ms,
+            }),
+            ["spare", at, time, newest] => Self::Base(Base {
+                at: boundary(at)?,
+                valid_from: Base::SPARE,
+                time_ms: number(time)?,
+                newest_ms: number(newest)?,
+                stored_ms: listed.stored_ms,
+            }),
+            ["branch", physical, until, since] => Self::Branch(BranchPoint {
+                physical: number(physical)?,
+                until_ms: number(until)?,
+                since_ms: number(since)?,
             }),
             ["mark", at, time] => Self::Mark(Mark {
                 at: boundary(at)?,

@@ -2,11 +2,12 @@
 //! listings.
 
 use raftmq_host::bucket::Listed;
+use raftmq_replica::raft::has_ancestor;
 use raftmq_store::Boundary;
 
 use crate::{
     chain::Chain,
-    object::{Backup, Base, Gap, Mark, Meta, Slice},
+    object::{Backup, Base, BranchPoint, Gap, Mark, Meta, Slice},
     timeline::Timeline,
 };
 
@@ -29,6 +30,8 @@ pub struct Outline {
     pub bases: Vec<Base>,
     pub backups: Vec<Backup>,
     pub gaps: Vec<Gap>,
+    pub(crate) spares: Vec<Base>,
+    pub(crate) branches: Vec<BranchPoint>,
     pub(crate) marks: Vec<Mark>,
     pub(crate) floors: Vec<u64>,
     /// The listed marks and backups, each with the time that both the leader's clock and the bucket's had reached.
@@ -74,6 +77,10 @@ impl Outline {
         }
         for object in objects {
             match object {
+                Meta::Base(base) if base.valid_from == Base::SPARE => {
+                    insert(&mut self.spares, base)
+                }
+                Meta::Branch(branch) => insert(&mut self.branches, branch),
                 Meta::Base(base) => insert(&mut self.bases, base),
                 Meta::Gap(gap) => insert(&mut self.gaps, gap),
                 Meta::Floor(floor) => insert(&mut self.floors, floor),
@@ -150,6 +157,45 @@ impl Outline {
         let start = self.after_gaps(end).max(self.floor());
         let bases = self.bases.iter();
         bases.filter(move |base| (start..=end).contains(&base.at.physical))
+    }
+
+    /// Like [`Self::bases_before`], with the spare ones.
+    pub(crate) fn all_bases_before(&self, end: u64) -> Vec<&Base> {
+        let start = self.after_gaps(end).max(self.floor());
+        let spares = self
+            .spares
+            .iter()
+            .filter(|base| (start..end).contains(&base.at.physical));
+        let mut all = Vec::from_iter(self.bases_before(end).chain(spares));
+        all.sort_unstable();
+        all
+    }
+
+    /// Returns the newest point at which its log has left another one, if that was recorded.
+    #[must_use]
+    pub fn branch(&self) -> Option<BranchPoint> {
+        self.branches.last().copied()
+    }
+
+    /// Whether a restore or a recovery has taken a moment out of its history.
+    pub(crate) fn leaves_out(&self, time_ms: u64) -> bool {
+        let mut branches = self.branches.iter();
+        branches.any(|branch| branch.until_ms < time_ms && time_ms < branch.since_ms)
+    }
+
+    /// Whether its own group ran at a moment. Before that, it has a copy of another's history.
+    pub(crate) fn was_live_at(&self, time_ms: u64) -> bool {
+        let Timeline {
+            formation,
+            replaces,
+            created_ms,
+            ..
+        } = &self.timeline;
+        let has_branched = has_ancestor(formation) && replaces.is_none();
+        let since_ms = self.branch().map(|branch| branch.since_ms);
+        since_ms
+            .or(has_branched.then_some(*created_ms))
+            .is_none_or(|since_ms| since_ms <= time_ms)
     }
 
     /// Returns where the leader's log began when it ended at an address. It may be below the floor.

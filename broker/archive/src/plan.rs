@@ -84,6 +84,13 @@ fn last_slice(slices: &[Slice], limit: u64, latest_ms: u64) -> Option<usize> {
     first_late
 }
 
+/// Returns the last base before an address that has only messages from before a time. The time of a base is that of its
+/// last message, which a clock that was behind may have stamped. So nothing counts as old after a base that does not.
+fn last_before(outline: &Outline, end: u64, time_ms: u64) -> Option<&Base> {
+    let bases = outline.all_bases_before(end).into_iter();
+    bases.take_while(|base| base.newest_ms < time_ms).last()
+}
+
 impl Source {
     /// Returns what the keys of a configuration ask for.
     ///
@@ -129,7 +136,15 @@ impl Source {
     /// When the archive does not have the goal, or has lost a part of the way there.
     pub async fn plan(&self) -> Result<Plan, ArchiveError> {
         let outline = self.outline().await?;
-        let (base, limit) = self.bounds(&outline)?;
+        let (mut base, limit) = self.bounds(&outline)?;
+        let is_before_goal =
+            |since_ms: &u64| !matches!(self.goal, Goal::Time(time_ms) if time_ms < *since_ms);
+        if let Some(since_ms) = self.since_ms.filter(is_before_goal) {
+            // What is missing before it does not matter.
+            let later =
+                last_before(&outline, limit, since_ms).filter(|later| later.at.physical < limit);
+            base = later.map_or(base, |later| base.max(*later));
+        }
         let id = &outline.timeline.id;
         let latest_ms = match self.goal {
             Goal::Time(time_ms) => time_ms,
@@ -175,6 +190,27 @@ impl Source {
             self.archive.shown(id),
             "listed slices cannot be read",
         ))
+    }
+
+    /// Returns the earliest `since_ms` with which a restore begins after the damaged or missing slice at an address.
+    ///
+    /// # Errors
+    /// When the bucket fails.
+    pub async fn time_after_damage(&self, physical: u64) -> Result<Option<u64>, ArchiveError> {
+        let outline = self.outline().await?;
+        let listed = self
+            .archive
+            .slices(&outline.timeline.id, physical..physical + 1)
+            .await?;
+        let end = listed
+            .iter()
+            .map(|slice| slice.end.physical)
+            .fold(physical + 1, u64::max);
+        let bases = outline.all_bases_before(outline.end().0);
+        let Some(at) = bases.iter().position(|base| base.at.physical >= end) else {
+            return Ok(None);
+        };
+        Ok(bases[..=at].iter().map(|base| base.newest_ms + 1).max())
     }
 
     /// Returns a base before the goal, and an address that is not before the goal.
@@ -234,6 +270,7 @@ impl Source {
     /// Returns the moment whose state a restore has: the group may have been idle since its last entry.
     fn moment(&self, outline: &Outline, end: End) -> u64 {
         match &self.goal {
+            Goal::Time(time_ms) if outline.leaves_out(*time_ms) => end.time_ms,
             Goal::Time(time_ms) => *time_ms,
             Goal::Backup(name) => outline
                 .backup(name)
@@ -247,14 +284,8 @@ impl Source {
     #[must_use]
     pub fn base_for(&self, plan: &Plan, room: u64) -> Option<Base> {
         let (outline, end) = (&plan.outline, plan.end.at.physical);
-        // The time of a base is that of its last message, which a clock that was behind may have stamped. So nothing
-        // counts as old after a base that does not.
-        let last_old = |is_old: &dyn Fn(u64) -> bool| {
-            let bases = outline.bases_before(end);
-            bases.take_while(|base| is_old(base.newest_ms)).last()
-        };
         if let Some(since_ms) = self.since_ms {
-            return last_old(&|newest_ms| newest_ms < since_ms)
+            return last_before(outline, end, since_ms)
                 .or(outline.bases_before(end).next())
                 .or(outline.kept_base_at(end))
                 .copied();
@@ -262,8 +293,9 @@ impl Source {
         let mut base = outline
             .kept_base_at(end)
             .or(outline.bases_before(end).next())?;
-        let expired =
-            last_old(&|newest_ms| newest_ms.saturating_add(self.keep_ms) <= plan.end.time_ms);
+        let has_expired =
+            |base: &&Base| base.newest_ms.saturating_add(self.keep_ms) <= plan.end.time_ms;
+        let expired = outline.bases_before(end).take_while(has_expired).last();
         for older in outline.bases_before(end).rev() {
             let has_expired = expired.is_some_and(|expired| base.at <= expired.at);
             if older.at < base.at && !has_expired && end - older.at.physical <= room {

@@ -24,6 +24,16 @@ pub struct Replay {
     last: Option<LastPoint>,
 }
 
+/// A step of a replay.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Replayed {
+    /// An entry with this store time is applied next. Unit: ms since 1970.
+    Entry(u64),
+    /// The last entry has stored this record at this physical offset.
+    Message(u64, Bytes),
+}
+
 impl Replay {
     /// Begins at a base of a timeline, to go to the address `until`.
     ///
@@ -69,10 +79,29 @@ impl Replay {
         &mut self,
         mut visit: impl FnMut(&State, u64, Bytes),
     ) -> Result<bool, ArchiveError> {
+        self.advance_in_steps(|state, step| {
+            if let Replayed::Message(physical, record) = step {
+                visit(state, physical, record);
+            }
+        })
+        .await
+    }
+
+    /// Like [`Self::advance`], and also shows the state before each entry.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn advance_in_steps(
+        &mut self,
+        mut visit: impl FnMut(&State, Replayed),
+    ) -> Result<bool, ArchiveError> {
         let Some(entries) = self.reader.next().await? else {
             return Ok(false);
         };
         for entry in entries {
+            if let Some(time_ms) = time_of(&entry) {
+                visit(&self.state, Replayed::Entry(time_ms));
+            }
             self.apply(&entry)?;
             let mut last = 0;
             for unit in &self.output.appended {
@@ -80,11 +109,8 @@ impl Replay {
                 if unit.physical_offset > last {
                     last = unit.physical_offset;
                     let at = (last - entry.payload_physical()) as usize;
-                    visit(
-                        &self.state,
-                        last,
-                        entry.payload.slice(at..at + unit.size as usize),
-                    );
+                    let record = entry.payload.slice(at..at + unit.size as usize);
+                    visit(&self.state, Replayed::Message(last, record));
                 }
             }
         }

@@ -54,6 +54,18 @@ fn escaped(name: &str) -> String {
     part
 }
 
+/// Undoes [`escaped`].
+fn unescaped(part: &str) -> Option<String> {
+    let mut pieces = part.split('=');
+    let mut bytes = Vec::from(pieces.next()?);
+    for piece in pieces {
+        let (code, rest) = piece.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(code, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    String::from_utf8(bytes).ok()
+}
+
 impl Archive {
     /// Checks the URL, if there is one.
     ///
@@ -179,6 +191,32 @@ impl Archive {
         })
     }
 
+    /// Returns the clusters and broker names that have an archive at the same URL.
+    ///
+    /// # Errors
+    /// When the bucket fails.
+    pub async fn neighbours(&self) -> Result<Vec<(String, String)>, ArchiveError> {
+        let (bucket, mut found) = (&self.0.bucket, Vec::new());
+        let failed = |source| ArchiveError::Bucket {
+            operation: "list",
+            object: self.0.location.place().to_owned(),
+            source,
+        };
+        for cluster in bucket.folders(String::new()).await.map_err(failed)? {
+            for broker in bucket.folders(cluster.clone()).await.map_err(failed)? {
+                let parts = bucket
+                    .folders(format!("{cluster}/{broker}"))
+                    .await
+                    .map_err(failed)?;
+                if parts.iter().any(|part| part == "timelines") {
+                    found.extend(unescaped(&cluster).zip(unescaped(&broker)));
+                }
+            }
+        }
+        found.sort_unstable();
+        Ok(found)
+    }
+
     /// Returns the timelines, oldest first.
     pub(crate) async fn timelines(&self) -> Result<Vec<Timeline>, ArchiveError> {
         let listing = self.list_all("timelines").await?;
@@ -225,6 +263,13 @@ impl Archive {
         let json = serde_json::to_vec_pretty(&timeline).expect("plain data");
         self.put(&format!("timelines/{}", timeline.id), json.into())
             .await?;
+        let listing = self.list_all("timelines").await?;
+        if listing.iter().all(|listed| listed.name != timeline.id) {
+            return Err(ArchiveError::Settings(format!(
+                "{} does not list what was written to it; check its endpoint",
+                self.place()
+            )));
+        }
         Ok(timeline)
     }
 

@@ -144,6 +144,8 @@ pub(crate) struct Folder {
     pub(crate) target: Target,
     pub(crate) note: Restoring,
     limits: DiskLimits,
+    /// When entries were last appended.
+    copied: Option<Instant>,
     vacancy: Option<Vacancy>,
     restorer: Arc<Mutex<Option<Restorer>>>,
 }
@@ -166,6 +168,7 @@ impl Folder {
             target,
             note: begun.clone().unwrap_or_default(),
             limits,
+            copied: None,
             vacancy: Some(vacancy),
             restorer: Arc::default(),
         };
@@ -174,6 +177,11 @@ impl Folder {
             folder.open().await?;
         }
         Ok(folder)
+    }
+
+    /// Returns for how long since a moment nothing was appended.
+    pub(crate) fn idle_since(&self, at: Instant) -> Duration {
+        self.copied.map_or(at, |copied| copied.max(at)).elapsed()
     }
 
     /// Returns the source, with the timeline of an earlier attempt unless it names one.
@@ -276,6 +284,7 @@ impl Folder {
                 restorer.apply(&entries)
             });
             try_join(flush, apply).await?;
+            self.copied = Some(Instant::now());
             report(Progress::Copied {
                 done: at - start,
                 all,

@@ -44,6 +44,14 @@ impl Timeline {
         name.len() == 2 * ID_BYTES && name.bytes().all(|byte| byte.is_ascii_hexdigit())
     }
 
+    /// Returns the timeline that this one has branched from, or else the nearest earlier one of its history.
+    #[must_use]
+    pub fn parent_among<'a>(&self, others: impl Iterator<Item = &'a Self>) -> Option<&'a Self> {
+        let ancestors = others
+            .filter(|other| raftmq_replica::raft::descends_from(&self.formation, &other.formation));
+        ancestors.max_by_key(|other| (other.formation.len(), other.created_ms))
+    }
+
     /// Whether both logs went on from the same one.
     pub(crate) fn is_related(&self, other: &Self) -> bool {
         raftmq_replica::raft::are_related(&self.formation, &other.formation)

@@ -47,6 +47,11 @@ impl BrokerArgs {
         }
     }
 
+    /// Whether broker names were given.
+    pub(crate) fn names_brokers(&self) -> bool {
+        !self.broker.is_empty()
+    }
+
     /// Returns the selected cluster. `in_context` is the cluster of the context, used when no option selects anything.
     fn cluster<'a>(&'a self, in_context: Option<&'a String>) -> Option<&'a String> {
         let is_open = self.broker.is_empty() && !self.is_without_choice;

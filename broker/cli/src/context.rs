@@ -77,6 +77,34 @@ impl ConnectArgs {
         Ok(self.context()?.cluster)
     }
 
+    /// Whether the arguments say which cluster is meant.
+    #[must_use]
+    pub fn names_cluster(&self) -> bool {
+        self.namesrv.is_some() || self.saved.is_some()
+    }
+
+    /// Like [`Self::cluster`], for a command that knows the name servers of its cluster. They take the place of the
+    /// context in use, unless that has one of them.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn cluster_at(&self, known: &[String]) -> Result<Cluster, CliError> {
+        let is_set = |name: &&str| std::env::var(name).is_ok_and(|text| !text.trim().is_empty());
+        if known.is_empty() || self.names_cluster() || NAMESRV_VARIABLES.iter().any(is_set) {
+            return self.cluster();
+        }
+        let in_use = self.place([None, None], Contexts::load)?;
+        let is_same = address_list(&in_use.namesrv)
+            .iter()
+            .any(|address| known.contains(address));
+        let place = if is_same {
+            in_use
+        } else {
+            Place::of(&known.join(";"))
+        };
+        Ok(self.context_at(place, self.timeout)?.cluster)
+    }
+
     /// Prints a result in the format that was asked for; `text` is the form for people.
     ///
     /// # Errors
@@ -93,9 +121,12 @@ impl ConnectArgs {
 
     /// Like [`Self::context`], with another limit for retries.
     pub(crate) fn context_with(&self, patience: Duration) -> Result<Context, CliError> {
-        let net: Arc<dyn Net> = Arc::new(TcpNet);
         let variables = NAMESRV_VARIABLES.map(|name| std::env::var(name).ok());
-        let place = self.place(variables, Contexts::load)?;
+        self.context_at(self.place(variables, Contexts::load)?, patience)
+    }
+
+    fn context_at(&self, place: Place, patience: Duration) -> Result<Context, CliError> {
+        let net: Arc<dyn Net> = Arc::new(TcpNet);
         let addresses = name_servers(&place.namesrv)?;
         let (options, environment) = (self.security.settings(), Settings::of_environment()?);
         // The same order as for name servers. Those that override the context bring no settings.

@@ -31,8 +31,8 @@ impl Serialize for Moment {
     }
 }
 
-/// Parses `2026-12-18 18:20:05` (UTC), `2h` (two hours ago), `now`, or ms since 1970 as `mqadmin` takes
-/// them.
+/// Parses `2026-12-18 18:20:05` (UTC), `2h` (two hours ago), `now`, a time with an offset, or the forms of
+/// `mqadmin`.
 ///
 /// # Errors
 /// A description of the accepted forms.
@@ -59,7 +59,8 @@ fn parse_at(text: &str, now_ms: u64) -> Result<Moment, String> {
     if let Ok(ms) = text.parse() {
         return Ok(Moment(ms));
     }
-    if let Some(ms) = clock::parse_utc(text) {
+    let forms = [clock::parse_utc, clock::parse_rfc3339, clock::parse_mqadmin];
+    if let Some(ms) = forms.iter().find_map(|parse| parse(text)) {
         return Ok(Moment(ms));
     }
     match humantime::parse_duration(text) {
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_given_in_four_ways() {
+    fn times_are_given_in_several_ways() {
         let now_ms = 1_797_552_256_000;
         let at = |text: &str| parse_at(text, now_ms).map(|moment| moment.0);
         assert_eq!(at("now"), Ok(now_ms));
@@ -87,6 +88,16 @@ mod tests {
         assert_eq!(at(&Moment(now_ms).to_string()), Ok(now_ms));
         assert_eq!(at("2026-12-18T00:04:16.000Z"), Ok(now_ms));
         assert_eq!(at("1797552256000"), Ok(now_ms));
+        for zoned in [
+            "2026-12-18T08:04:16+08:00",
+            "2026-12-18 08:04:16+0800",
+            "2026-12-18 08:04:16 +0800",
+        ] {
+            assert_eq!(at(zoned), Ok(now_ms), "{zoned}");
+        }
+        let [second, later] =
+            ["16:000", "17:250"].map(|end| at(&format!("2026-12-18#08:04:{end}")));
+        assert_eq!(later.unwrap() - second.unwrap(), 1_250);
         assert_eq!(at("1h 30m"), Ok(now_ms - 5_400_000));
         assert!(at("yesterday").is_err());
         let to_come = ["1797552256000", "2026-12-18 00:04:16", "2h"].map(parse_absolute);

@@ -176,7 +176,7 @@ impl ArchiveLocation {
         let pairs = if path.is_dir() {
             files_in(path)?
         } else {
-            let properties = Properties::parse(&read(path)?, &path.display().to_string())?;
+            let properties = Properties::parse(&profile_in(path)?, &path.display().to_string())?;
             let entries = properties.entries.into_iter();
             entries.map(|entry| (entry.key, entry.value)).collect()
         };
@@ -194,6 +194,36 @@ impl ArchiveLocation {
     pub fn read_keys(&self) -> Result<Option<String>, ConfigError> {
         self.key_path.as_deref().map(read).transpose()
     }
+}
+
+/// Returns the lines of a file of credentials, without the `export` of shells. Of a file with profiles, these are the ones
+/// of `[default]`, or of its only profile.
+fn profile_in(path: &Path) -> Result<String, ConfigError> {
+    let mut profiles = vec![(None, String::new())];
+    let text = read(path)?;
+    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+        match line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            Some((name, _)) => profiles.push((Some(name.trim()), String::new())),
+            None => {
+                let (_, lines) = profiles.last_mut().expect("there is one");
+                lines.extend([line.strip_prefix("export ").unwrap_or(line), "\n"]);
+            }
+        }
+    }
+    let (_, common) = profiles.remove(0);
+    if profiles.len() > 1 {
+        profiles.retain(|(name, _)| *name == Some("default"));
+        if profiles.len() != 1 {
+            let problem = format!(
+                "{}: it has several profiles; name the one that is meant [default]",
+                path.display()
+            );
+            return Err(ConfigError {
+                problems: vec![problem],
+            });
+        }
+    }
+    Ok(common + profiles.first().map_or("", |(_, lines)| lines))
 }
 
 /// Returns the names and contents of the files in a folder, such as a mounted Secret.

@@ -30,6 +30,11 @@ pub trait Bucket: Debug + Send + Sync {
     /// Lists the objects below a folder whose names are in a range, ordered by name. No name equals a bound.
     fn list(&self, folder: String, names: Range<String>) -> BoxFuture<'_, io::Result<Vec<Listed>>>;
 
+    /// Lists the folders in a folder, without their content.
+    fn folders(&self, _folder: String) -> BoxFuture<'_, io::Result<Vec<String>>> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
+
     /// Deletes objects. It is no error if one does not exist.
     fn delete(&self, keys: Vec<String>) -> BoxFuture<'_, io::Result<()>>;
 }

@@ -61,10 +61,21 @@ pub fn parse_utc(text: &str) -> Option<u64> {
     u64::try_from(time.and_utc().timestamp_millis()).ok()
 }
 
-/// Parses a time with its offset, such as `2026-12-18T19:20:05+01:00`. Unit: ms since 1970.
+/// Parses a time with its offset, such as `2026-12-18T19:20:05+01:00` or `2026-12-18 19:20:05 +0100`. Unit: ms since
+/// 1970.
 #[must_use]
 pub fn parse_rfc3339(text: &str) -> Option<u64> {
-    let time = DateTime::parse_from_rfc3339(text).ok()?;
+    let loose =
+        || DateTime::parse_from_str(&text.replace('T', " "), "%Y-%m-%d %H:%M:%S%.f %#z").ok();
+    let time = DateTime::parse_from_rfc3339(text).ok().or_else(loose)?;
+    u64::try_from(time.timestamp_millis()).ok()
+}
+
+/// Parses `2026-12-18#19:20:05:000`, which is in the machine's time zone, as for `mqadmin`. Unit: ms since 1970.
+#[must_use]
+pub fn parse_mqadmin(text: &str) -> Option<u64> {
+    let time = NaiveDateTime::parse_from_str(text, "%Y-%m-%d#%H:%M:%S:%3f").ok()?;
+    let time = time.and_local_timezone(chrono::Local).single()?;
     u64::try_from(time.timestamp_millis()).ok()
 }
 

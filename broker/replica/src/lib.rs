@@ -2,6 +2,7 @@
 //! checkpoints, and the proposer that feeds it. The only crate that depends on openraft.
 
 mod alarm;
+pub mod branch;
 pub mod checkpoint;
 pub mod disk_guard;
 #[doc(hidden)]

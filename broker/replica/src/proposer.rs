@@ -169,6 +169,11 @@ impl Proposer {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of commands that wait for an entry.
+    pub fn waiting_commands(&self) -> usize {
+        self.queue().waiting()
+    }
+
     /// Returns the runtime on which outcomes are reported.
     pub fn answering(&self) -> &Handle {
         &self.answering

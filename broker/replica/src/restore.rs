@@ -25,7 +25,7 @@ use crate::{
     },
     layout::{checkpoint_folder, index_folder},
     machine::Machine,
-    raft::recovered_formation,
+    raft::restored_formation,
     status::Member,
     survivor::{Place, append_group},
 };
@@ -456,7 +456,7 @@ impl Restorer {
             Some(successor) => successor,
             None => {
                 self.checkpoint(self.log().max_physical(), false)?;
-                let formation = recovered_formation(&fresh(), self.machine.state().formation());
+                let formation = restored_formation(&fresh(), self.machine.state().formation());
                 let successor = self.note.successor.insert((fresh(), formation)).clone();
                 self.note.save(&*self.disk, &self.root)?;
                 successor

@@ -32,7 +32,7 @@ use crate::{
 
 /// Terms skipped between the last one that this node knows and that of the new group. The lost voters may have had
 /// later terms without it, and name servers and Services that follow the newest term would not switch to a lower one.
-const TERMS_LEFT_OUT: u64 = 10_000;
+pub(crate) const TERMS_LEFT_OUT: u64 = 10_000;
 
 /// The data folder of a stopped broker.
 #[derive(Debug, Clone)]

@@ -114,7 +114,7 @@ pub use record::{EntryKind, HEADER_BYTES, LogId, NewEntry, PAYLOAD_BYTES_MAX, St
 pub use recover::{RecoveryReport, TornEnd};
 pub use removed::{Removal, SegmentWatch};
 pub use reserve::Reserve;
-pub use restoring::{Restoring, check_restored, has_data};
+pub use restoring::{Promotion, Restoring, check_restored, has_data};
 pub use scrub::{Scrub, Scrubbed};
 pub use set_aside::{begin_to_set_aside, is_setting_aside, set_aside};
 pub use slice::{Boundary, decode_slice};

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   restore    JSON; exists from before the first entry until the new group is formed, and keeps the broker from starting
-//!   promote    empty; asks the process that follows the archive, or RocketMQ's log, to finish
+//!   promote    one line; asks the process that follows the archive, or RocketMQ's log, to finish
 //! ```
 
 use std::path::Path;
@@ -66,12 +66,13 @@ impl Restoring {
 
     /// Asks for the promotion of a standby; durable on return.
     pub fn promote(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
-        replace_file(disk, root, PROMOTE_NAME, &[])
+        Promotion::IfReachable.save(disk, root)
     }
 
     /// Whether [`Self::promote`] was called.
     pub fn is_promoted(disk: &dyn Disk, root: &Path) -> Result<bool, StoreError> {
-        Ok(read_small_file(disk, root, PROMOTE_NAME)?.is_some())
+        let found = Promotion::read(disk, root)?;
+        Ok(found.is_some_and(|found| !matches!(found, Promotion::Refused(_))))
     }
 
     /// Undoes [`Self::promote`]; durable on return.
@@ -79,6 +80,49 @@ impl Restoring {
         remove_if_there(disk, &root.join(PROMOTE_NAME))?;
         disk.sync_dir(root)
             .map_err(|source| StoreError::io("sync", root, source))
+    }
+}
+
+/// What a standby is asked to do, or its answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Promotion {
+    /// Take the rest of the archive first, unless the bucket does not answer at all.
+    IfReachable,
+    /// Take the rest of the archive first.
+    Whole,
+    /// Do without the rest.
+    AsItIs,
+    /// It could not, for this reason, and is still a standby.
+    Refused(String),
+}
+
+impl Promotion {
+    const WHOLE: &str = "whole";
+    const AS_IT_IS: &str = "as it is";
+    const REFUSED: &str = "refused: ";
+
+    /// Reads the request in a data folder, if there is one.
+    pub fn read(disk: &dyn Disk, root: &Path) -> Result<Option<Self>, StoreError> {
+        let parse = |text: &str| match (text, text.strip_prefix(Self::REFUSED)) {
+            (_, Some(reason)) => Self::Refused(reason.to_owned()),
+            (Self::WHOLE, _) => Self::Whole,
+            (Self::AS_IT_IS, _) => Self::AsItIs,
+            _ => Self::IfReachable,
+        };
+        let found = read_small_file(disk, root, PROMOTE_NAME)?;
+        Ok(found.map(|bytes| parse(&String::from_utf8_lossy(&bytes))))
+    }
+
+    /// Replaces the request; durable on return.
+    pub fn save(&self, disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
+        let text = match self {
+            Self::IfReachable => String::new(),
+            Self::Whole => Self::WHOLE.to_owned(),
+            Self::AsItIs => Self::AS_IT_IS.to_owned(),
+            Self::Refused(reason) => format!("{}{reason:.900}", Self::REFUSED),
+        };
+        replace_file(disk, root, PROMOTE_NAME, text.as_bytes())
     }
 }
 

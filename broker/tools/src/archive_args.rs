@@ -42,7 +42,33 @@ pub struct ArchiveArgs {
 impl ArchiveArgs {
     /// Returns the configuration, whose `restore` keys name the archive to restore from.
     pub(crate) fn to_restore(&self) -> Result<BrokerConfig, ArchiveError> {
-        Ok(self.with_options(self.load()?))
+        let mut config = self.load()?;
+        if self.url.is_some()
+            && self.url == config.archive.location.url
+            && config.restore.location.url.is_some()
+        {
+            config.restore = RestoreConfig::default();
+        }
+        Ok(self.with_options(config))
+    }
+
+    /// Returns the archive that the broker writes to, if the `restore` keys of its configuration name another one.
+    pub(crate) fn overridden(&self) -> Result<Option<Source>, ArchiveError> {
+        let Ok((mut config, _)) = self.config.load() else {
+            return Ok(None);
+        };
+        let is_chosen = self.url.is_some() || self.cluster.is_some() || self.broker_name.is_some();
+        if is_chosen || config.archive.location.url.is_none() {
+            return Ok(None);
+        }
+        let other = Source::of(&config)?.archive.place();
+        config.restore = RestoreConfig::default();
+        Ok(Some(Source::of(&config)?).filter(|own| own.archive.place() != other))
+    }
+
+    /// Whether a file or an option says whose archive is meant.
+    pub(crate) fn names_broker(&self) -> bool {
+        self.config.has_file() || self.broker_name.is_some()
     }
 
     /// Returns the archive that the broker writes to; if it has none, the one that it restores from.

@@ -80,6 +80,21 @@ pub(super) async fn run(
         add_learner(&mut client, new).await?;
         await_log(connector, address, id).await?;
     }
+    let voted = let_vote(connector, address, id, lost).await;
+    if voted.is_ok() {
+        return voted;
+    }
+    // The leader of a restored group may be adding its peers too.
+    sleep(POLL).await;
+    let_vote(connector, address, id, lost).await
+}
+
+async fn let_vote(
+    connector: &Connector,
+    address: &str,
+    id: u64,
+    lost: Option<u64>,
+) -> Result<Admin, AdminClientError> {
     let (mut client, status) = leader(connector, address).await?;
     let before = voters(&status);
     let mut after = before.clone();

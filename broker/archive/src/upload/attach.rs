@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use raftmq_host::process::random_id;
+use raftmq_replica::{branch::branches, raft::has_ancestor};
 use raftmq_store::{Boundary, CommitLog, StoreError};
 
-use super::Archiver;
+use super::{Archiver, Fault};
 use crate::{
     error::ArchiveError,
-    object::{Base, Gap, Mark, Meta},
+    object::{Base, BranchPoint, Gap, Mark, Meta},
     outline::Outline,
     task::blocking,
     timeline::Timeline,
@@ -103,6 +104,7 @@ impl Archiver {
         let candidates = self.candidates(&formation).await?;
         // After the listing: a deposed leader would take the slices of its successor for another log.
         self.confirm(term).await?;
+        self.miss_known_timeline(&candidates);
         // A timeline that replaces another one needs another id, even if nothing is left of that.
         let salt = if candidates.is_empty() && self.broken().is_none() {
             String::new()
@@ -114,12 +116,65 @@ impl Archiver {
             None => self.begin_timeline(formation, &salt).await?,
         };
         *self.broken() = None;
+        self.record_branches(&mut outline).await?;
         self.pass_open_gap(&mut outline).await?;
         let first = self.machine.log().first_index();
         if outline.head.is_none_or(|head| head.at.next_index < first) {
             self.begin_chain(&mut outline).await?;
         }
         Ok(outline)
+    }
+
+    /// Reports if somebody has deleted the timeline that this node knew.
+    fn miss_known_timeline(&self, listed: &[Outline]) {
+        let known = self.known.borrow();
+        let Some(known) = known.outline.as_ref().filter(|known| known.head.is_some()) else {
+            return;
+        };
+        let is_kept = |outline: &Outline| {
+            outline.timeline.id == known.timeline.id && !outline.bases.is_empty()
+        };
+        if !listed.iter().any(is_kept) {
+            let (timeline, backups) = (&known.timeline.id, known.backups.len());
+            tracing::error!(
+                timeline,
+                backups,
+                "the archive was emptied; uploading the log that is here again"
+            );
+            self.note_fault(Fault::Timeline, true);
+        }
+    }
+
+    /// Writes where the log has left those of other groups, as far as it still shows that.
+    async fn record_branches(&self, outline: &mut Outline) -> Result<(), ArchiveError> {
+        if !has_ancestor(&outline.timeline.formation) {
+            return Ok(());
+        }
+        let log = Arc::clone(self.machine.log());
+        // Damage there must not hold up the rest of the log.
+        let found = blocking(move || Ok(branches(&log).unwrap_or_default())).await?;
+        for branch in found
+            .iter()
+            .filter(|branch| has_ancestor(&branch.formation))
+        {
+            if outline
+                .branches
+                .iter()
+                .all(|known| known.physical != branch.physical)
+            {
+                let created_ms = outline.timeline.created_ms;
+                let meta = Meta::Branch(BranchPoint {
+                    physical: branch.physical,
+                    until_ms: branch.until_ms,
+                    since_ms: branch
+                        .since_ms
+                        .map_or(created_ms, |since_ms| since_ms.min(created_ms)),
+                });
+                self.archive.put_meta(&outline.timeline.id, &meta).await?;
+                outline.extend([meta]);
+            }
+        }
+        Ok(())
     }
 
     async fn begin_timeline(&self, formation: String, salt: &str) -> Result<Outline, ArchiveError> {

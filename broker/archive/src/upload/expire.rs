@@ -48,6 +48,10 @@ pub(super) fn expired(outline: &Outline, clock_ms: u64, retention_ms: u64) -> Ex
     let gaps = outline.gaps.iter().filter(|gap| gap.to <= floor);
     let floors = outline.floors.iter().filter(|older| **older < floor);
     expired.meta.extend(bases.copied().map(Meta::Base));
+    let spares = outline.spares.iter().filter(|spare| {
+        spare.at.physical < floor || outline.bases.iter().any(|base| base.at == spare.at)
+    });
+    expired.meta.extend(spares.copied().map(Meta::Base));
     expired.meta.extend(gaps.copied().map(Meta::Gap));
     expired.meta.extend(floors.copied().map(Meta::Floor));
     // The base that was in force at the oldest moment that is kept.

@@ -5,10 +5,12 @@ mod attach;
 mod backups;
 mod expire;
 mod flush;
+mod scrub;
 mod stream;
 mod upkeep;
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -18,7 +20,10 @@ use raftmq_config::BrokerConfig;
 use raftmq_host::clock::Clock;
 use raftmq_replica::{machine::Machine, raft::Consensus};
 use raftmq_telemetry::{metrics::Metrics, status::ArchiveStatus};
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use crate::{error::ArchiveError, object::SLICE_BYTES_MAX, outline::Outline, repository::Archive};
 
@@ -26,6 +31,18 @@ use crate::{error::ArchiveError, object::SLICE_BYTES_MAX, outline::Outline, repo
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Time between two marks, and between two looks of a member that does not lead. Unit: `archiveIntervalMillis`.
 const MARK_INTERVALS: u32 = 6;
+
+/// How long it is reported that a timeline was deleted or had to be replaced.
+const LOSS_REPORTED: Duration = Duration::from_secs(86_400);
+
+/// How the archive has lost something that the log here cannot replace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    Missing,
+    Unreadable,
+    /// A timeline was deleted or had to be replaced, with its backups.
+    Timeline,
+}
 
 /// The archive of a running broker.
 #[derive(Debug)]
@@ -45,6 +62,8 @@ pub struct Archiver {
     wanted: watch::Sender<u64>,
     /// A timeline that has lost objects, and is to be replaced.
     broken: Mutex<Option<String>>,
+    /// When each was last found.
+    faults: Mutex<BTreeMap<Fault, Instant>>,
     /// Held while a backup is created, so that a name is given once.
     creating: tokio::sync::Mutex<()>,
 }
@@ -93,6 +112,7 @@ impl Archiver {
             }),
             wanted: watch::Sender::new(0),
             broken: Mutex::default(),
+            faults: Mutex::default(),
             creating: tokio::sync::Mutex::default(),
             machine,
             consensus,
@@ -175,6 +195,36 @@ impl Archiver {
 
     fn broken(&self) -> MutexGuard<'_, Option<String>> {
         self.broken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn faults(&self) -> MutexGuard<'_, BTreeMap<Fault, Instant>> {
+        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_fault(&self, fault: Fault, is_there: bool) {
+        match is_there {
+            true => self.faults().insert(fault, Instant::now()),
+            false => self.faults().remove(&fault),
+        };
+    }
+
+    /// Whether this node has found, as the leader, that the archive has lost something for good.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        let lasts = |(fault, at): (&Fault, &Instant)| {
+            *fault != Fault::Timeline || at.elapsed() < LOSS_REPORTED
+        };
+        self.faults().iter().any(lasts)
+    }
+
+    /// Has the log uploaded to a new timeline, because this one has lost its beginning.
+    fn replace_timeline(&self, id: &str) {
+        tracing::error!(
+            timeline = id,
+            "the archive has lost objects; uploading the log to a new timeline"
+        );
+        self.note_fault(Fault::Timeline, true);
+        *self.broken() = Some(id.to_owned());
     }
 
     /// Whether a quorum confirms that this node leads in this term.

@@ -1,4 +1,4 @@
-//! The leader's uploads: slices as the log grows, a base when it was purged, and marks.
+//! The leader's uploads: slices as the log grows, a base when it was purged, a spare one for each segment, and marks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,6 +36,8 @@ struct Stream<'a> {
     head: Mark,
     /// The first index of the log when a base was last looked for.
     first_index: u64,
+    /// The address of the last spare base that was looked for.
+    spared: u64,
 }
 
 impl Archiver {
@@ -46,6 +48,7 @@ impl Archiver {
             term,
             head: outline.head.unwrap_or_default(),
             first_index: outline.bases.last().map_or(0, |base| base.at.next_index),
+            spared: outline.spares.last().map_or(0, |base| base.at.physical),
             outline,
         };
         stream.publish(0);
@@ -69,6 +72,7 @@ impl Archiver {
                 self.known.send_modify(|known| known.current_ms = now_ms);
             }
             stream.follow_purge().await?;
+            stream.follow_rolls().await?;
             if Instant::now() >= mark_due {
                 if !stream.mark().await? {
                     break;
@@ -272,6 +276,49 @@ impl Stream<'_> {
             self.first_index = first;
             self.outline.extend(base.map(Meta::Base));
             self.publish(0);
+        }
+        Ok(())
+    }
+
+    /// Uploads the checkpoints at the ends of segments, so that a restore can begin after a damaged slice.
+    async fn follow_rolls(&mut self) -> Result<(), ArchiveError> {
+        let archiver = self.archiver;
+        let wanted =
+            self.spared.max(archiver.machine.log().min_physical()) + 1..=self.head.at.physical;
+        let mut rolls = archiver.consensus.checkpoints().rolls();
+        rolls.retain(|roll| wanted.contains(&roll.physical_offset));
+        for roll in rolls {
+            let (archive, checkpoints) = (
+                archiver.archive.clone(),
+                Arc::clone(archiver.consensus.checkpoints()),
+            );
+            let (id, time_ms) = (self.id().to_owned(), archiver.clock.now_ms());
+            let made = blocking(move || {
+                let index = roll.id.index;
+                let Some((checkpoint, restored)) =
+                    checkpoints.oldest_whole(index..=index, |_| true)
+                else {
+                    return Ok(None);
+                };
+                let name = meta_object(
+                    &id,
+                    &Meta::Base(Base {
+                        at: (&restored.position).into(),
+                        valid_from: Base::SPARE,
+                        time_ms,
+                        newest_ms: restored.last_store_timestamp_ms,
+                        stored_ms: time_ms,
+                    }),
+                );
+                let keys = archive.keys()?;
+                let mut object = keys.begin(0);
+                object.extend_from_slice(&checkpoint.encode());
+                Ok(Some((keys.seal(object, &name), name)))
+            });
+            if let Some((content, name)) = made.await? {
+                archiver.put(name, content).await?;
+            }
+            self.spared = roll.physical_offset;
         }
         Ok(())
     }

@@ -1,12 +1,13 @@
-//! The leader's upkeep of its timeline: checks that the end can still be restored, merges small slices, and deletes what
-//! has expired.
+//! The leader's upkeep of its timeline: merges small slices, deletes what has expired, and has the rest checked. No step
+//! lists more than a part of the log.
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::{Archiver, MARK_INTERVALS, expire::expired};
+use super::{Archiver, MARK_INTERVALS, expire::expired, scrub::Round};
 use crate::{
+    chain::Chain,
     error::ArchiveError,
     object::{Mark, Meta, Slice},
     outline::Outline,
@@ -20,6 +21,22 @@ const PASSES_MIN: u64 = 12;
 /// Fewest slices that are worth merging. Without merging, a quiet group would leave 17,000 objects a day, and a restore
 /// would spend its time on requests.
 const MERGED_MIN: usize = 8;
+/// How far before the end a new leader begins to merge. Unit: bytes.
+const FIRST_MERGE_BYTES: u64 = 512 << 20;
+/// Steps from one reading of the whole window to the next, at least: a day by default.
+const READING_STEPS: u32 = 1_440;
+
+/// How far the upkeep of a timeline has come.
+#[derive(Default)]
+struct Upkeep {
+    timeline: String,
+    tidied: Option<Instant>,
+    merged: Option<u64>,
+    listing: Round,
+    reading: Round,
+    /// When a reading was last due.
+    read: Option<Instant>,
+}
 
 /// Returns the runs of slices to merge, each of at most `bytes_max` bytes.
 fn runs(chain: &[Slice], bytes_max: u64) -> Vec<&[Slice]> {
@@ -51,40 +68,69 @@ impl Archiver {
     /// Runs for as long as this node leads.
     pub(super) async fn keep_up(&self) {
         let interval = INTERVAL_MAX.min(Duration::from_millis(self.retention_ms / PASSES_MIN));
-        let mut pause = self.interval * 2 * MARK_INTERVALS;
+        let step = self.interval * 2 * MARK_INTERVALS;
+        let (mut upkeep, mut pause) = (Upkeep::default(), step);
         loop {
             sleep(pause).await;
+            pause = step.min(interval);
             let known = self.known.borrow().outline.clone();
             // What is known from an earlier term may have expired since, which would look like a loss.
             let term = self.consensus.role_now().serving_term();
             let is_current = term.is_some() && self.known.borrow().term == term;
-            let Some(outline) = known.filter(|_| is_current) else {
+            let Some(uploaded) = known.filter(|_| is_current) else {
                 continue;
             };
-            if let Err(error) = self.tidy(&outline).await {
-                self.count_failure("delete");
-                tracing::warn!(%error, "failed to delete what has expired in the archive");
+            if upkeep.timeline != uploaded.timeline.id {
+                upkeep = Upkeep::default();
+                upkeep.timeline.clone_from(&uploaded.timeline.id);
             }
-            pause = interval;
+            if upkeep.tidied.is_none_or(|at| at.elapsed() >= interval) {
+                upkeep.tidied = Some(Instant::now());
+                upkeep.listing.renew();
+                if let Err(error) = self.tidy(&uploaded, &mut upkeep.merged).await {
+                    self.count_failure("delete");
+                    tracing::warn!(%error, "failed to delete what has expired in the archive");
+                }
+            }
+            if upkeep
+                .read
+                .is_none_or(|at| at.elapsed() >= step * READING_STEPS)
+            {
+                upkeep.read = Some(Instant::now());
+                upkeep.reading.renew();
+            }
+            if let Err(error) = self.scrub(&uploaded, &mut upkeep).await {
+                self.count_failure("list");
+                tracing::debug!(%error, "failed to check the archive; trying again");
+            }
         }
     }
 
-    async fn tidy(&self, uploaded: &Outline) -> Result<(), ArchiveError> {
-        let (id, head) = (&uploaded.timeline.id, uploaded.end().0);
+    /// Returns the small objects as they are now, with the head of the uploads.
+    async fn listed(&self, uploaded: &Outline) -> Result<Outline, ArchiveError> {
         let mut outline = self.archive.meta(uploaded.timeline.clone()).await?;
         outline.head = uploaded.head;
-        let chain = match outline.base_at(head) {
-            Some(base) => Some(self.archive.chain(id, base.at, head).await?),
-            // The upload has not caught up yet.
-            None if outline.bases.iter().any(|base| base.valid_from > head) => return Ok(()),
-            None => None,
-        };
-        let Some(chain) = chain.filter(|chain| chain.end.physical >= head) else {
-            tracing::error!(
-                timeline = id,
-                "the archive has lost objects; uploading the log to a new timeline"
-            );
-            *self.broken() = Some(id.clone());
+        Ok(outline)
+    }
+
+    async fn scrub(&self, uploaded: &Outline, upkeep: &mut Upkeep) -> Result<(), ArchiveError> {
+        if upkeep.listing.is_over() && upkeep.reading.is_over() || self.broken().is_some() {
+            return Ok(());
+        }
+        let outline = self.listed(uploaded).await?;
+        self.check_listing(&outline, &mut upkeep.listing).await?;
+        self.check_content(&outline, &mut upkeep.reading).await
+    }
+
+    /// `merged` is the address up to which slices were merged.
+    async fn tidy(&self, uploaded: &Outline, merged: &mut Option<u64>) -> Result<(), ArchiveError> {
+        let (id, head) = (&uploaded.timeline.id, uploaded.end().0);
+        let outline = self.listed(uploaded).await?;
+        let Some(base) = outline.base_at(head) else {
+            // Otherwise the upload has not caught up yet.
+            if outline.bases.iter().all(|base| base.valid_from <= head) {
+                self.replace_timeline(id);
+            }
             return Ok(());
         };
         let timelines = self.archive.timelines().await?;
@@ -98,7 +144,15 @@ impl Archiver {
                 .await?;
         }
         self.expire(&outline).await?;
-        self.merge(id, &chain.slices).await
+        let from = merged.unwrap_or(head.saturating_sub(FIRST_MERGE_BYTES));
+        let from = from.max(base.at.physical);
+        let slices = self.archive.slices(id, from..head).await?;
+        if let Some(first) = slices.iter().find(|slice| slice.end.physical > from) {
+            self.merge(id, &Chain::of(first.start.max(base.at), &slices).slices)
+                .await?;
+        }
+        *merged = Some(head.saturating_sub(self.slice_bytes));
+        Ok(())
     }
 
     async fn expire(&self, outline: &Outline) -> Result<(), ArchiveError> {
@@ -147,7 +201,7 @@ impl Archiver {
             .archive
             .slices(id, first.start.physical..last.end.physical)
             .await?;
-        let merged = crate::chain::Chain::of(first.start, &slices).slices;
+        let merged = Chain::of(first.start, &slices).slices;
         let objects = redundant(&slices, &merged).map(|slice| slice_object(id, slice));
         self.archive.delete(objects.collect()).await
     }
@@ -158,10 +212,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{
-        chain::Chain,
-        object::sample::{at, slice},
-    };
+    use crate::object::sample::{at, slice};
 
     #[test]
     fn only_many_small_slices_are_merged() {

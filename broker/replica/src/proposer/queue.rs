@@ -78,6 +78,10 @@ pub(super) struct Queue {
 }
 
 impl Queue {
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

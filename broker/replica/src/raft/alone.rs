@@ -17,6 +17,8 @@ use crate::status::Member;
 
 /// Prefix of the formation id of a log that went on from a single survivor.
 const RECOVERED: &str = "recovered-";
+/// Follows it if the log came from an archive or an import.
+const RESTORED: &str = "restored.";
 /// Separates a formation id from those of earlier logs.
 const AFTER: &str = "-after-";
 /// Maximum number of earlier logs that a formation id names. A node that missed more of them is not recognized.
@@ -33,6 +35,26 @@ pub fn recovered_formation(random: &str, before: Option<&str>) -> String {
         }
         None => format!("{RECOVERED}{random}"),
     }
+}
+
+/// Like [`recovered_formation`], for a log from an archive or an import.
+#[must_use]
+pub fn restored_formation(random: &str, before: Option<&str>) -> String {
+    recovered_formation(&format!("{RESTORED}{random}"), before)
+}
+
+/// Returns whether [`restored_formation`] has made a formation id.
+#[must_use]
+pub fn is_restored(formation: &str) -> bool {
+    formation
+        .strip_prefix(RECOVERED)
+        .is_some_and(|own| own.starts_with(RESTORED))
+}
+
+/// Returns whether a log went on from that of another group.
+#[must_use]
+pub fn has_ancestor(formation: &str) -> bool {
+    formation.contains(AFTER)
 }
 
 /// Returns whether the log with formation id `later` went on from a copy of the one with `earlier`,

@@ -82,8 +82,8 @@ use tokio::{
 
 pub use self::{
     alone::{
-        SavedVote, are_related, descends_from, group_of, is_recovered, recovered_formation,
-        vote_for_itself, voters_of,
+        SavedVote, are_related, descends_from, group_of, has_ancestor, is_recovered, is_restored,
+        recovered_formation, restored_formation, vote_for_itself, voters_of,
     },
     candidate::Stalls,
     error::{ChangeError, ProposeError},

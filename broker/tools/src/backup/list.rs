@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use raftmq_archive::Outline;
+use raftmq_archive::{ArchiveError, Outline};
 use raftmq_cli::Moment;
 use serde::Serialize;
 
@@ -13,6 +13,26 @@ use crate::{form::Form, terminal::print};
 struct Listing {
     archive: String,
     timelines: Vec<ListedTimeline>,
+    /// All archives at the URL, unless one was asked for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    brokers: Vec<ListedBroker>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedBroker {
+    cluster: String,
+    broker_name: String,
+}
+
+/// Where a timeline has left the history of another group.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedBranch {
+    log_offset: u64,
+    /// The moments between these are not in the timeline.
+    until: Moment,
+    since: Moment,
 }
 
 #[derive(Debug, Serialize)]
@@ -22,6 +42,8 @@ struct ListedTimeline {
     created: Moment,
     /// Size of all its objects.
     bytes: u64,
+    parent: Option<String>,
+    branch: Option<ListedBranch>,
     windows: Vec<ListedWindow>,
     gaps: Vec<ListedGap>,
     backups: Vec<ListedBackup>,
@@ -65,7 +87,12 @@ impl ListedBackup {
 }
 
 impl ListedTimeline {
-    fn of(outline: Outline, bytes: u64) -> Self {
+    fn of(outline: Outline, parent: Option<String>, bytes: u64) -> Self {
+        let branch = outline.branch().map(|branch| ListedBranch {
+            log_offset: branch.physical,
+            until: Moment(branch.until_ms),
+            since: Moment(branch.since_ms),
+        });
         let windows = outline.windows().into_iter().map(|window| ListedWindow {
             from: Moment(window.from_ms),
             until: Moment(window.until_ms),
@@ -89,6 +116,8 @@ impl ListedTimeline {
             label: outline.timeline.label,
             created: Moment(outline.timeline.created_ms),
             bytes,
+            parent,
+            branch,
             windows: windows.collect(),
             gaps: gaps.collect(),
             backups: backups.collect(),
@@ -98,13 +127,47 @@ impl ListedTimeline {
 
 pub(super) async fn run(args: &ReadArgs) -> Result<(), BackupError> {
     let source = args.archive.to_manage()?;
+    let is_open = !args.archive.names_broker();
+    let found = outlines(&source).await;
+    let mut brokers = Vec::new();
+    if is_open || matches!(found, Err(ArchiveError::Empty(_))) {
+        let names = source.archive.neighbours().await;
+        // The credentials may be good for one broker name only.
+        let names = names.unwrap_or_default().into_iter();
+        brokers.extend(names.map(|(cluster, broker_name)| ListedBroker {
+            cluster,
+            broker_name,
+        }));
+    }
+    let found = match found {
+        Err(ArchiveError::Empty(_)) if is_open && !brokers.is_empty() => Vec::new(),
+        Err(error @ ArchiveError::Empty(_)) if !brokers.is_empty() => {
+            let names = Vec::from_iter(brokers.iter().map(ListedBroker::to_string));
+            return Err(BackupError::Refused(format!(
+                "{error}. The URL has: {}",
+                names.join("; ")
+            )));
+        }
+        found => found?,
+    };
     let mut timelines = Vec::new();
-    for outline in outlines(&source).await? {
+    for outline in &found {
         let bytes = source.archive.size_of(&outline.timeline).await?;
-        timelines.push(ListedTimeline::of(outline, bytes));
+        let parent = outline
+            .timeline
+            .parent_among(found.iter().map(|other| &other.timeline));
+        timelines.push(ListedTimeline::of(
+            outline.clone(),
+            parent.map(|parent| parent.id.clone()),
+            bytes,
+        ));
     }
     let archive = source.archive.place();
-    let listing = Listing { archive, timelines };
+    let listing = Listing {
+        archive,
+        timelines,
+        brokers,
+    };
     Ok(match args.output {
         Form::Text => print(listing),
         Form::Json => print_json(&listing),
@@ -113,10 +176,26 @@ pub(super) async fn run(args: &ReadArgs) -> Result<(), BackupError> {
 
 impl Display for Listing {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "archive {}", self.archive)?;
-        self.timelines
-            .iter()
-            .try_for_each(|timeline| write!(f, "\n\n{timeline}"))
+        let mut parts = Vec::from_iter(self.timelines.iter().map(ListedTimeline::to_string));
+        if !parts.is_empty() {
+            parts.insert(0, format!("archive {}", self.archive));
+        }
+        if !self.brokers.is_empty() {
+            let names = self.brokers.iter().map(|broker| format!("\n  {broker}"));
+            parts.push(format!("archives at this URL:{}", String::from_iter(names)));
+        }
+        f.write_str(&parts.join("\n\n"))
+    }
+}
+
+impl Display for ListedBroker {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "--cluster {} --broker-name {}",
+            self.cluster.escape_debug(),
+            self.broker_name.escape_debug()
+        )
     }
 }
 
@@ -137,6 +216,20 @@ impl Display for ListedTimeline {
         }
         for ListedWindow { from, until, .. } in &self.windows {
             write!(f, "\n  restorable  {from} to {until}")?;
+        }
+        if let Some(parent) = &self.parent {
+            write!(f, "\n  parent      timeline {parent}")?;
+        }
+        if let Some(ListedBranch {
+            log_offset,
+            until,
+            since,
+        }) = &self.branch
+        {
+            write!(
+                f,
+                "\n  branched    at physical offset {log_offset}; it has no moment between {until} and {since}"
+            )?;
         }
         for gap in &self.gaps {
             let mib = gap.log_end.saturating_sub(gap.log_start).div_ceil(1 << 20);

@@ -1,16 +1,20 @@
 //! Sends copies of stored messages to a topic of one broker name, in the order of their queues.
 
 use bytes::BytesMut;
-use raftmq_client::{ClientError, Cluster, Queue, SendHeader, Start, is_stored, put_topic};
+use raftmq_client::{ClientError, Cluster, Pull, Queue, SendHeader, Start, is_stored, put_topic};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode, SerializeType,
     batch::{BatchItem, encode_item},
     body::{PERM_READ, PERM_WRITE, TopicConfig},
-    message::MessageRecord,
+    message::{MessageRecord, views},
     sys_flag::{COMPRESSED, COMPRESSION_MASK},
 };
 
+use super::present::Present;
+
 const GROUP: &str = "raftmq_restore";
+/// Brokers let this group read without creating it.
+const READER_GROUP: &str = "TOOLS_CONSUMER";
 /// Size of a batch: far below the default of `maxMessageSize`. It is also the most that an interruption repeats.
 const BATCH_BYTES: usize = 128 << 10;
 
@@ -49,8 +53,59 @@ impl Copies {
         })
     }
 
-    pub(super) fn exists(&self) -> bool {
-        self.queues > 0
+    pub(super) fn queues(&self) -> u32 {
+        self.queues
+    }
+
+    /// Returns the name of the cluster that its broker belongs to.
+    pub(super) async fn cluster_name(&mut self) -> Result<Option<String>, ClientError> {
+        let brokers = &self.cluster.info().await?.broker_addr_table;
+        Ok(brokers
+            .get(&self.broker)
+            .map(|broker| broker.cluster.clone()))
+    }
+
+    /// Reads the messages that the topic has now.
+    pub(super) async fn present(&mut self) -> Result<Present, ClientError> {
+        let mut present = Present::default();
+        for queue_id in 0..self.queues {
+            let queue = Queue {
+                group: READER_GROUP,
+                topic: &self.topic,
+                queue_id,
+                serialize: SerializeType::Json,
+            };
+            let end = self
+                .cluster
+                .ask_leader(&self.broker, &queue.bound_request(Start::Last))
+                .await?;
+            let (mut offset, end) = (0, end.success()?.number("offset")?);
+            while offset < end {
+                let request = queue.pull_request(&Pull {
+                    offset,
+                    messages_max: 1_024,
+                    suspends: false,
+                    commits: false,
+                    expression_type: "TAG",
+                    expression: "*",
+                });
+                let answered = self.cluster.ask_leader(&self.broker, &request).await?;
+                let Some(next) = answered
+                    .number("nextBeginOffset")
+                    .ok()
+                    .filter(|next| *next > offset)
+                else {
+                    return Err(answered.refusal());
+                };
+                let body = &answered.command.body;
+                let records = views(body)
+                    .flatten()
+                    .map(|view| MessageRecord::decode(&body.slice_ref(view.record())));
+                records.flatten().for_each(|message| present.add(&message));
+                offset = next;
+            }
+        }
+        Ok(present)
     }
 
     /// Whether the topic has ever had a message.
@@ -78,17 +133,17 @@ impl Copies {
         Ok(false)
     }
 
-    /// Creates the topic like the original, or adds queues to it, unless it has this queue.
+    /// Creates the topic like the original, or adds queues to it, unless it has all of the original's and this one.
     pub(super) async fn provide(
         &mut self,
         original: &TopicConfig,
         queue_id: u32,
     ) -> Result<(), ClientError> {
-        if queue_id >= self.queues {
-            let queues = original
-                .read_queue_nums
-                .max(original.write_queue_nums)
-                .max(queue_id + 1);
+        let queues = original
+            .read_queue_nums
+            .max(original.write_queue_nums)
+            .max(queue_id + 1);
+        if queues > self.queues {
             let config = TopicConfig {
                 topic_name: self.topic.clone(),
                 perm: PERM_READ | PERM_WRITE,

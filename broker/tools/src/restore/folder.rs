@@ -8,8 +8,7 @@ use std::{
 
 use raftmq_archive::{DiskLimits, Plan, Progress, Restored, Source, Target, restore_within};
 use raftmq_cli::Moment;
-use raftmq_config::BrokerConfig;
-use raftmq_host::clock::{Clock as _, SystemClock};
+use raftmq_config::{AuthMode, BrokerConfig};
 use raftmq_store::RealDisk;
 use serde::Serialize;
 
@@ -54,8 +53,8 @@ impl Display for Done {
             write!(f, ", up to physical offset {end}")?;
         }
         f.write_str(
-            "\nnext: start this broker, the only member of a new group; then add the others, with empty data \
-             folders.\nRestart consumers that have run since that time: they may be ahead of the restored queues",
+            "\nnext: start this broker, the only member of a new group; once it is ready, start the others with empty \
+             data folders.\nReset consumers that keep their own offsets: they may be ahead of the restored queues",
         )
     }
 }
@@ -70,7 +69,7 @@ pub(super) async fn restore(config: &BrokerConfig, source: &Source) -> Result<Do
         if let Progress::Planned { plan, .. } = &progress
             && !shown.has_begun
         {
-            warn(config, plan);
+            warn(config, source, plan);
         }
         shown.show(&progress);
     };
@@ -80,19 +79,23 @@ pub(super) async fn restore(config: &BrokerConfig, source: &Source) -> Result<Do
 }
 
 /// Says what would surprise the user when the broker starts.
-fn warn(config: &BrokerConfig, plan: &Plan) {
+fn warn(config: &BrokerConfig, source: &Source, plan: &Plan) {
     if is_in_use(&plan.outline) && plan.outline.timeline.broker == config.broker_name {
         say(
-            "warning: the original group has written to the archive within the last minute. While it runs, do not let \
-             this broker register with its name servers: clients would be sent to both",
+            "warning: the original group has written to the archive within the last minute. While it runs, this broker \
+             stays out of its name servers",
         );
     }
-    let (now_ms, keep_ms) = (SystemClock.now_ms(), config.retention.reserved_ms());
-    if now_ms.saturating_sub(plan.end.time_ms) > keep_ms / 2 {
-        let expired = Moment(now_ms.saturating_sub(keep_ms));
+    if let Some(since_ms) = source.since_ms {
         say(format_args!(
-            "warning: messages from before {expired} have expired; raise fileReservedTime before you start this broker"
+            "warning: delayed messages and open transactions that were sent before {} may be missing too",
+            Moment(since_ms)
         ));
+    }
+    if config.auth.mode() != AuthMode::Open && plan.end.at.physical < plan.outline.end().0 {
+        say(
+            "warning: users, their secrets and their rights go back to that moment too; revoke again what was revoked since",
+        );
     }
 }
 

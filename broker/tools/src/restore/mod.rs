@@ -1,8 +1,11 @@
 //! `raftmq restore`: fills a data folder from an archive, or sends the messages of one topic to a running cluster.
 
 mod copies;
+mod delayed;
 mod folder;
+mod present;
 mod standby;
+mod standby_port;
 mod topic;
 
 use std::{
@@ -14,7 +17,7 @@ use clap::Args;
 use raftmq_archive::{ArchiveError, Goal, Source};
 use raftmq_cli::{CliError, ConnectArgs, Moment, parse_moment};
 use raftmq_client::ClientError;
-use raftmq_host::clock::parse_rfc3339;
+use raftmq_config::BrokerConfig;
 use raftmq_store::StoreError;
 
 use self::topic::TopicArgs;
@@ -25,7 +28,7 @@ use crate::archive_args::ArchiveArgs;
 pub struct RestoreArgs {
     /// Restore the state at this time: '2026-12-18 18:20:05' in UTC, or '2h' for two hours ago [default: the end of
     /// the archive].
-    #[arg(long, value_name = "TIME", value_parser = moment, group = "goal")]
+    #[arg(long, value_name = "TIME", value_parser = parse_moment, group = "goal")]
     to: Option<Moment>,
     /// Restore this backup.
     #[arg(long, value_name = "NAME", group = "goal")]
@@ -34,7 +37,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "OFFSET", group = "goal")]
     to_offset: Option<u64>,
     /// Older messages are not needed. They may be left out; with --topic they are.
-    #[arg(long, value_name = "TIME", value_parser = moment, conflicts_with_all = ["follow", "promote"])]
+    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with_all = ["follow", "promote"])]
     from: Option<Moment>,
     /// Keep following the archive, as a standby, until --promote is run.
     #[arg(long, group = "goal", conflicts_with = "topic")]
@@ -45,6 +48,9 @@ pub struct RestoreArgs {
     /// Promote without asking, and accept that acknowledged messages may be lost.
     #[arg(long, requires = "promote")]
     accept_loss: bool,
+    /// Promote the standby as it is, without the rest of the archive.
+    #[arg(long, requires = "promote")]
+    without_archive: bool,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -86,11 +92,6 @@ fn advice(error: &ArchiveError) -> String {
     }
 }
 
-/// Also takes a time with an offset, as `restoreTime` does.
-fn moment(text: &str) -> Result<Moment, String> {
-    parse_rfc3339(text).map_or_else(|| parse_moment(text), |ms| Ok(Moment(ms)))
-}
-
 /// Tells how the work goes. Standard output is for the result.
 fn say(line: impl Display) {
     let _ = writeln!(io::stderr(), "{line}");
@@ -102,6 +103,11 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), RestoreError> {
     let goal = (args.to.map(|time| Goal::Time(time.0)))
         .or(args.backup.clone().map(Goal::Backup))
         .or(args.to_offset.map(Goal::Offset));
+    if goal.is_none() && source.goal != Goal::End && !args.follow && !args.promote {
+        say(
+            "warning: restoreTime or restoreBackup of the configuration says where this restore ends",
+        );
+    }
     source.goal = goal.unwrap_or(source.goal);
     source.since_ms = args.from.map(|from| from.0);
     if args.from.zip(args.to).is_some_and(|(from, to)| from > to) {
@@ -109,17 +115,59 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), RestoreError> {
             "--from is later than --to".to_owned(),
         ));
     }
+    if !args.follow && !args.promote {
+        refuse_former_source(args, &source).await?;
+    }
+    let restored = restore(args, &config, &source).await;
+    if let Err(RestoreError::Archive(ArchiveError::Damaged { last, .. })) = &restored
+        && !args.follow
+        && let Ok(Some(time_ms)) = source
+            .time_after_damage(last.map_or(0, |last| last.physical))
+            .await
+        && source.since_ms < Some(time_ms)
+    {
+        say(format_args!(
+            "what follows the damage can be restored with --from {time_ms}, which is {}; a data folder must be empty for that",
+            Moment(time_ms)
+        ));
+    }
+    restored
+}
+
+/// The `restore` keys often stay in a file after they have done their work. The broker's own archive is newer then.
+async fn refuse_former_source(args: &RestoreArgs, source: &Source) -> Result<(), RestoreError> {
+    let Some(own) = args.archive.overridden()? else {
+        return Ok(());
+    };
+    let found = match own.archive.outlines().await {
+        Err(ArchiveError::Empty(_)) => return Ok(()),
+        Ok(_) => "has an archive of its own".to_owned(),
+        Err(error) => format!("may have an archive of its own ({error})"),
+    };
+    Err(RestoreError::Refused(format!(
+        "the restore keys of the configuration name {}, but this broker {found} in {}; choose one with --url or \
+         --broker-name, or remove these keys",
+        source.archive.place(),
+        own.archive.place()
+    )))
+}
+
+async fn restore(
+    args: &RestoreArgs,
+    config: &BrokerConfig,
+    source: &Source,
+) -> Result<(), RestoreError> {
     if let Some(name) = &args.topic.topic {
-        return topic::run(name, args, &config, source).await;
+        return topic::run(name, args, config, source.clone()).await;
     }
     if !args.archive.config.has_file() {
         let text = "give with -c the configuration of the broker whose data folder is to be restored, or --topic";
         return Err(RestoreError::Refused(text.to_owned()));
     }
     let restored = match (args.follow, args.promote) {
-        (true, _) => standby::follow(&config, &source).await?,
-        (_, true) => standby::promote(&config, &source, args.accept_loss).await?,
-        _ => folder::restore(&config, &source).await?,
+        (true, _) => standby::follow(config, source).await?,
+        (_, true) => standby::promote(config, source, args).await?,
+        _ => folder::restore(config, source).await?,
     };
     // The change is made even if the output cannot be written.
     let _ = args.connect.print(&restored, &restored.to_string());

@@ -7,22 +7,25 @@ use std::{
 };
 
 use clap::Args;
-use raftmq_archive::{Base, Goal, Plan, Replay, Source};
+use raftmq_archive::{Base, Goal, Plan, Replay, Replayed, Source};
 use raftmq_cli::Moment;
-use raftmq_config::BrokerConfig;
+use raftmq_config::{BrokerConfig, name_servers};
 use raftmq_remoting::{
     body::TopicConfig,
     message::{MessageRecord, MessageView},
     name,
 };
+use raftmq_state::State;
 use serde::{Deserialize, Serialize};
 
-use super::{RestoreArgs, RestoreError, copies::Copies, say};
+use super::{RestoreArgs, RestoreError, copies::Copies, delayed::Delayed, present::Present, say};
 use crate::progress::Progress;
 
 const HEADING: &str = "One topic";
 /// Messages are collected up to this size, so that the batches of many queues are not tiny. Unit: bytes.
 const ROUND_BYTES: usize = 16 << 20;
+/// Added to the id of a queue for the delayed messages that the broker has dropped. They are numbered by themselves.
+const DROPPED: u32 = 1 << 31;
 
 /// The options of a restore of one topic.
 #[derive(Debug, Args)]
@@ -36,7 +39,7 @@ pub(super) struct TopicArgs {
     /// Send them to this broker name [default: that of the archive].
     #[arg(long, value_name = "NAME", requires = "topic", help_heading = HEADING)]
     into_broker: Option<String>,
-    /// Send them although the topic has messages.
+    /// Send them although the topic has messages, except those that it still has.
     #[arg(long, requires = "topic", help_heading = HEADING)]
     append: bool,
     /// File that says what was sent, until the restore is complete [default: raftmq-restore-BROKER-TOPIC.json].
@@ -54,7 +57,7 @@ struct Note {
     /// Where the archive ended at the first attempt. Unit: physical offset.
     log_end: u64,
     from_ms: u64,
-    /// Whether the topic was created by this restore.
+    /// Whether the topic was missing or empty, so that it gets the queues and settings of the original.
     is_own: bool,
     messages: u64,
     /// Physical offset of the last message that was sent, by its queue in the archive.
@@ -68,6 +71,10 @@ struct Done<'a> {
     topic: &'a str,
     broker_name: &'a str,
     messages: u64,
+    /// Not sent, because the topic has them.
+    already_there: u64,
+    /// Not sent, because they were still waiting for their time.
+    not_due: usize,
 }
 
 impl TopicArgs {
@@ -152,8 +159,9 @@ pub(super) async fn run(
     }
     let from_ms = *source.since_ms.get_or_insert(0);
     let plan = source.plan().await?;
-    let mut copies = Copies::open(args.connect.cluster()?, broker, into).await?;
-    if begun.is_none() && !args.topic.append && copies.has_messages().await? {
+    let mut copies = open(args, config, &plan, (broker, into)).await?;
+    let has_messages = copies.has_messages().await?;
+    if begun.is_none() && !args.topic.append && has_messages {
         return Err(RestoreError::Refused(format!(
             "topic {into} has messages on {broker}; restore into another one with --into, or add to it with --append"
         )));
@@ -165,36 +173,61 @@ pub(super) async fn run(
         timeline: id.clone(),
         log_end: end,
         from_ms,
-        is_own: !copies.exists(),
+        is_own: copies.queues() == 0 || !has_messages && into == topic,
         ..Note::default()
     });
-    let replay = Replay::open(&source.archive, id, base, end).await?;
+    let mut replay = Replay::open(&source.archive, id, base, end).await?;
+    let present = if args.topic.append {
+        copies.present().await?
+    } else {
+        Present::default()
+    };
     let mut work = Work {
         topic,
         copies,
         note,
         path: &path,
+        found: Found {
+            present,
+            ..Found::default()
+        },
     };
-    work.send_all(replay).await?;
-    let messages = work.note.messages;
-    if messages == 0 {
-        let (topic, time) = (topic.escape_debug(), Moment(plan.end.time_ms));
-        return Err(RestoreError::Refused(format!(
-            "the archive has no message of topic {topic} up to {time}"
-        )));
-    }
-    fs::remove_file(&path).map_err(|error| file_error(&path, &error))?;
+    work.send_all(&mut replay).await?;
     let done = Done {
         timeline: id,
         topic: into,
         broker_name: broker,
-        messages,
+        messages: work.note.messages,
+        already_there: work.found.already_there,
+        not_due: work.found.delayed.count(topic, replay.state()),
     };
-    let _ = args.connect.print(
-        &done,
-        &format!("restored: {messages} messages into topic {into} of {broker}"),
-    );
-    Ok(())
+    work.finish(&done, Moment(plan.end.time_ms), args)
+}
+
+/// Finds the running broker. Unless the arguments name its cluster, that must be the one of the archive.
+async fn open(
+    args: &RestoreArgs,
+    config: &BrokerConfig,
+    plan: &Plan,
+    (broker, into): (&str, &str),
+) -> Result<Copies, RestoreError> {
+    let known = if args.archive.config.has_file() {
+        name_servers(config)
+    } else {
+        Vec::new()
+    };
+    let mut copies = Copies::open(args.connect.cluster_at(&known)?, broker, into).await?;
+    let (found, archived) = (copies.cluster_name().await?, &plan.outline.timeline.cluster);
+    let is_other = |found: &String| {
+        !args.connect.names_cluster() && found != archived && *found != config.cluster_name
+    };
+    match found.filter(is_other) {
+        Some(found) => Err(RestoreError::Refused(format!(
+            "the archive is of cluster {archived:?}, and the running {broker} belongs to {found:?}; if that is meant, name \
+             its name servers with -n"
+        ))),
+        None => Ok(copies),
+    }
 }
 
 /// Returns where the replay begins, and says so if the archive has lost or expired older messages.
@@ -211,70 +244,173 @@ fn first_base(source: &Source, plan: &Plan, from_ms: u64) -> Result<Base, Restor
     Ok(base)
 }
 
+/// What the replay has found so far.
+#[derive(Default)]
+struct Found {
+    /// The messages of the next round, by queue.
+    queues: BTreeMap<u32, Vec<MessageRecord>>,
+    bytes: usize,
+    /// The newest settings of the topic, which may be gone at the end.
+    config: Option<TopicConfig>,
+    delayed: Delayed,
+    dropped: u64,
+    present: Present,
+    already_there: u64,
+}
+
 struct Work<'a> {
     topic: &'a str,
     copies: Copies,
     note: Note,
     path: &'a Path,
+    found: Found,
 }
 
 impl Work<'_> {
-    async fn send_all(&mut self, mut replay: Replay) -> Result<(), RestoreError> {
+    async fn send_all(&mut self, replay: &mut Replay) -> Result<(), RestoreError> {
         let mut progress = Progress::new(replay.at().physical..self.note.log_end, true);
-        let (mut queues, mut bytes) = (BTreeMap::<u32, Vec<MessageRecord>>::new(), 0);
-        let mut config = None;
         loop {
-            let advanced = replay.advance(|state, physical_offset, record| {
-                let Some(mut message) = self.unsent(physical_offset, &record) else {
-                    return;
-                };
-                message.physical_offset = physical_offset;
-                bytes += record.len();
-                queues.entry(message.queue_id).or_default().push(message);
-                // The topic may be gone at the end.
-                if let Some(topic) = state
-                    .topic(self.topic)
-                    .filter(|topic| config.as_ref() != Some(&topic.config))
-                {
-                    config = Some(topic.config.clone());
+            let has_more = replay
+                .advance_in_steps(|state, step| self.take(state, step))
+                .await?;
+            if !has_more {
+                self.take(replay.state(), Replayed::Entry(0));
+            }
+            if self.found.bytes >= ROUND_BYTES || !has_more {
+                let config = self.found.config.clone().unwrap_or_default();
+                for (queue, messages) in std::mem::take(&mut self.found.queues) {
+                    self.send(&config, queue, &messages).await?;
                 }
-            });
-            let has_more = advanced.await?;
-            if bytes >= ROUND_BYTES || !has_more {
-                let config = config.clone().unwrap_or_default();
-                for (queue_id, messages) in std::mem::take(&mut queues) {
-                    self.send(&config, queue_id, &messages).await?;
-                }
-                bytes = 0;
+                self.found.bytes = 0;
             }
             if !has_more {
-                return Ok(());
+                break;
             }
             progress.show(replay.at().physical);
         }
+        // It may have got more queues after its last message.
+        if let Some(config) = self
+            .found
+            .config
+            .as_ref()
+            .filter(|_| self.note.is_own && self.note.messages > 0)
+        {
+            self.copies.provide(config, 0).await?;
+        }
+        Ok(())
     }
 
-    /// Returns a message that is still to be sent.
-    fn unsent(&self, physical: u64, record: &[u8]) -> Option<MessageRecord> {
-        // The state machine has checked the record.
-        let view = MessageView::new(record).ok()?;
-        let is_wanted =
-            view.topic() == self.topic && view.store_timestamp_ms() >= self.note.from_ms;
-        let is_sent = self
+    fn take(&mut self, state: &State, step: Replayed) {
+        let found = &mut self.found;
+        if let Some(topic) = state
+            .topic(self.topic)
+            .filter(|topic| found.config.as_ref() != Some(&topic.config))
+        {
+            found.config = Some(topic.config.clone());
+        }
+        match step {
+            Replayed::Entry(time_ms) => {
+                for message in found.delayed.advance(self.topic, state, time_ms) {
+                    self.found.dropped += 1;
+                    if time_ms == 0 || time_ms >= self.note.from_ms {
+                        self.keep(message.queue_id | DROPPED, self.found.dropped, message);
+                    }
+                }
+            }
+            Replayed::Message(physical, record) => {
+                found.delayed.note(self.topic, state, &record);
+                let is_wanted = |view: MessageView<'_>| {
+                    view.topic() == self.topic && view.store_timestamp_ms() >= self.note.from_ms
+                };
+                // A copy, because a part of a slice would keep all of it in memory.
+                if MessageView::new(&record).is_ok_and(is_wanted)
+                    && let Ok(message) = MessageRecord::decode(&record.to_vec().into())
+                {
+                    self.keep(message.queue_id, physical, message);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Adds a message to the next round, unless the topic has it. `position` grows within a queue.
+    fn keep(&mut self, queue: u32, position: u64, mut message: MessageRecord) {
+        let is_there = self.found.present.take(&message);
+        if self
             .note
             .sent
-            .get(&view.queue_id())
-            .is_some_and(|sent| physical <= *sent);
-        // A copy, because a part of a slice would keep all of it in memory.
-        (is_wanted && !is_sent).then(|| MessageRecord::decode(&record.to_vec().into()).ok())?
+            .get(&queue)
+            .is_some_and(|sent| position <= *sent)
+        {
+            return;
+        }
+        if is_there {
+            self.found.already_there += 1;
+            return;
+        }
+        message.physical_offset = position;
+        self.found.bytes += message.encoded_bytes();
+        self.found.queues.entry(queue).or_default().push(message);
+    }
+
+    /// Prints the result, and what is not as it was.
+    fn finish(
+        &self,
+        done: &Done<'_>,
+        time: Moment,
+        args: &RestoreArgs,
+    ) -> Result<(), RestoreError> {
+        let Done {
+            topic,
+            broker_name,
+            messages,
+            already_there,
+            not_due,
+            ..
+        } = *done;
+        if not_due > 0 {
+            say(format_args!(
+                "warning: {not_due} delayed messages were not due by {time}, and are left out. The original delivers those \
+                 that fall due while it has the topic; repeat this with --append for the others"
+            ));
+        }
+        if messages + already_there == 0 {
+            let topic = self.topic.escape_debug();
+            return Err(RestoreError::Refused(format!(
+                "the archive has no message of topic {topic} up to {time}"
+            )));
+        }
+        let (has, had) = (
+            self.copies.queues(),
+            self.found
+                .config
+                .as_ref()
+                .map_or(0, |one| one.write_queue_nums),
+        );
+        if has < had {
+            say(format_args!(
+                "warning: topic {topic} has {has} queues, and the original had {had}"
+            ));
+        }
+        if messages > 0 {
+            fs::remove_file(self.path).map_err(|error| file_error(self.path, &error))?;
+        }
+        let mut text = format!("restored: {messages} messages into topic {topic} of {broker_name}");
+        if already_there > 0 {
+            text = format!("{text}; it still had {already_there} others");
+        }
+        // The change is made even if the output cannot be written.
+        let _ = args.connect.print(done, &text);
+        Ok(())
     }
 
     async fn send(
         &mut self,
         config: &TopicConfig,
-        queue_id: u32,
+        queue: u32,
         mut messages: &[MessageRecord],
     ) -> Result<(), RestoreError> {
+        let queue_id = queue & !DROPPED;
         self.note.save(self.path)?;
         if self.note.is_own {
             self.copies.provide(config, queue_id).await?;
@@ -284,7 +420,7 @@ impl Work<'_> {
             self.note.messages += sent.len() as u64;
             self.note
                 .sent
-                .extend(sent.last().map(|last| (queue_id, last.physical_offset)));
+                .extend(sent.last().map(|last| (queue, last.physical_offset)));
             self.note.save(self.path)?;
             messages = rest;
         }
