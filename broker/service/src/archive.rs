@@ -1,6 +1,9 @@
 //! The archive of the log in object storage: its uploads, its backups, and what a restore from it would do.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures::future::join;
 pub use raftmq_archive::Backup;
@@ -110,6 +113,10 @@ impl ArchiveService {
             loop {
                 sleep(self.node.until_tick(METRICS_INTERVAL)).await;
                 let status = self.node.is_serving().then(|| archiver.status());
+                let is_damaged = status.is_some() && archiver.is_damaged();
+                self.node
+                    .archive_is_damaged
+                    .store(is_damaged, Ordering::Relaxed);
                 self.node.metrics.archive.show(&status.unwrap_or_default());
             }
         };

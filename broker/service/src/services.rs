@@ -231,6 +231,7 @@ impl Services {
             Arc::clone(&sessions),
             Arc::clone(&stats),
             Arc::clone(&peers) as _,
+            timers.upcoming(),
         ));
 
         let auth = Arc::new(AuthService::new(Arc::clone(&node)));

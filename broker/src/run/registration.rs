@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_frontend::broker::Broker;
+use raftmq_frontend::{broker::Broker, peer::name_holder::until_name_is_ours};
 use raftmq_remoting::body::{RegisterBrokerBody, TopicConfigSerializeWrapper};
 use raftmq_service::settings::BrokerName;
 use tokio::{
@@ -42,8 +42,11 @@ enum Appearance {
 pub(super) async fn register(
     broker: Arc<Broker>,
     (net, plain_net): (Arc<dyn Net>, Arc<dyn Net>),
-    stopping: watch::Receiver<bool>,
+    mut stopping: watch::Receiver<bool>,
 ) {
+    if !may_register(&broker, &mut stopping).await {
+        return;
+    }
     let config = Arc::clone(&broker.config());
     let own = register_as(
         Appearance::Member,
@@ -74,6 +77,15 @@ pub(super) async fn register(
         }
     };
     futures::future::join(own, extra).await;
+}
+
+/// Waits while another group has this broker name. Returns false if the broker stops first.
+async fn may_register(broker: &Arc<Broker>, stopping: &mut watch::Receiver<bool>) -> bool {
+    tokio::select! {
+        biased;
+        _ = stopping.wait_for(|stop| *stop) => false,
+        () = Box::pin(until_name_is_ours(broker)) => true,
+    }
 }
 
 /// Returns when no RocketMQ broker runs under this broker name. Otherwise both would claim the same queues, and clients
@@ -136,6 +148,9 @@ pub(super) async fn register_send_only(
             "sendThroughFollowers has no effect: list the topics whose messages need no order in \
              sendThroughFollowersTopics, or set it to * if none needs one"
         );
+        return;
+    }
+    if !may_register(&broker, &mut stopping).await {
         return;
     }
     // No request waits for a topic to be known under this name.

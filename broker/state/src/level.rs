@@ -12,6 +12,7 @@
 //! | 7 | between members, readings of their clocks, and problems in their reports; limits of their own for subscriptions |
 //! | 8 | tokens of commands; between members, attempts of sends and checks of transactions; the attribute `dedup.window` |
 //! | 9 | commands 29-30 and checkpoint version 9 (what groups are owed); between members, digests of their logs |
+//! | 10 | key-values `begun-at-end` |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -33,7 +34,7 @@ use crate::output::Reject;
 pub const LEVEL_MIN: u8 = 1;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 9;
+pub const LEVEL_MAX: u8 = 10;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub const LEVEL_GRPC: u8 = 6;
@@ -47,6 +48,9 @@ pub const LEVEL_DEDUP: u8 = 8;
 /// Level from which the state records where each group began in a topic, and members compare their logs. Releases that
 /// support it send checksums to each other at any level.
 pub const LEVEL_DELIVERY: u8 = 9;
+
+/// Level from which a leader records which groups began at the end of a topic.
+pub const LEVEL_LATE_STARTS: u8 = 10;
 
 impl Tag {
     /// The level that this command belongs to.

@@ -15,30 +15,39 @@ pub enum Reason {
     ReadForbidden,
     WriteForbidden,
     LogDiffers,
+    ArchiveDamaged,
+    NameTaken,
+    VotersMissing,
 }
 
 impl Reason {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 11] = [
+        Self::ArchiveDamaged,
         Self::ClockSkew,
         Self::DiskFull,
         Self::FilesRemoved,
         Self::IndexDamaged,
         Self::LogDiffers,
         Self::LogGap,
+        Self::NameTaken,
         Self::ReadForbidden,
+        Self::VotersMissing,
         Self::WriteForbidden,
     ];
 
     /// Name in JSON, protobuf and metrics.
     pub fn name(self) -> &'static str {
         match self {
+            Self::ArchiveDamaged => "ArchiveDamaged",
             Self::ClockSkew => "ClockSkew",
             Self::DiskFull => "DiskFull",
             Self::FilesRemoved => "FilesRemoved",
             Self::IndexDamaged => "IndexDamaged",
             Self::LogDiffers => "LogDiffers",
             Self::LogGap => "LogGap",
+            Self::NameTaken => "NameTaken",
             Self::ReadForbidden => "ReadForbidden",
+            Self::VotersMissing => "VotersMissing",
             Self::WriteForbidden => "WriteForbidden",
         }
     }

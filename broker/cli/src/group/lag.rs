@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::listing::ListingArgs;
 use crate::moment::Moment;
-use crate::output::{Report, Table, or_nothing};
+use crate::output::{Report, Table, note, or_nothing};
 
 /// `raftmq group lag`.
 #[derive(Debug, Args)]
@@ -42,6 +42,9 @@ pub(crate) struct GroupLag {
     delayed_retries: i64,
     /// Current consumption rate.
     messages_per_second: f64,
+    /// Broker names that are down, and whose part is missing.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    missing_brokers: BTreeSet<String>,
     /// Present only when a single group was requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     queues: Vec<QueueLag>,
@@ -166,10 +169,13 @@ async fn queues_of(
     group: &str,
     topic: Option<&str>,
 ) -> Result<GroupLag, CliError> {
-    find(context, group).await?;
     // A group may be owed messages under broker names that it has never reached.
     let brokers = context.broker_names(&BrokerArgs::all()).await?;
     let mut lag = lag_of(context, &brokers, group, topic).await?;
+    note_missing(&lag.missing_brokers);
+    if lag.queues.is_empty() {
+        find(context, group).await?;
+    }
     let order = |queue: &QueueLag| (queue.topic.clone(), queue.broker.clone(), queue.queue);
     lag.queues.sort_by_key(order);
     Ok(lag)
@@ -193,7 +199,19 @@ async fn all(context: &mut Context) -> Result<Vec<GroupLag>, CliError> {
         let lag = lag_of(context, &brokers, &group, None).await?;
         all.push(lag.without_queues());
     }
+    note_missing(&BTreeSet::from_iter(
+        all.iter().flat_map(|lag| lag.missing_brokers.clone()),
+    ));
     Ok(all)
+}
+
+/// Warns of broker names that are down.
+pub(super) fn note_missing(names: &BTreeSet<String>) {
+    for name in names {
+        note(&format!(
+            "warning: broker name {name} is down, and not included"
+        ));
+    }
 }
 
 /// Returns the lag of a group on these brokers, in one topic or in all.
@@ -209,10 +227,11 @@ pub(crate) async fn lag_of(
     };
     let mut members = BTreeSet::new();
     for broker in brokers {
-        let (stats, delayed_retries) = ask_progress(context, broker, group, topic).await?;
-        lag.add(stats);
-        lag.delayed_retries += delayed_retries;
-        lag.lag += delayed_retries;
+        let progress = ask_progress(context, broker, group, topic).await?;
+        lag.add(progress.stats);
+        lag.delayed_retries += progress.delayed_retries;
+        lag.lag += progress.delayed_retries;
+        lag.missing_brokers.extend(progress.missing_brokers);
         let online = online(context, broker, group).await?;
         members.extend(
             online
@@ -225,23 +244,22 @@ pub(crate) async fn lag_of(
     Ok(lag)
 }
 
-/// Returns the statistics of a group on one broker, in one topic or in all.
-pub(super) async fn consume_stats(
-    context: &mut Context,
-    broker: &str,
-    group: &str,
-    topic: Option<&str>,
-) -> Result<ConsumeStats, CliError> {
-    Ok(ask_progress(context, broker, group, topic).await?.0)
+/// What one broker tells of a group.
+pub(super) struct Progress {
+    pub(super) stats: ConsumeStats,
+    /// Retries that wait for their delay.
+    pub(super) delayed_retries: i64,
+    /// Broker names that it has known, and that the name servers do not list.
+    pub(super) missing_brokers: BTreeSet<String>,
 }
 
-/// Also returns the number of retries that wait for their delay.
-async fn ask_progress(
+/// Returns the progress of a group on one broker, in one topic or in all.
+pub(super) async fn ask_progress(
     context: &mut Context,
     broker: &str,
     group: &str,
     topic: Option<&str>,
-) -> Result<(ConsumeStats, i64), CliError> {
+) -> Result<Progress, CliError> {
     let mut request = RemotingCommand::request(RequestCode::GET_CONSUME_STATS)
         .with_ext("consumerGroup", group)
         .with_ext("allTopics", true);
@@ -250,8 +268,15 @@ async fn ask_progress(
     }
     let answered = context.cluster.ask_leader(broker, &request).await?;
     let answered = answered.success()?;
-    let delayed = answered.command.ext_fields.lenient_i64("delayedRetries");
-    Ok((answered.body()?, delayed.unwrap_or(0)))
+    let fields = &answered.command.ext_fields;
+    let listed = &context.cluster.info().await?.broker_addr_table;
+    let known = fields.text("otherBrokerNames").split_whitespace();
+    let missing = known.filter(|name| !listed.contains_key(*name));
+    Ok(Progress {
+        stats: answered.body()?,
+        delayed_retries: fields.lenient_i64("delayedRetries").unwrap_or(0),
+        missing_brokers: missing.map(str::to_owned).collect(),
+    })
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Moves groups to a time, to an offset, or to the offsets of another group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, ValueEnum};
 use raftmq_client::{Queue, Start};
@@ -8,7 +8,7 @@ use raftmq_remoting::body::{MessageQueue, ResetOffsetBody};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, SerializeType, name, request};
 use serde::Serialize;
 
-use super::lag::consume_stats;
+use super::lag::{ask_progress, note_missing};
 use super::show::{find, online};
 use crate::brokers::BrokerArgs;
 use crate::cluster::properties_of;
@@ -163,6 +163,12 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CliError> {
             brokers.join(", ")
         )));
     }
+    let mut missing = BTreeSet::new();
+    for broker in brokers.iter().filter(|_| !args.brokers.names_brokers()) {
+        let progress = ask_progress(&mut context, broker, &args.group, Some(&args.topic)).await?;
+        missing.extend(progress.missing_brokers);
+    }
+    note_missing(&missing);
     if args.queue.is_some() {
         // Check all brokers before changing the first.
         for broker in &brokers {
@@ -193,7 +199,18 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CliError> {
         apply(&mut context, broker, args, &mut moves.queues).await?;
     }
     moves.applied = true;
-    context.print(&moves)
+    context.print(&moves).and(check_whole(&missing))
+}
+
+/// Fails if a change was not made under all broker names.
+fn check_whole(missing: &BTreeSet<String>) -> Result<(), CliError> {
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::Failed(format!(
+        "the offsets were changed, but not at {}, which is down; repeat the command when it is back",
+        Vec::from_iter(missing.iter().cloned()).join(", ")
+    )))
 }
 
 /// Returns the group's current and new offset in a queue.
@@ -352,29 +369,12 @@ pub(super) async fn clone(args: &CloneArgs) -> Result<(), CliError> {
         group: args.to.clone(),
         ..Moves::default()
     };
+    let (topics, missing) = survey(&mut context, &brokers, args).await?;
     for broker in &brokers {
-        let topic = args.topic.as_deref();
-        let stats = consume_stats(&mut context, broker, &args.from, topic).await?;
-        // Retry topics belong to one group and are not cloned.
-        let rows = stats.offset_table.into_iter();
-        for (row, offsets) in rows.filter(|(row, _)| !name::is_retry_topic(&row.topic)) {
-            let queue_id = u32::try_from(row.queue_id).unwrap_or(0);
-            // Without a committed offset, the clone begins where the group would.
-            let taken = queue(&args.from, &row.topic, queue_id);
-            let taken = match offsets.broker_offset > 0 {
-                true => taken.resume_request(),
-                false => taken.committed_request(),
-            };
-            let Some(to_offset) = offset_by(&mut context, broker, &taken).await? else {
-                continue;
-            };
-            let given = queue(&args.to, &row.topic, queue_id);
-            let from_offset = committed(&mut context, broker, &given).await?;
-            moves.queues.push(Move {
-                from_offset,
-                to_offset,
-                ..of_queue(row, broker, queue_id)
-            });
+        for topic in &topics {
+            moves
+                .queues
+                .extend(cloned(&mut context, broker, args, topic).await?);
         }
     }
     if moves.queues.is_empty() {
@@ -408,7 +408,79 @@ pub(super) async fn clone(args: &CloneArgs) -> Result<(), CliError> {
             .success()?;
     }
     moves.applied = true;
-    context.print(&moves)
+    context.print(&moves).and(check_whole(&missing))
+}
+
+/// Returns the topics to clone, and the broker names that are down. Says what a clone does not get.
+async fn survey(
+    context: &mut Context,
+    brokers: &[String],
+    args: &CloneArgs,
+) -> Result<(BTreeSet<String>, BTreeSet<String>), CliError> {
+    let (mut topics, mut missing, mut retries) = (BTreeSet::new(), BTreeSet::new(), 0);
+    for broker in brokers {
+        let progress = ask_progress(context, broker, &args.from, None).await?;
+        retries += progress.delayed_retries;
+        missing.extend(progress.missing_brokers);
+        for (row, offsets) in progress.stats.offset_table {
+            match name::is_retry_topic(&row.topic) {
+                true => retries += (offsets.broker_offset - offsets.consumer_offset).max(0),
+                false => drop(topics.insert(row.topic)),
+            }
+        }
+    }
+    note_missing(&missing);
+    if retries > 0 {
+        let (from, to) = (&args.from, &args.to);
+        note(&format!(
+            "warning: {retries} retries stay with group {from}; {to} does not get them"
+        ));
+    }
+    Ok((
+        args.topic.clone().map_or(topics, |only| [only].into()),
+        missing,
+    ))
+}
+
+/// Returns where the clone goes in the queues of a topic on one broker.
+async fn cloned(
+    context: &mut Context,
+    broker: &str,
+    args: &CloneArgs,
+    topic: &str,
+) -> Result<Vec<Move>, CliError> {
+    let progress = ask_progress(context, broker, &args.from, Some(topic)).await?;
+    let (mut moves, mut popped) = (Vec::new(), 0);
+    let rows = progress.stats.offset_table.into_iter();
+    // Retry topics belong to one group.
+    for (row, offsets) in rows.filter(|(row, _)| !name::is_retry_topic(&row.topic)) {
+        let queue_id = u32::try_from(row.queue_id).unwrap_or(0);
+        let taken = queue(&args.from, topic, queue_id);
+        let own = committed(context, broker, &taken).await?;
+        let unacknowledged = |own: u64| (own.cast_signed() - offsets.consumer_offset).max(0);
+        popped += own.map_or(0, unacknowledged);
+        // Without a committed offset, the clone begins where the group would.
+        let to_offset = match own {
+            None if offsets.broker_offset > 0 => {
+                offset_by(context, broker, &taken.resume_request()).await?
+            }
+            own => own,
+        };
+        if let Some(to_offset) = to_offset {
+            moves.push(Move {
+                from_offset: committed(context, broker, &queue(&args.to, topic, queue_id)).await?,
+                to_offset,
+                ..of_queue(row, broker, queue_id)
+            });
+        }
+    }
+    if popped > 0 {
+        let (from, to) = (&args.from, &args.to);
+        note(&format!(
+            "warning: group {from} has not acknowledged {popped} messages of {topic} at {broker}; {to} begins after them"
+        ));
+    }
+    Ok(moves)
 }
 
 /// Fails if the group has members: they would commit their old offsets again.

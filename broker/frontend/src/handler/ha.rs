@@ -3,25 +3,48 @@
 use std::sync::Arc;
 
 use raftmq_remoting::body;
-use raftmq_service::membership::{GetMaster, GetReplication};
+use raftmq_service::{
+    membership::{GetMaster, GetReplication},
+    monitoring::ViewCluster,
+};
 
 use super::{Handled, Request, success};
 use crate::{
     broker::Broker,
-    peer::ha_status::{HaRuntimeInfo, NEWEST_MESSAGE},
+    peer::{
+        ha_status::{HaRuntimeInfo, NEWEST_MESSAGE},
+        name_holder::GROUP_CARD,
+    },
 };
 
 /// 907: the progress of the replicas.
 pub(super) fn status(broker: &Arc<Broker>, request: &Request) -> Handled {
     let asked = request.authorize(GetReplication)?;
-    let info = HaRuntimeInfo::from(broker.services.membership.replication(asked));
+    let flows = broker
+        .services
+        .monitoring
+        .flows(request.authorize(ViewCluster)?);
+    let info = HaRuntimeInfo::of(
+        broker.services.membership.replication(asked),
+        flows.log_bytes,
+    );
     Ok(success(request).with_body(body::encode(&info)))
 }
 
 /// 906: tells a broker the replication address and log end of its master. A broker that is not
 /// master returns no fields, as in RocketMQ.
 pub(super) fn exchange(broker: &Arc<Broker>, request: &Request) -> Handled {
-    let answer = success(request);
+    let mut answer = success(request);
+    // Not part of RocketMQ's protocol. The address may have passed to a broker of another name.
+    if let Some(name) = request.command.ext_fields.get(GROUP_CARD) {
+        let card = broker
+            .services
+            .membership
+            .group_card(request.authorize(GetMaster)?);
+        let card = card.filter(|_| name == broker.config().broker_name);
+        let text = card.map(|card| String::from_utf8_lossy(&body::encode(&card)).into_owned());
+        answer = answer.with_ext(GROUP_CARD, text.unwrap_or_default());
+    }
     let Some(master) = broker
         .services
         .membership

@@ -9,7 +9,7 @@ use raftmq_remoting::{
     version,
 };
 use raftmq_service::{
-    monitoring::{Backlog, RuntimeInfo, ViewCluster},
+    monitoring::{Backlog, Flows, RuntimeInfo, TimerLag, ViewCluster},
     stats::{Rates, Summary},
 };
 use serde::Serialize;
@@ -32,8 +32,12 @@ pub(super) async fn runtime_info(broker: &Broker, request: &Request) -> Handled 
     store_rows(&info, &mut rows);
     schedule_rows(&info, &mut rows);
     queue_rows(&info, &mut rows);
-    let backlog = (broker.services.monitoring).backlog(request.authorize(ViewCluster)?);
-    backlog_rows(broker, &backlog, &mut rows);
+    let (monitoring, view) = (&broker.services.monitoring, || {
+        request.authorize(ViewCluster)
+    });
+    backlog_rows(broker, &monitoring.backlog(view()?), &mut rows);
+    let lag = monitoring.timer_lag(view()?).await?;
+    timer_rows(lag, monitoring.flows(view()?), &mut rows);
     Ok(success(request).with_body(body::encode(&KvTable { table: rows })))
 }
 
@@ -114,8 +118,6 @@ fn counter_rows(info: &RuntimeInfo, rows: &mut Rows) {
     };
     put(rows, "putMessageAverageSize", format!("{average:.2}"));
     latency_rows(info, rows);
-    put(rows, "putMessageEntireTimeMax", 0);
-    put(rows, "getMessageEntireTimeMax", 0);
     put(rows, "putTps", rates_text(put_rates));
     put(rows, "getFoundTps", rates_text(found_rates));
     put(rows, "getMissTps", rates_text(missed_rates));
@@ -187,8 +189,8 @@ fn schedule_rows(info: &RuntimeInfo, rows: &mut Rows) {
     }
 }
 
-/// Requests do not queue for thread pools here, so these are RocketMQ's capacities and zeros. A
-/// send waits only for the disk.
+/// Requests do not queue for thread pools here, so these are RocketMQ's capacities and zeros. Only a
+/// send waits, for the log.
 fn queue_rows(info: &RuntimeInfo, rows: &mut Rows) {
     let pools = [
         ("send", 10_000, info.oldest_unflushed.as_millis()),
@@ -208,17 +210,37 @@ fn queue_rows(info: &RuntimeInfo, rows: &mut Rows) {
     }
     put(rows, "EndTransactionQueueSize", 0);
     put(rows, "EndTransactionThreadPoolQueueCapacity", 100_000);
-    for key in ["timerReadBehind", "timerOffsetBehind"] {
-        put(rows, key, 0);
-    }
-    for key in ["timerEnqueueTps", "timerDequeueTps"] {
-        put(rows, key, "0.0");
-    }
+}
+
+fn timer_rows(lag: TimerLag, flows: Flows, rows: &mut Rows) {
+    put(rows, "timerReadBehind", lag.overdue_ms / 1_000);
+    put(rows, "timerOffsetBehind", lag.unindexed);
+    put(
+        rows,
+        "timerEnqueueTps",
+        format!("{:.1}", flows.timers_stored),
+    );
+    put(
+        rows,
+        "timerDequeueTps",
+        format!("{:.1}", flows.timers_delivered),
+    );
 }
 
 /// What waits for the disk, for the consume queue, and for its time.
 fn backlog_rows(broker: &Broker, backlog: &Backlog, rows: &mut Rows) {
     put(rows, "pageCacheLockTimeMills", backlog.at_disk.as_millis());
+    put(rows, "sendThreadPoolQueueSize", backlog.unproposed);
+    put(
+        rows,
+        "putMessageEntireTimeMax",
+        backlog.longest_send.as_millis(),
+    );
+    put(
+        rows,
+        "getMessageEntireTimeMax",
+        backlog.longest_read.as_millis(),
+    );
     put(rows, "dispatchBehindBytes", backlog.unapplied_bytes);
     put(rows, "timerCongestNum", broker.metrics.timers.waiting.get());
 }

@@ -90,7 +90,11 @@ pub(super) async fn consume_stats(broker: &Broker, request: &Request) -> Handled
         )?;
         Ok(answer.finish())
     };
-    let response = success(request).with_body(written(rows, write).await?);
+    let mut response = success(request).with_body(written(rows, write).await?);
+    if all {
+        let names = broker.services.offsets.names_in_service();
+        response = response.with_ext("otherBrokerNames", names.join(" "));
+    }
     Ok(match delayed_retries {
         0 => response,
         // Not part of RocketMQ's protocol.

@@ -47,8 +47,9 @@ pub(crate) struct HaClientRuntimeInfo {
     transferred_byte_in_second: u64,
 }
 
-impl From<Replication> for HaRuntimeInfo {
-    fn from(replication: Replication) -> Self {
+impl HaRuntimeInfo {
+    /// The log grows by `log_bytes` a second, and so is sent at that rate to each follower that keeps up.
+    pub(crate) fn of(replication: Replication, log_bytes: u64) -> Self {
         let Replication {
             log_end,
             replicas,
@@ -61,7 +62,7 @@ impl From<Replication> for HaRuntimeInfo {
             master_addr: following.leader_address,
             master_flush_offset: following.flushed,
             max_offset: log_end,
-            transferred_byte_in_second: 0,
+            transferred_byte_in_second: log_bytes,
         };
         let connection = |replica: ReplicaProgress| HaConnectionRuntimeInfo {
             addr: replica.address,
@@ -69,7 +70,7 @@ impl From<Replication> for HaRuntimeInfo {
             in_sync: replica.in_sync,
             slave_ack_offset: replica.acknowledged,
             transfer_from_where: replica.acknowledged,
-            transferred_byte_in_second: 0,
+            transferred_byte_in_second: if replica.in_sync { log_bytes } else { 0 },
         };
         Self {
             master: following.is_none(),

@@ -7,6 +7,7 @@ pub(crate) mod ha_status;
 pub(crate) mod log;
 pub(crate) mod members;
 pub(crate) mod membership;
+pub mod name_holder;
 pub(crate) mod offsets;
 pub(crate) mod registry;
 pub(crate) mod reply;

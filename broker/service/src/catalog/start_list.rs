@@ -41,6 +41,8 @@ pub struct StartList {
     pub(crate) has_more: bool,
     /// Whether the leader says that the one topic that was asked for exists, and the group has not consumed it.
     pub(crate) is_refuted: bool,
+    /// Whether a drain has closed the name, so that nobody need miss it.
+    pub(crate) is_retiring: bool,
 }
 
 impl StartList {

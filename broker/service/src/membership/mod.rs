@@ -3,10 +3,12 @@
 mod changes;
 mod clocks;
 mod comparison;
+mod completion;
 mod drain;
 pub(crate) mod formation;
 pub mod ha;
 pub(crate) mod levels;
+mod name_holder;
 mod peers;
 mod relocation;
 mod status;
@@ -25,6 +27,7 @@ pub use self::{
     comparison::{LogDigest, ReadDigest},
     drain::{DrainStatus, GetDrain, SetDrain},
     ha::promote::{GetPromotion, Promote, Promotion},
+    name_holder::{GroupCard, Holder},
     peers::{Condition, MemberPeers},
     status::{Following, GetMaster, GetReplication, MasterInfo, ReplicaProgress, Replication},
 };
@@ -85,6 +88,7 @@ impl MembershipService {
             Box::pin(successor::leave_full_disk(node(), Arc::clone(&self.peers))),
             Box::pin(clocks::run(node(), Arc::clone(&self.peers), disk)),
             Box::pin(relocation::run(node())),
+            Box::pin(completion::run(node(), Arc::clone(&self.part.discovery))),
         ]
     }
 

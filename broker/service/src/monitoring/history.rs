@@ -7,12 +7,15 @@ use std::{
 };
 
 use super::{
+    flows::FlowReading,
     report::{Election, Repair, Sample},
     sampler::{Buckets, SendTimes, difference},
 };
 
 /// Readings of the send durations that span a minute.
 const READINGS_KEPT: usize = (60_000 / Sample::SPAN_MS) as usize + 1;
+/// Readings of the totals that span ten seconds.
+const FLOWS_KEPT: usize = (10_000 / Sample::SPAN_MS) as usize;
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -20,6 +23,7 @@ struct Inner {
     elections: VecDeque<Election>,
     repairs: VecDeque<Repair>,
     sends: VecDeque<Buckets>,
+    flows: VecDeque<FlowReading>,
 }
 
 /// Past samples, leaders and repairs. The lock is held only to copy or add them.
@@ -53,6 +57,14 @@ impl History {
 
     pub(super) fn put_sends(&self, reading: Buckets) {
         push(&mut self.lock().sends, READINGS_KEPT, reading);
+    }
+
+    pub(super) fn oldest_flow(&self) -> Option<FlowReading> {
+        self.lock().flows.front().copied()
+    }
+
+    pub(super) fn put_flow(&self, reading: FlowReading) {
+        push(&mut self.lock().flows, FLOWS_KEPT, reading);
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

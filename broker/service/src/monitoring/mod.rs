@@ -1,6 +1,7 @@
 //! What tools, the console and metrics show about a broker.
 
 mod consumers;
+mod flows;
 mod history;
 mod names;
 mod progress;
@@ -16,6 +17,7 @@ use tokio::{sync::Semaphore, time::sleep};
 use self::history::History;
 pub use self::{
     consumers::{GetSubscription, ListGroupsOfTopic, ListTopicsOfGroup},
+    flows::{Flows, TimerLag},
     progress::{
         AllProgress, GetAllProgress, GetProgress, GetTimeSpans, GetTopicStats, GroupProgress,
         QueueProgress, QueueStats, TimeSpan, TopicProgress, TopicStats,
@@ -30,6 +32,7 @@ use crate::{
     error::Error,
     node::Node,
     stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
+    timers::Upcoming,
 };
 
 /// Concurrent scrapes that read consumer lag. Anyone who reaches the HTTP port can scrape, and consumers need
@@ -53,6 +56,7 @@ pub struct MonitoringService {
     sessions: Arc<Sessions>,
     stats: Arc<Stats>,
     peers: Arc<dyn ReportPeers>,
+    timers: Arc<Upcoming>,
     history: History,
     /// Permits for scrapes that read consumer lag.
     name_reads: Arc<Semaphore>,
@@ -66,6 +70,7 @@ impl MonitoringService {
         sessions: Arc<Sessions>,
         stats: Arc<Stats>,
         peers: Arc<dyn ReportPeers>,
+        timers: Arc<Upcoming>,
     ) -> Self {
         Self {
             boot_timestamp_ms: node.clock.now_ms(),
@@ -73,6 +78,7 @@ impl MonitoringService {
             sessions,
             stats,
             peers,
+            timers,
             history: History::default(),
             name_reads: Arc::new(Semaphore::new(NAME_READS_MAX)),
         }

@@ -66,6 +66,12 @@ pub struct Backlog {
     pub at_disk: Duration,
     /// Committed, and not in the consume queue yet.
     pub unapplied_bytes: u64,
+    /// Commands that wait for an entry of the log.
+    pub unproposed: usize,
+    /// The longest time that a send has taken since the start.
+    pub longest_send: Duration,
+    /// The same for reading the messages of a pull.
+    pub longest_read: Duration,
 }
 
 /// The queue of a delay level. Its messages from the offset `delivered` to `end` are waiting.
@@ -92,6 +98,9 @@ impl MonitoringService {
         Backlog {
             at_disk: log.waits_for_disk_since().unwrap_or_default(),
             unapplied_bytes: ends.map_or(0, |(end, applied)| end.saturating_sub(applied)),
+            unproposed: self.node.proposer.waiting_commands(),
+            longest_send: self.stats.longest_send.get(),
+            longest_read: self.stats.longest_read.get(),
         }
     }
 

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::{
     History,
+    flows::FlowReading,
     report::{Election, Repair, Sample},
 };
 use crate::{node::Node, stats::Stats};
@@ -54,6 +55,7 @@ impl History {
                     let at = now_ms / Sample::SPAN_MS;
                     self.put(now.since(&last, at));
                     self.put_sends(now.sends.clone());
+                    self.put_flow(FlowReading::now(node));
                     last = now;
                 }
             }

@@ -1,6 +1,7 @@
 //! This node of the Raft group: its configuration, its replicated data, the way to change them, and the disk
 //! below. It knows nothing of clients. Every service is built on it.
 
+mod branch;
 pub mod disk_queue;
 pub mod live_config;
 pub(crate) mod members;
@@ -13,7 +14,7 @@ pub(crate) mod time;
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -71,6 +72,11 @@ pub struct Node {
     pub cold_reads: DiskQueue,
     /// Whether another member has other bytes in its log, and these are not known to be the right ones.
     pub(crate) log_differs: AtomicBool,
+    /// Whether the archive has lost something that this log cannot replace.
+    pub(crate) archive_is_damaged: AtomicBool,
+    /// Whether another group has this broker name at the name servers.
+    pub(crate) name_is_taken: AtomicBool,
+    branch: Mutex<branch::KnownBranch>,
     /// Which messages the other voters have purged.
     peer_logs: PeerLogs,
     log_peers: Arc<dyn LogPeers>,
@@ -105,6 +111,9 @@ impl Node {
             consensus,
             cold_reads: DiskQueue::for_cold_reads(),
             log_differs: AtomicBool::default(),
+            archive_is_damaged: AtomicBool::default(),
+            name_is_taken: AtomicBool::default(),
+            branch: Mutex::default(),
             peer_logs: PeerLogs::default(),
             started: Instant::now(),
             log_peers,

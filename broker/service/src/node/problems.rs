@@ -2,6 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use raftmq_config::{GroupFormation, RaftPeer};
 use raftmq_remoting::body::{PERM_READ, PERM_WRITE};
 use raftmq_telemetry::problem::{Problem, Reason};
 
@@ -60,9 +61,47 @@ impl Node {
                 "brokerPermission forbids sending; set it to 6 if that is not intended",
             ),
         ];
-        let present = checks.into_iter().filter(|(is_present, ..)| *is_present);
-        present
-            .map(|(_, reason, message)| Problem::new(reason, message))
-            .collect()
+        let all = checks.into_iter().chain(self.checks_of_group());
+        let present = all.filter(|(is_present, ..)| *is_present);
+        let mut problems =
+            Vec::from_iter(present.map(|(_, reason, message)| Problem::new(reason, message)));
+        problems.sort_by(|one, other| one.reason.cmp(&other.reason));
+        problems
+    }
+
+    fn checks_of_group(&self) -> [(bool, Reason, &'static str); 3] {
+        [
+            (
+                self.archive_is_damaged.load(Ordering::Relaxed),
+                Reason::ArchiveDamaged,
+                "the archive has lost objects that this log cannot replace; `raftmq backup verify` shows what can still \
+                 be restored",
+            ),
+            (
+                self.name_is_taken.load(Ordering::Relaxed),
+                Reason::NameTaken,
+                "another group runs under this broker name, so clients are not told of this broker; give it name \
+                 servers of its own, or stop the other group and restart this broker",
+            ),
+            (
+                !self.missing_peers().is_empty(),
+                Reason::VotersMissing,
+                "the group has fewer voters than dLegerPeers lists; start the others with empty data folders and add \
+                 them, or take them off the list",
+            ),
+        ]
+    }
+
+    /// Returns the peers of the configuration that have no vote, if the group has fewer voters than those.
+    pub(crate) fn missing_peers(&self) -> Vec<RaftPeer> {
+        let (config, (voters, _)) = (self.config(), self.consensus.members());
+        let is_listed =
+            config.enable_dledger_commit_log && config.raft.formation == GroupFormation::Peers;
+        if !is_listed || voters.is_empty() || voters.len() >= config.raft.peers.len() {
+            return Vec::new();
+        }
+        let peers = config.raft.peers.iter();
+        let missing = peers.filter(|peer| voters.iter().all(|voter| voter.id != peer.id));
+        missing.cloned().collect()
     }
 }

@@ -29,6 +29,7 @@ use super::{
     epochs::{self, Epochs},
     held::HeldOffsets,
     resets::Resets,
+    stale::StaleOffsets,
 };
 use crate::{error::Error, node::Node};
 
@@ -239,6 +240,7 @@ pub struct OffsetCommits {
     resets: Arc<Resets>,
     pub(super) held: HeldOffsets,
     pub(crate) epochs: Epochs,
+    pub(crate) stale: StaleOffsets,
 }
 
 impl OffsetCommits {

@@ -8,6 +8,7 @@ use raftmq_state::{Command, CommitMode, OffsetCommit, State};
 use super::{
     OffsetService,
     commits::{COMMITS_MAX, Commit},
+    stale,
 };
 use crate::{
     access::{Action, Authorized, Operation, Permission},
@@ -92,7 +93,9 @@ fn started_topics<'a>(state: &'a State, group: &'a str) -> impl Iterator<Item = 
 /// Returns topic, id and number of the queues that have messages for a group, but no offset of it.
 fn unbegun_queues(node: &Node, group: &str, only: Option<&str>) -> BTreeSet<(String, u32, u32)> {
     let (state, mut found) = (node.machine.state(), BTreeSet::new());
-    for name in started_topics(&state, group).filter(|name| only.is_none_or(|only| only == *name)) {
+    // The group may have begun a topic that is named under another broker name, which has not told this one yet.
+    let all = started_topics(&state, group).filter(|_| only.is_none());
+    for name in all.chain(only) {
         let queues = state
             .topic(name)
             .into_iter()
@@ -135,10 +138,19 @@ impl OffsetService {
             return Ok(committed);
         };
         self.stats.readers.note_tended(group, topic, queue_id);
+        if committed.is_none() {
+            // A consumer that asks has no offset of its own.
+            self.commits
+                .stale
+                .clear(&self.node, (group, topic, queue_id));
+        }
         if committed.is_some() || !request.zero_if_young {
             return Ok(committed);
         }
         let Some((owed, oldest)) = self.starts.begin_of(group, topic, queue).await? else {
+            if self.sessions.begins_at_end(group) != Some(false) {
+                Box::pin(self.starts.note_begun_at_end(group, topic)).await;
+            }
             return Ok(None);
         };
         // A consumer that asks for the oldest message, or for a time, may want more than it is owed.
@@ -170,6 +182,16 @@ impl OffsetService {
         if self.commits.is_reset(&self.node, &commit) {
             return Ok(Committed::Superseded);
         }
+        let queue = (commit.group, commit.topic, commit.queue_id);
+        if self.is_in_doubt(&commit)
+            && Box::pin(stale::instead_of(&self.node, queue, commit.offset))
+                .await?
+                .is_some()
+        {
+            let text = "the offset may be from before this broker was restored or recovered: pull from the queue first, or \
+                        reset the group";
+            return Err(Error::new(Cause::Conflict, text));
+        }
         if self.node.has_lost_master() {
             self.commits.hold(&self.node, &commit)?;
             return Ok(Committed::Held);
@@ -190,7 +212,7 @@ impl OffsetService {
     pub fn commit_later(&self, request: Authorized<'_, CommitOffset<'_>>) -> Result<(), Error> {
         let (commit, has_queue) = self.check(&request)?;
         // A commit for a missing queue would be rejected when applied, and take memory until then.
-        if has_queue && !self.commits.is_reset(&self.node, &commit) {
+        if has_queue && !self.commits.is_reset(&self.node, &commit) && !self.is_in_doubt(&commit) {
             self.commits.add(&self.node, &commit);
         }
         Ok(())
@@ -237,6 +259,10 @@ impl OffsetService {
                     mode: CommitMode::Set,
                 });
             }
+        }
+        let topics = BTreeSet::from_iter(commits.iter().map(|commit| &commit.topic));
+        for topic in topics {
+            self.starts.forget_beginning(to, topic).await?;
         }
         // In batches, since an entry is applied as a whole.
         for some in commits.chunks(COMMITS_MAX) {
@@ -287,6 +313,13 @@ impl OffsetService {
             mode: CommitMode::Set,
         };
         Ok((commit, has_queue))
+    }
+
+    /// See [`stale`]. A consumer ends the doubt with its next pull, and commits again.
+    fn is_in_doubt(&self, commit: &Commit<'_>) -> bool {
+        let queue = (commit.group, commit.topic, commit.queue_id);
+        let commits = || self.sessions.commits_offsets(commit.group);
+        self.commits.stale.is_in_doubt(&self.node, queue, commits)
     }
 
     /// Whether a group is missing only because there is no master to create it.

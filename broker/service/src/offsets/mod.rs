@@ -9,6 +9,7 @@ mod held_file;
 mod queues;
 mod reset;
 pub(crate) mod resets;
+pub(crate) mod stale;
 pub(crate) mod starts;
 mod table;
 
@@ -93,7 +94,7 @@ impl OffsetService {
     /// Writes gathered commits and adopts starts, for as long as the process runs.
     pub(crate) async fn run(self: Arc<Self>) {
         let commits = Arc::clone(&self.commits).run(Arc::clone(&self.node));
-        futures::future::join(commits, Arc::clone(&self.starts).run()).await;
+        futures::future::join(commits, self.starts.run(&self)).await;
     }
 
     /// Waits until all earlier commits are applied. A consumer that takes over a queue asks for the offset

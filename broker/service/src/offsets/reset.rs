@@ -99,6 +99,16 @@ impl OffsetService {
         if commits.is_empty() {
             return Ok(Vec::new());
         }
+        if broadcasts {
+            return self.reset_each_member(&request, self.shown(topic, &commits));
+        }
+        let offsets = self.move_group(&request, commits).await?;
+        self.starts.forget_beginning(group, topic).await?;
+        Ok(offsets)
+    }
+
+    /// Returns the offsets in the queues that consumers know of.
+    fn shown(&self, topic: &str, commits: &[OffsetCommit]) -> QueueOffsets {
         let readable = self.node.topic(topic, |config| config.read_queue_nums);
         let shown = commits.iter().filter(|one| Some(one.queue_id) < readable);
         let offsets = shown.map(|commit| {
@@ -109,10 +119,17 @@ impl OffsetService {
             };
             (queue, i64::try_from(commit.offset).unwrap_or(i64::MAX))
         });
-        let offsets: QueueOffsets = offsets.collect();
-        if broadcasts {
-            return self.reset_each_member(&request, offsets);
-        }
+        offsets.collect()
+    }
+
+    /// Commits the offsets of a reset, and tells the group's consumers.
+    pub(super) async fn move_group(
+        &self,
+        reset: &ResetOffsets<'_>,
+        commits: Vec<OffsetCommit>,
+    ) -> Result<QueueOffsets, Error> {
+        let (group, topic) = (reset.group, reset.topic);
+        let offsets = self.shown(topic, &commits);
         self.commits.epochs.advance(&self.node, group).await?;
         let term = self.announced_in(group).await;
         let announcement = term.map(|term| AnnounceReset {
@@ -140,7 +157,7 @@ impl OffsetService {
             join_all(self.node.other_members().into_iter().map(tell)).await;
         }
         if !self.node.config().server_side_reset {
-            self.notify_consumers(&request, &offsets);
+            self.notify_consumers(reset, &offsets);
         }
         Ok(offsets)
     }

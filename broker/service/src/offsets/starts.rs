@@ -5,16 +5,17 @@
 //! differ.
 
 mod adoption;
+mod late;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use futures::future::join_all;
 use raftmq_replica::lag;
-use raftmq_state::{State, level::LEVEL_DELIVERY};
+use raftmq_state::{Drain, State, level::LEVEL_DELIVERY};
 use tokio::{
     sync::{Notify, OnceCell},
     time::Instant,
@@ -35,6 +36,8 @@ const STARTS_MAX: usize = 10_000;
 const ANSWER_KEPT: Duration = Duration::from_secs(3);
 /// How long a name that the name servers have dropped counts as silent. Unit: ms.
 const MISSED_MS: u64 = 600_000;
+/// Ages differ from answer to answer by the time of a call. Unit: ms.
+const SLACK_MS: u64 = 10_000;
 /// How long the list of broker names is kept.
 const NAMES_KEPT: Duration = Duration::from_secs(5);
 
@@ -56,7 +59,10 @@ impl OffsetService {
             (consumes && is_told(group, topic))
                 .then(|| (group.to_owned(), topic.to_owned(), age_ms))
         };
-        let mut list = StartList::default();
+        let mut list = StartList {
+            is_retiring: state.drain() == Some(Drain::Closed),
+            ..StartList::default()
+        };
         if let Some((group, topic)) = &asked.only {
             let own = state.offsets.in_topic(group, topic);
             let own = own.and_then(|_| row(group, topic));
@@ -82,6 +88,18 @@ impl OffsetService {
         }
         list
     }
+
+    /// Returns the other broker names that this leader has heard of while its messages last, unless they were drained. One
+    /// that the name servers do not list is down.
+    pub fn names_in_service(&self) -> Vec<String> {
+        let (node, known) = (&self.node, self.starts.known());
+        let since_ms = node.clock.now_ms().saturating_sub(node.message_life_ms());
+        let lately = known.heard.iter().filter(|(_, at_ms)| **at_ms >= since_ms);
+        let names = lately.map(|(name, _)| name.clone());
+        names
+            .filter(|name| !known.retiring.contains(name))
+            .collect()
+    }
 }
 
 /// Changes when a start is recorded, and when a group is created or deleted.
@@ -96,8 +114,16 @@ fn version_of(state: &State) -> String {
 
 /// The other broker names, each with the client addresses of its members.
 type Names = Arc<BTreeMap<String, Vec<String>>>;
-/// The earliest start under other names. Unit: ms since 1970.
-type Answer = Arc<OnceCell<Option<u64>>>;
+type Answer = Arc<OnceCell<Told>>;
+
+/// What the other names say about one group and topic.
+#[derive(Clone, Debug, Default)]
+struct Told {
+    /// Its earliest start there. Unit: ms since 1970.
+    start_ms: Option<u64>,
+    /// The names that have answered.
+    answered: Vec<String>,
+}
 
 /// Finds the starts of groups.
 #[derive(Debug)]
@@ -115,6 +141,8 @@ struct Known {
     answers: BTreeMap<(String, String), (Instant, Answer)>,
     /// By name, when this process last adopted its starts. Unit: ms since 1970.
     heard: BTreeMap<String, u64>,
+    /// Those of them that a drain had closed then.
+    retiring: BTreeSet<String>,
     /// The other names as of the last round.
     listed: Option<Names>,
     /// When the last round began, and whom it has not heard.
@@ -153,7 +181,7 @@ impl Starts {
             (state.start_of(group, topic), adopted.map(|one| one.time_ms))
         };
         let elsewhere_ms = match adopted_ms {
-            None if is_told(group, topic) => self.ask_all(group, topic).await,
+            None if is_told(group, topic) => self.ask_all(group, topic).await.start_ms,
             known => known,
         };
         let reader = Arc::clone(node);
@@ -212,9 +240,9 @@ impl Starts {
         answer
     }
 
-    /// Returns the earliest start under other names. Under a silent one, the group may have begun right after its last
-    /// answer, or at any time if there was none.
-    async fn ask_all(&self, group: &str, topic: &str) -> Option<u64> {
+    /// Under a silent name, the group may have begun right after its last answer, or at any time if there was none. What
+    /// cannot be asked at all is made up for in [`late`].
+    async fn ask_all(&self, group: &str, topic: &str) -> Told {
         let pair = (group.to_owned(), topic.to_owned());
         let answer = {
             let answers = &mut self.known().answers;
@@ -229,26 +257,35 @@ impl Starts {
             ..ListStarts::default()
         };
         let ask_each = async || {
-            let (names, now_ms) = (self.names().await?, self.node.clock.now_ms());
+            let names = self.names().await.unwrap_or_default();
+            let now_ms = self.node.clock.now_ms();
             let mut each = Vec::new();
             for (name, addresses) in names.iter() {
                 each.push(async move {
-                    match self.ask(addresses, asked).await {
-                        Ok(list) => Some(now_ms.saturating_sub(list.starts.first()?.2?)),
-                        Err(Untold::Silent) => {
-                            Some(self.known().heard.get(name).copied().unwrap_or(0))
+                    let answer = self.ask(addresses, asked).await;
+                    let heard_ms = self.known().heard.get(name).copied();
+                    match answer {
+                        Ok(list) => {
+                            let age_ms = list.starts.first().and_then(|(.., age_ms)| *age_ms);
+                            let start_ms = age_ms.map(|age_ms| now_ms.saturating_sub(age_ms));
+                            (start_ms, Some(name.clone()))
                         }
-                        Err(Untold::Refused) => None,
+                        Err(Untold::Silent) => (heard_ms.or(Some(0)), None),
+                        Err(Untold::Refused) => (heard_ms, None),
                     }
                 });
             }
-            let told = join_all(each).await.into_iter().flatten();
+            let (starts, answered): (Vec<_>, Vec<_>) = join_all(each).await.into_iter().unzip();
             let known = self.known();
             let gone = known.heard.iter().filter(|(name, heard_ms)| {
                 !names.contains_key(*name) && now_ms.saturating_sub(**heard_ms) < MISSED_MS
             });
-            told.chain(gone.map(|(_, heard_ms)| *heard_ms)).min()
+            let gone = gone.map(|(_, heard_ms)| *heard_ms);
+            Told {
+                start_ms: starts.into_iter().flatten().chain(gone).min(),
+                answered: answered.into_iter().flatten().collect(),
+            }
         };
-        *answer.get_or_init(ask_each).await
+        answer.get_or_init(ask_each).await.clone()
     }
 }

@@ -32,7 +32,7 @@ use crate::{
     catalog::{PERM_READ_WRITE, ensure_topic},
     error::{Cause, Error},
     node::{Node, purged},
-    produce::dead_letter,
+    produce::{dead_letter, moved},
 };
 
 /// Messages and bytes read and stored in one batch.
@@ -417,14 +417,8 @@ fn retried(node: &Node, mut record: MessageRecord, due: &DuePop, topic: String) 
     properties.set(PROPERTY_ORIGIN_GROUP, &due.queue.group);
     let more = i32::from(!due.keeps_count);
     MessageRecord {
-        topic,
-        queue_id: 0,
-        queue_offset: 0,
-        physical_offset: 0,
-        store_timestamp_ms: 0,
-        store_host: node.store_host,
         reconsume_times: record.reconsume_times.saturating_add(more),
-        ..record
+        ..moved(node, record, topic)
     }
 }
 

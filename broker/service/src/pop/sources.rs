@@ -171,6 +171,9 @@ pub(super) async fn begin_of(
         return Ok((None, min));
     }
     let owed = Box::pin(service.starts.begin_of(group, &source.topic, source.queue)).await?;
+    if owed.is_none() {
+        Box::pin(service.starts.note_begun_at_end(group, &source.topic)).await;
+    }
     // As in RocketMQ, a new group starts at the newest message.
     let newest = max.saturating_sub(u64::from(!source.is_hidden));
     let begin = owed.map_or(newest, |(first, _)| first.min(newest));

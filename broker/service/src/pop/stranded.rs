@@ -13,7 +13,6 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::{Bytes, BytesMut};
 use raftmq_remoting::{
     body::TopicConfig,
-    limits::PROPERTIES_BYTES_MAX,
     message::{MessageRecord, views},
     name,
     pop::PopSource,
@@ -35,7 +34,7 @@ use crate::{
     error::{Cause, Error},
     filter::Filter,
     node::purged,
-    produce::dead_letter,
+    produce::{dead_letter, fitted, moved},
     pull::{
         leave_popped,
         read::{Found, Range},
@@ -52,8 +51,8 @@ const BYTES_MAX: usize = 1 << 20;
 /// Nothing is added to a retry topic with this many unread messages, so that a backlog is not stored twice at once.
 const UNREAD_MAX: u64 = 1_024;
 
-/// Room for the receipt that a pop adds to the properties of a retry. Unit: bytes.
-const RECEIPT_BYTES: usize = 256;
+/// Shortest time between two warnings.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// A queue with messages that its group does not read.
 struct Stranded {
@@ -78,6 +77,7 @@ impl PopService {
     /// Moves messages for as long as the process runs.
     pub(super) async fn rescue_stranded(&self) {
         let (node, mut leading) = (&self.parts.node, None);
+        let mut warned = None::<Instant>;
         loop {
             sleep(node.until_tick(CHECK_INTERVAL)).await;
             self.parts.stats.readers.forget_idle();
@@ -90,9 +90,11 @@ impl PopService {
                 for stranded in self.stranded() {
                     match self.carry(&stranded).await {
                         Ok(has_moved) => has_more |= has_moved,
+                        Err(_) if warned.is_some_and(|at| at.elapsed() < WARNING_PAUSE) => {}
                         Err(error) => {
+                            warned = Some(Instant::now());
                             let (group, topic) = (&stranded.group, &*stranded.source.topic);
-                            tracing::debug!(group, topic, %error, "failed to move messages to their group");
+                            tracing::warn!(group, topic, %error, "failed to move messages to their group; trying again");
                         }
                     }
                 }
@@ -219,11 +221,11 @@ impl PopService {
             let record =
                 view.and_then(|view| MessageRecord::decode(&found.body.slice_ref(view.record())));
             let record = record.map_err(illegal)?;
-            let mut copy = self.copy_of(stranded, record.clone());
-            // What a copy adds may not fit. Unchanged, it can still be a dead letter, and holds up no other message.
-            if copy.properties.as_str().len() + RECEIPT_BYTES > PROPERTIES_BYTES_MAX {
-                (copy.topic, copy.properties) = (name::dlq_topic(group), record.properties);
-            }
+            let copy = fitted(
+                self.copy_of(stranded, record.clone()),
+                record.properties,
+                group,
+            );
             let mut bytes = BytesMut::with_capacity(copy.encoded_bytes());
             copy.encode(&mut bytes).map_err(illegal)?;
             let stored = (
@@ -279,15 +281,7 @@ impl PopService {
         };
         record.properties.set(PROPERTY_ORIGIN_GROUP, group);
         record.properties.remove(PROPERTY_DELAY_TIME_LEVEL);
-        MessageRecord {
-            topic,
-            queue_id: 0,
-            queue_offset: 0,
-            physical_offset: 0,
-            store_timestamp_ms: 0,
-            store_host: node.store_host,
-            ..record
-        }
+        moved(node, record, topic)
     }
 }
 

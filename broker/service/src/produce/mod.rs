@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use raftmq_host::unique_keys::UniqueKeys;
 
+pub(crate) use self::retry::{fitted, moved};
 pub use self::{
     prepared::{Preparation, Prepared},
     reply::{PushReply, ReplyPeers, SendReply},

@@ -1,12 +1,13 @@
 //! What becomes of a message that was not consumed: a retry, or a dead letter.
 
 use raftmq_remoting::{
+    limits::PROPERTIES_BYTES_MAX,
     message::MessageRecord,
     message_id, name,
     properties::{
         PROPERTY_DELAY_TIME_LEVEL, PROPERTY_DLQ_ORIGIN_MESSAGE_ID, PROPERTY_DLQ_ORIGIN_TOPIC,
         PROPERTY_ORIGIN_GROUP, PROPERTY_ORIGIN_MESSAGE_ID, PROPERTY_RETRY_TOPIC,
-        PROPERTY_WAIT_STORE_MSG_OK,
+        PROPERTY_WAIT_STORE_MSG_OK, Properties,
     },
 };
 
@@ -14,6 +15,8 @@ use crate::{node::Node, timers::delay};
 
 /// Delay level of the first retry: 10 s.
 const FIRST_DELAY_LEVEL: i32 = 3;
+/// Room for what a delay and a pop add to the properties of a retry. Unit: bytes.
+const LATER_PROPERTIES_BYTES: usize = 512;
 
 /// When a consumer wants to get a returned message again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,15 +92,39 @@ pub(super) fn next_record(
         }
     }
     MessageRecord {
-        topic,
         queue_id,
+        reconsume_times: message.reconsume_times.saturating_add(1),
+        prepared_transaction_offset: 0,
+        ..moved(node, message, topic)
+    }
+}
+
+/// Returns a stored message as a new one for the first queue of a topic.
+pub(crate) fn moved(node: &Node, message: MessageRecord, topic: String) -> MessageRecord {
+    MessageRecord {
+        topic,
+        queue_id: 0,
         queue_offset: 0,
         physical_offset: 0,
         store_timestamp_ms: 0,
         store_host: node.store_host,
-        reconsume_times: message.reconsume_times.saturating_add(1),
-        prepared_transaction_offset: 0,
         ..message
+    }
+}
+
+/// Returns `next`, unless its properties leave no room for those of a delay or a receipt. The message is then a dead
+/// letter with the properties that it had, `plain`, and holds up no other.
+pub(crate) fn fitted(next: MessageRecord, mut plain: Properties, group: &str) -> MessageRecord {
+    if next.properties.as_str().len() + LATER_PROPERTIES_BYTES <= PROPERTIES_BYTES_MAX {
+        return next;
+    }
+    plain.remove(PROPERTY_DELAY_TIME_LEVEL);
+    delay::forget(&mut plain);
+    MessageRecord {
+        topic: name::dlq_topic(group),
+        queue_id: 0,
+        properties: plain,
+        ..next
     }
 }
 

@@ -350,8 +350,13 @@ impl ProduceService {
     /// Records the latency of a send, unless it is left to another leader.
     fn observe(&self, result: &Result<Sent, Error>, started: Instant) {
         if !matches!(result, Err(error) if error.cause == Cause::NotLeader) {
-            let seconds = started.elapsed().as_secs_f64();
-            self.node.metrics.requests.send_seconds.observe(seconds);
+            let took = started.elapsed();
+            self.node
+                .metrics
+                .requests
+                .send_seconds
+                .observe(took.as_secs_f64());
+            self.stats.longest_send.note(took);
         }
     }
 }

@@ -13,7 +13,7 @@ use super::{
     ProduceService,
     checks::check_broker,
     prepared::prepare_record,
-    retry::{Next, Redelivery, next_of, next_record},
+    retry::{Next, Redelivery, fitted, next_of, next_record},
 };
 use crate::{
     access::{Action, Authorized, Listener, Operation, Permission},
@@ -51,7 +51,7 @@ impl ProduceService {
             // The group has retries disabled: the message is dropped.
             return Ok(());
         }
-        let Some(message) = find_record(node, offset).await? else {
+        let Some(mut message) = find_record(node, offset).await? else {
             let text = format!("look message by offset failed, {offset}");
             return Err(Error::new(Cause::MessageNotFound, text));
         };
@@ -80,7 +80,17 @@ impl ProduceService {
         };
         let queues = writable_queues(node, &topic, queues).await?;
         let queue_id = u32::try_from(message.physical_offset % u64::from(queues)).unwrap_or(0);
-        let record = next_record(node, message, &next, topic, queue_id);
+        message.forget_claimed_origin();
+        let plain = message.properties.clone();
+        let record = fitted(
+            next_record(node, message, &next, topic, queue_id),
+            plain,
+            group_name,
+        );
+        let is_dead = name::is_dlq_topic(&record.topic);
+        if is_dead {
+            writable_queues(node, &record.topic, 1).await?;
+        }
         let tags_code = tags_code(record.properties.get(PROPERTY_TAGS));
         let origin = record.properties.get(PROPERTY_RETRY_TOPIC);
         let origin = origin.unwrap_or_default().to_owned();
@@ -90,7 +100,7 @@ impl ProduceService {
             Reply::Rejected { reason } => Err(Error::rejected(reason, group_name)),
             _ => {
                 self.stats.message_returned(group_name, &origin);
-                if next != Next::DeadLetter {
+                if !is_dead {
                     self.stats.message_delayed(bytes);
                 }
                 Ok(())

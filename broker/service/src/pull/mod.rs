@@ -185,6 +185,11 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         if let Some(answer) = self.tell_of_reset(target).await {
             return Ok(answer);
         }
+        if self.is_in_doubt()
+            && let Some(answer) = Box::pin(self.end_doubt(target)).await?
+        {
+            return Ok(answer);
+        }
         self.commit();
         let reading = stats
             .readers
@@ -255,7 +260,9 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         if !found.chosen.is_empty() {
             // Reserved first, so that a client that does not read its responses causes no reads of the log.
             self.context.reserve(&node.metrics, found.bytes()).await?;
+            let began = Instant::now();
             found.read(node).await?;
+            self.parts.stats.longest_read.note(began.elapsed());
             let Pull { group, topic, .. } = self.pull;
             leave_popped(group, topic, &mut found, self.pull.messages_max);
             check_retries(self.caller, self.pull.topic, &found.body)?;

@@ -1,4 +1,4 @@
-//! Where a consumer continues if not at the offset that it asks for: outside of its queue, or after a reset.
+//! Where a consumer continues if not at the offset that it asks for: outside of its queue, or after a reset or a restore.
 //!
 //! After a reset, the leader ignores commits for the queue until it has told the consumer in the answer to a pull:
 //! until then they are of offsets from before. Other members therefore forward their clients' pulls to the leader, but
@@ -7,7 +7,7 @@
 use tokio::time::sleep;
 
 use super::{Call, Found, NO_LEADER_PAUSE, Pull, PullForwarder, Pulled, Status, Target};
-use crate::node::purged;
+use crate::{error::Error, node::purged, offsets::stale};
 
 impl<F: PullForwarder> Call<'_, F> {
     /// Returns where a group that commits its offsets here continues after an invalid offset; `None` for the default.
@@ -70,6 +70,40 @@ impl<F: PullForwarder> Call<'_, F> {
         };
         self.take_reset();
         Some(answer)
+    }
+
+    /// Whether the consumer's offset may be from before a restore, see [`stale`].
+    pub(super) fn is_in_doubt(&self) -> bool {
+        let queue = (self.pull.group, self.pull.topic, self.queue_id());
+        self.parts
+            .commits
+            .stale
+            .is_in_doubt(&self.parts.node, queue, || self.commits_offsets())
+    }
+
+    /// Returns the answer for such a consumer, unless its pull can go on here.
+    pub(super) async fn end_doubt(
+        &self,
+        target: &Target,
+    ) -> Result<Option<Pulled<F::Answer>>, Error> {
+        let (node, queue) = (
+            &self.parts.node,
+            (self.pull.group, self.pull.topic, self.queue_id()),
+        );
+        // The leader must see a pull, or it goes on refusing the commits.
+        if let Some(answer) = self.ask_leader().await {
+            self.parts.commits.stale.clear(node, queue);
+            return Ok(Some(answer));
+        }
+        let offset = u64::try_from(self.pull.offset).unwrap_or(0);
+        let place = stale::instead_of(node, queue, offset).await?;
+        if node.is_serving() {
+            self.parts.commits.stale.clear(node, queue);
+        } else if place.is_some() {
+            sleep(NO_LEADER_PAUSE).await;
+            return Err(node.why_no_leader());
+        }
+        Ok(place.map(|place| self.answer(target, Found::reset(node, target.queue, place))))
     }
 
     /// Whether the group was reset and the consumer of this queue has not been told yet.

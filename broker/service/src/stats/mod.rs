@@ -4,6 +4,7 @@
 //! and past samples, which a task takes every [`SAMPLE_INTERVAL`]. Volatile: counters start at zero after a
 //! restart, as in RocketMQ.
 
+mod longest;
 pub(crate) mod readers;
 mod summary;
 
@@ -251,6 +252,8 @@ pub type Rates = [f64; 3];
 #[derive(Debug)]
 pub struct Stats {
     pub(crate) readers: readers::Readers,
+    pub(crate) longest_send: longest::Longest,
+    pub(crate) longest_read: longest::Longest,
     stored: Item,
     pulled: Item,
     missed_pulls: AtomicU64,
@@ -278,6 +281,8 @@ impl Stats {
         };
         Self {
             readers: readers::Readers::default(),
+            longest_send: longest::Longest::default(),
+            longest_read: longest::Longest::default(),
             stored: Item::new(now_ms),
             pulled: Item::new(now_ms),
             missed_pulls: AtomicU64::new(0),

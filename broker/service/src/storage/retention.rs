@@ -12,6 +12,8 @@
 //! Delayed and timer messages wait for at most half of `fileReservedTime` at a time, and are then stored
 //! again. Those that wait for longer, because that time was reduced or a clock was ahead, do not expire.
 //!
+//! The messages of a restored group have not aged while they were only in the archive.
+//!
 //! What the archive lacks is kept until the usage exceeds `diskSpaceCleanForciblyRatio`: a gap in the archive is
 //! better than a broker that takes no messages.
 //!
@@ -24,7 +26,11 @@ use std::{sync::Arc, time::Duration};
 
 use raftmq_host::process::blocking;
 use raftmq_remoting::name::TIMER_TOPIC;
-use raftmq_replica::{checkpoint::RollPoint, machine::Machine};
+use raftmq_replica::{
+    checkpoint::RollPoint,
+    machine::Machine,
+    raft::{has_ancestor, is_restored},
+};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -185,6 +191,9 @@ async fn clean(
     let mut rolls = consensus.checkpoints().rolls();
     let purged = log.purged_id().map(|id| id.index);
     let times = (situation.expired_ms, situation.now_ms);
+    if situation.is_due() && !situation.is_asked {
+        leave_out_time_in_archive(node, &mut rolls).await;
+    }
     ages.date(node, &mut rolls, times, situation.is_due()).await;
     if let Some(archived) = archived.filter(|_| situation.gone_until.is_none()) {
         let is_pressed = situation.disk_used > node.config().retention.clean_forcibly_ratio;
@@ -244,6 +253,23 @@ async fn clean(
         Err(error) => {
             tracing::error!(%error, "failed to maintain the disk reserve and the consume queue");
         }
+    }
+}
+
+/// Makes the messages of a restored log younger by the time from its last message to the restore.
+async fn leave_out_time_in_archive(node: &Node, rolls: &mut [RollPoint]) {
+    let branch = node.branch().await.ok().flatten();
+    let Some(branch) =
+        branch.filter(|one| is_restored(&one.formation) && has_ancestor(&one.formation))
+    else {
+        return;
+    };
+    let restored_ms = branch.since_ms.unwrap_or(node.clock.now_ms());
+    // Also the roll points after it, as long as they have no newer message.
+    let is_restored =
+        |roll: &&mut RollPoint| (1..=branch.until_ms).contains(&roll.last_store_timestamp_ms);
+    for roll in rolls.iter_mut().filter(is_restored) {
+        roll.last_store_timestamp_ms += restored_ms.saturating_sub(branch.until_ms);
     }
 }
 

@@ -3,22 +3,20 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 
 use raftmq_state::{AdoptedStart, ClaimChange, Command, State, level::LEVEL_DELIVERY};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ListStarts, StartList, Starts, Untold};
+use super::{ListStarts, SLACK_MS, StartList, Starts, Untold};
+use crate::offsets::OffsetService;
 
 /// Interval between rounds, and the shortest one while a drain waits.
 const INTERVAL: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Starts in one command.
 const CHANGES_MAX: usize = 512;
-/// Ages differ from round to round by the time of a call. Unit: ms.
-const SLACK_MS: u64 = 10_000;
 
 type Change = (String, String, Option<AdoptedStart>);
 
@@ -45,14 +43,14 @@ fn lacks_offset(state: &State, group: &str, topic: &str) -> bool {
 
 impl Starts {
     /// Adopts starts for as long as the process runs. Idle while this node does not lead.
-    pub(crate) async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(&self, offsets: &OffsetService) {
         let (node, mut heard) = (&self.node, BTreeMap::new());
         loop {
             node.until_serving().await;
             sleep(PAUSE_MIN).await;
             if node.machine.level() >= LEVEL_DELIVERY {
                 let began = Instant::now();
-                let unheard = self.round(&mut heard).await;
+                let unheard = self.round(offsets, &mut heard).await;
                 self.known().round = Some((began, unheard));
             }
             // A timeout is a reason for the next round, too.
@@ -75,7 +73,11 @@ impl Starts {
         unheard
     }
 
-    async fn round(&self, heard: &mut BTreeMap<String, Heard>) -> Vec<String> {
+    async fn round(
+        &self,
+        offsets: &OffsetService,
+        heard: &mut BTreeMap<String, Heard>,
+    ) -> Vec<String> {
         let needless: Vec<Change> = {
             let state = self.node.machine.state();
             let all = state.claims.all_adopted();
@@ -84,18 +86,22 @@ impl Starts {
         };
         // The next round tries again.
         let _ = self.propose(needless).await;
+        let _ = self.forget_old_beginnings().await;
         let Some(names) = self.names().await else {
             return vec!["a name server".to_owned()];
         };
         heard.retain(|name, _| names.contains_key(name));
-        self.known().listed = Some(Arc::clone(&names));
+        self.known().listed = Some(names.clone());
         // A start that one name takes back may still hold at another, which must then tell its starts again.
         if heard.values().any(|last| last.has_refuted) {
             heard.values_mut().for_each(|last| last.versions.0 = None);
         }
         let mut unheard = Vec::new();
         for (name, addresses) in names.iter() {
-            match self.adopt_from(name, addresses, heard.get(name)).await {
+            match self
+                .adopt_from(offsets, (name, addresses), heard.get(name))
+                .await
+            {
                 Ok(now) => drop(heard.insert(name.clone(), now)),
                 Err(Untold::Silent) => unheard.push(format!("broker name {name}")),
                 Err(Untold::Refused) => {
@@ -114,8 +120,8 @@ impl Starts {
 
     async fn adopt_from(
         &self,
-        name: &str,
-        addresses: &[String],
+        offsets: &OffsetService,
+        (name, addresses): (&str, &[String]),
         before: Option<&Heard>,
     ) -> Result<Heard, Untold> {
         let node = &self.node;
@@ -129,6 +135,10 @@ impl Starts {
         let booted_ms = asked_ms.saturating_sub(node.uptime_ms());
         let unknown_ms = before.map_or(booted_ms, |before| before.asked_ms);
         let mut list = self.ask(addresses, &asked).await?;
+        match list.is_retiring {
+            true => self.known().retiring.insert(name.to_owned()),
+            false => self.known().retiring.remove(name),
+        };
         let mut now = Heard {
             asked_ms,
             has_refuted: false,
@@ -145,6 +155,8 @@ impl Starts {
         loop {
             let changes = self.news(name, &list, (asked_ms, unknown_ms));
             self.propose(changes).await?;
+            let honoured = offsets.honour_late_starts(name, &list, asked_ms).await;
+            honoured.map_err(|_| Untold::Silent)?;
             for (group, topic, _) in list.starts {
                 asked.after = (group, topic);
                 untold.remove(&asked.after);

@@ -1,0 +1,184 @@
+//! A group that begins at the end of a topic may be owed more: a broker name that could not be asked then, because it
+//! was down or refused, may tell later that the group had begun there before. The group is then moved back.
+//!
+//! So each such beginning is in the key-value table, with the names that did answer, for as long as the messages that it
+//! has passed last.
+
+use std::sync::Arc;
+
+use raftmq_state::{Command, CommitMode, OffsetCommit, State, level::LEVEL_LATE_STARTS};
+
+use super::{SLACK_MS, StartList, Starts};
+use crate::{
+    error::Error,
+    offsets::{OffsetService, ResetOffsets},
+};
+
+/// A key is a group and a topic. A value is a time and broker names. Spaces separate them.
+const NAMESPACE: &str = "begun-at-end";
+/// Leaves most of the table to others.
+const KEYS_MAX: usize = 4_096;
+
+fn key_of(group: &str, topic: &str) -> String {
+    format!("{group} {topic}")
+}
+
+fn forget(key: String) -> Command {
+    let namespace = NAMESPACE.to_owned();
+    Command::DeleteKv { namespace, key }
+}
+
+/// Unit: ms since 1970.
+fn time_of(value: &str) -> u64 {
+    let first = value.split(' ').next();
+    first.and_then(|time| time.parse().ok()).unwrap_or(0)
+}
+
+/// Returns when a group began at the end of a topic, if it did so without the word of this name.
+fn begun_without(state: &State, name: &str, group: &str, topic: &str) -> Option<u64> {
+    let value = state.key_values.get(NAMESPACE, &key_of(group, topic))?;
+    let mut answered = value.split(' ').skip(1);
+    answered.all(|other| other != name).then(|| time_of(value))
+}
+
+impl Starts {
+    /// Records that a group begins at the end of a topic. Its consumer does not wait for a log that is full or slow to
+    /// recover, so a failure is only reported.
+    pub(crate) async fn note_begun_at_end(&self, group: &str, topic: &str) {
+        let (node, key) = (&self.node, key_of(group, topic));
+        let is_wanted = {
+            let state = node.machine.state();
+            state.level() >= LEVEL_LATE_STARTS
+                && state.group(group).is_some()
+                && state.key_values.get(NAMESPACE, &key).is_none()
+                && state.key_values.count(NAMESPACE) < KEYS_MAX
+        };
+        if !is_wanted || !node.is_serving() || !super::is_told(group, topic) {
+            return;
+        }
+        let mut words = vec![node.clock.now_ms().to_string()];
+        words.extend(self.ask_all(group, topic).await.answered);
+        let put = Command::PutKv {
+            namespace: NAMESPACE.to_owned(),
+            key,
+            value: words.join(" "),
+        };
+        if let Err(error) = node.propose(put).await {
+            tracing::warn!(group, topic, %error, "failed to record that a group begins at the end");
+        }
+    }
+
+    /// For a group whose position was set on purpose.
+    pub(in crate::offsets) async fn forget_beginning(
+        &self,
+        group: &str,
+        topic: &str,
+    ) -> Result<(), Error> {
+        let (node, key) = (&self.node, key_of(group, topic));
+        let is_there = node
+            .machine
+            .state()
+            .key_values
+            .get(NAMESPACE, &key)
+            .is_some();
+        if is_there {
+            node.propose(forget(key)).await?;
+        }
+        Ok(())
+    }
+
+    /// Forgets the beginnings that can have passed no message that is still there.
+    pub(super) async fn forget_old_beginnings(&self) -> Result<(), Error> {
+        let node = &self.node;
+        let expired_ms = node.clock.now_ms().saturating_sub(node.message_life_ms());
+        let old: Vec<Command> = {
+            let state = node.machine.state();
+            let is_old = |(key, value): &(&str, &str)| {
+                let (group, topic) = key.split_once(' ').unwrap_or_default();
+                let is_gone = state.group(group).is_none() || state.topic(topic).is_none();
+                is_gone || time_of(value) < expired_ms
+            };
+            let old = state.key_values.iter(NAMESPACE).filter(is_old);
+            old.map(|(key, _)| forget(key.to_owned())).collect()
+        };
+        node.propose_all(old).await
+    }
+}
+
+impl OffsetService {
+    /// Moves back the groups that began at the end here, although they had begun under this name, which has told `list`
+    /// at `asked_ms`.
+    pub(super) async fn honour_late_starts(
+        &self,
+        name: &str,
+        list: &StartList,
+        asked_ms: u64,
+    ) -> Result<(), Error> {
+        for (group, topic, age_ms) in &list.starts {
+            let begun_ms = begun_without(&self.node.machine.state(), name, group, topic);
+            let start_ms = age_ms.map(|age_ms| asked_ms.saturating_sub(age_ms));
+            let Some((start_ms, begun_ms)) = start_ms.zip(begun_ms) else {
+                continue;
+            };
+            if start_ms + SLACK_MS >= begun_ms {
+                continue;
+            }
+            let commits = self.passed(group, topic, (start_ms, begun_ms)).await?;
+            if !commits.is_empty() {
+                tracing::warn!(
+                    group,
+                    topic,
+                    name,
+                    "the group began at the end here while that broker name could not be asked, where it had begun \
+                     before; it goes back to the messages that it has passed"
+                );
+                let reset = ResetOffsets {
+                    group,
+                    topic,
+                    queue_id: None,
+                    offset: None,
+                    timestamp_ms: i64::try_from(start_ms).ok(),
+                    is_force: true,
+                };
+                self.move_group(&reset, commits).await?;
+            }
+            self.starts.forget_beginning(group, topic).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the first offset of each queue that has got messages between two times, unless the group is before it.
+    async fn passed(
+        &self,
+        group: &str,
+        topic: &str,
+        (start_ms, begun_ms): (u64, u64),
+    ) -> Result<Vec<OffsetCommit>, Error> {
+        let queues: Vec<(u32, u32, Option<u64>)> = {
+            let state = self.node.machine.state();
+            let found = state.topic(topic);
+            let all = (0..).zip(found.into_iter().flat_map(|topic| &topic.queues));
+            all.map(|(id, queue)| (id, queue.number, state.consumer_offset(group, topic, id)))
+                .collect()
+        };
+        let (node, group, topic) = (Arc::clone(&self.node), group.to_owned(), topic.to_owned());
+        let find = move || -> Result<Vec<OffsetCommit>, Error> {
+            let mut commits = Vec::new();
+            for (queue_id, number, committed) in queues {
+                let offset = node.offset_since(number, start_ms)?;
+                let is_passed = offset < node.offset_since(number, begun_ms + SLACK_MS)?;
+                if is_passed && committed.is_none_or(|committed| offset < committed) {
+                    commits.push(OffsetCommit {
+                        group: group.clone(),
+                        topic: topic.clone(),
+                        queue_id,
+                        offset,
+                        mode: CommitMode::Set,
+                    });
+                }
+            }
+            Ok(commits)
+        };
+        self.node.cold_reads.run(find).await?
+    }
+}
