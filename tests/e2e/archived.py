@@ -101,7 +101,7 @@ class Broker(configured.Brokers):
         with remoting.Connection(self.address) as connection:
             for _ in range(count):
                 own = f"UNIQ_KEY\1{self.sent:032X}\2KEYS\1key{self.sent}\2TAGS\1tag\2{properties}"
-                header = remoting.send_fields(topic, own, queueId=self.sent % QUEUES, **fields)
+                header = remoting.send_fields(topic, own, **{"queueId": self.sent % QUEUES, **fields})
                 answer, _ = connection.call(remoting.SEND_MESSAGE, header, f"<secret {self.sent}>".encode().ljust(size))
                 assert answer["code"] == remoting.SUCCESS, answer
                 self.sent += 1

@@ -2,6 +2,7 @@
 
 import json
 import os
+import time
 
 import pytest
 
@@ -12,6 +13,8 @@ from support import s3, s3_faults
 from support.s3_faults import Fault
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("archive_standby")]
+
+REACHED = "raftmq_standby_reached_timestamp_seconds"
 
 
 @pytest.fixture(scope="module")
@@ -89,6 +92,9 @@ def test_a_standby_follows_and_takes_the_rest_when_it_is_promoted(site):
         original.send(30, size=100_000)
         await_standby(standby, original, "second")
         assert "is a standby" in refusal("broker", "-c", standby.conf)
+        assert standby.status("n1")["role"] == "STANDBY"
+        e2e.await_that("the metric", archived.TIMEOUT, lambda: standby.metric("n1", REACHED) > time.time() - 600)
+        assert standby.metric("n1", "raftmq_standby_failing") == 0
         unconfirmed = run("restore", "-c", standby.conf, "--promote")
         assert unconfirmed.returncode == 1
         assert "may be lost: what the original has acknowledged after 20" in unconfirmed.stderr
@@ -121,6 +127,72 @@ def test_a_standby_is_promoted_without_its_bucket_and_its_process(site, bucket):
         assert "archive: does not answer" in must("restore", "-c", standby.conf, "--promote", "--accept-loss").stderr
         standby.start()
         assert standby.messages() == wanted
+
+
+def test_a_promotion_takes_the_rest_of_a_bucket_that_answers_or_can_be_repeated(site, server):
+    original, standby = site.original(), site.broker("standby")
+    original.send(10)
+    original.backup("first")
+    with background(site.folder / "follow.txt", "restore", "-c", standby.conf, "--follow"):
+        await_standby(standby, original, "second")
+    original.send(10)
+    wanted = original.messages()
+    original.backup("last")
+    original.kill("n1")
+    last = max(key for key in server.objects(site.folder.name) if "/log/" in key)
+    content = server.get(last)
+    server.put(last, content[:-1])
+    promote = ("restore", "-c", standby.conf, "--promote", "--accept-loss")
+    assert "still a standby" in refusal(*promote)
+    assert "is a standby" in refusal("broker", "-c", standby.conf)
+    server.put(last, content)
+    must(*promote)
+    standby.start()
+    assert standby.messages() == wanted
+
+
+def test_a_standby_is_not_promoted_into_a_history_that_the_original_has_left(site):
+    original, standby, rewound = site.original(), site.broker("standby"), site.broker("rewound")
+    original.send(10)
+    original.backup("good")
+    original.send(10)
+    with background(site.folder / "follow.txt", "restore", "-c", standby.conf, "--follow"):
+        await_standby(standby, original, "bad")
+    former = original.messages()
+    original.kill("n1")
+    must("restore", "-c", rewound.conf, "--backup", "good")
+    rewound.start()
+    rewound.send(30)
+    rewound.backup("new")
+    rewound.kill("n1")
+    promote = ("restore", "-c", standby.conf, "--promote", "--accept-loss")
+    assert "the original has left it" in refusal(*promote)
+    must(*promote, "--without-archive")
+    standby.start()
+    assert standby.messages() == former
+
+
+def test_the_requests_of_a_promotion_do_not_grow_with_the_archive(site, server, bucket):
+    original, standbys = site.original(), [site.broker("few"), site.broker("many")]
+    original.send(100, size=100_000)
+    timeline = original.backup("first")["timeline"]
+    for standby in standbys:
+        with background(site.folder / "follow.txt", "restore", "-c", standby.conf, "--follow"):
+            await_standby(standby, original, standby.folder.name)
+    original.backup("last")
+    original.kill("n1")
+    folder = next(key for key in server.objects(site.folder.name) if f"{timeline}/log/" in key).rsplit("/", 1)[0]
+
+    def requests(standby):
+        before = bucket.met.total()
+        must("restore", "-c", standby.conf, "--promote", "--accept-loss")
+        return bucket.met.total() - before
+
+    few = requests(standbys[0])
+    # They are listed among the oldest slices, and fill more than a page.
+    for number in range(int(os.environ.get("RAFTMQ_ARCHIVE_OBJECTS", 1_100))):
+        server.put(f"{folder}/{1:020}.other{number}", b"")
+    assert requests(standbys[1]) <= few
 
 
 def test_a_bucket_without_tls_needs_no_certificates(site):

@@ -8,10 +8,13 @@ import pytest
 
 import archived
 import cluster as e2e
+import delivery
 import remoting
 from archived import QUEUES, TOPIC, background, must, refusal, result
 
 pytestmark = pytest.mark.e2e
+
+DELETE_TOPIC = 215
 
 
 @pytest.fixture
@@ -77,6 +80,66 @@ def test_a_span_of_time_is_appended_to_a_topic_with_fewer_queues(broker):
     must(*restore(broker, TOPIC, "--into", "Narrow", "--append", "--from", begin, "--to", end))
     keys = [message.properties["KEYS"] for message in broker.messages("Narrow", 1)]
     assert keys == [f"key{number}" for number in (14, 4, 6, 8, 5, 7, 9)]
+
+
+def test_a_topic_gets_its_queues_and_the_timers_that_fell_due_while_it_was_gone(broker):
+    remoting.create_topic(broker.address, TOPIC, 8)
+    broker.send(2)
+    due = time.time() + 2
+    broker.send(3, properties=f"TIMER_DELIVER_MS\1{int(due * 1000)}\2")
+    broker.send(1, properties=f"TIMER_DELIVER_MS\1{int(due * 1000) + 3_600_000}\2")
+    remoting.ask(broker.address, DELETE_TOPIC, {"topic": TOPIC})
+    e2e.await_that("the timers", 30, lambda: time.time() > due and broker.metric("n1", "raftmq_timers_waiting") == 1)
+    broker.backup("deleted")
+    done = result(*restore(broker, TOPIC))
+    assert (done["messages"], done["notDue"]) == (5, 1)
+    assert sorted(message.properties["KEYS"] for message in broker.messages(queues=8)) == [f"key{n}" for n in range(5)]
+    broker.send(1, queueId=7)
+
+
+def test_an_append_sends_only_what_the_topic_lacks(broker):
+    broker.send(6)
+    wanted = broker.messages()
+    broker.backup("all")
+    done = result(*restore(broker, TOPIC, "--append"))
+    assert (done["messages"], done["alreadyThere"]) == (0, 6)
+    assert broker.messages() == wanted
+
+
+def test_a_topic_goes_to_another_cluster_only_if_the_command_names_it(broker, tmp_path):
+    broker.send(4)
+    broker.backup("all")
+    with archived.Site(tmp_path) as site:
+        staging = site.original("staging", brokerClusterName="Staging")
+        broker.settings["namesrvAddr"] = staging.name_server()
+        e2e.await_that("the route", 30, lambda: remoting.master(staging.name_server(), TOPIC))
+        command = ("restore", "-c", broker.conf, "--topic", TOPIC)
+        assert 'belongs to "Staging"' in refusal(*command)
+        assert staging.messages() == []
+        assert result(*command, "-n", staging.name_server())["messages"] == 4
+
+
+def test_a_backup_and_a_restore_cover_all_broker_names(broker, tmp_path):
+    names = ("-n", broker.name_server())
+    with archived.Site(tmp_path, archiveUrl=broker.settings["archiveUrl"], namesrvAddr=names[1]) as site:
+        second = site.original("second", brokerName="Second")
+        broker.send(2)
+        second.send(3)
+        remoting.create_group(second.address, "known")
+        remoting.commit_offset(second.address, "known", TOPIC, 0, 0)
+        with delivery.Client(broker) as client:
+            e2e.await_that("the names to meet", archived.TIMEOUT, lambda: client.progress("known"))
+        assert sorted(result("backup", "create", "all", *names)) == ["E2eBroker", "Second"]
+        assert "already" in refusal("backup", "create", "all", *names)
+        must(*restore(broker, TOPIC, "--into", "Again", "--backup", "all", "--all-brokers"))
+        assert [len(one.messages("Again")) for one in (broker, second)] == [2, 3]
+        assert "also has Second" in must(*restore(broker, TOPIC, "--into", "One")).stderr
+
+        second.halt()
+        assert "Second: " in refusal("backup", "create", "later", *names)
+        second.start()
+        e2e.await_that("the name", archived.TIMEOUT, lambda: "Second" in must("topic", "show", TOPIC, *names).stdout)
+        assert "E2eBroker had a backup later already" in must("backup", "create", "later", *names).stderr
 
 
 def test_a_killed_restore_continues_and_repeats_at_most_one_batch(broker, tmp_path):

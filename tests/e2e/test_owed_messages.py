@@ -21,6 +21,8 @@ LOCK = 41
 SEGMENT_BYTES = 2 << 20
 SETTINGS = {"mappedFileSizeCommitLog": SEGMENT_BYTES, "maxMessageSize": 1 << 19, "messageDelayLevel": "1s 1s 1s 1s"}
 NUMBERS = itertools.count()
+# Unit: seconds.
+SAME_START = 10
 
 
 @contextlib.contextmanager
@@ -163,6 +165,57 @@ def test_a_group_that_began_just_before_its_name_failed_skips_nothing_under_anot
     assert bodies(client.pop(name, name)) == [b"a", b"b"]
 
 
+def test_a_group_goes_back_when_a_name_that_was_down_tells_where_it_had_begun():
+    with broker_name("down") as down, Client(down) as old:
+        old.topic("late")
+        old.group("late")
+        consume_one(old, "late")
+        began = time.monotonic()
+        down.kill("n1")
+        with broker_name("added") as added, Client(added) as new:
+            new.topic("late")
+            new.send("late", b"a", b"b")
+            age(new)
+            # Starts that are closer together count as one.
+            time.sleep(max(0, began + SAME_START + 1 - time.monotonic()))
+            assert b"a" not in bodies(new.pop("late", "late"))
+            down.settings["namesrvAddr"] = added.name_server()
+            down.start()
+            found = []
+            e2e.await_that("the messages", 2 * SOON, lambda: found.extend(new.pop("late", "late")) or len(found) >= 2)
+            assert bodies(found) == [b"a", b"b"]
+
+
+def test_commands_tell_of_a_broker_name_that_is_down():
+    with broker_name("up") as up, Client(up) as here:
+        here.topic("split")
+        here.group("clone")
+        with broker_name("gone", up) as gone, Client(gone) as there:
+            there.topic("split")
+            there.group("split")
+            consume_one(there, "split")
+            e2e.await_that("the group to be known", 2 * SOON, lambda: here.progress("split"))
+        here.group("split")
+        consume_one(here, "split")
+
+        def missing():
+            shown = delivery.command(up, "group", "lag", "split", "-o", "json").stdout
+            return shown and json.loads(shown).get("missingBrokers")
+
+        assert e2e.await_that("the name to be missed", SOON, missing) == ["gone"]
+        for words in (("reset", "split", "split", "--to", "earliest"), ("clone-offsets", "split", "clone")):
+            done = delivery.command(up, "group", *words, "--yes")
+            assert (done.returncode, "not at gone" in done.stderr) == (1, True), done.stderr
+        assert here.offset("split", "split") == 0
+
+
+def test_a_message_without_room_for_a_retry_becomes_a_dead_letter(client, name):
+    client.send(name, b"full", properties={"own": "x" * 32_650})
+    client.send_back(name, client.pull(name, name)[0])
+    (letter,) = gather(1, lambda: client.pull(name, f"%DLQ%{name}"))
+    assert (letter.body, len(letter.properties["own"])) == (b"full", 32_650)
+
+
 def test_a_name_passes_on_the_groups_of_one_that_it_has_replaced(first, client, name):
     with broker_name(f"{name}old", first) as old, Client(old) as there:
         there.topic(name)
@@ -229,7 +282,7 @@ def test_a_drain_waits_for_a_group_of_another_name_and_for_dead_letters(first, c
         assert delivery.command(second, "admin", "drain", "--notice", "1s", *address).returncode == 0
         await_status(f"consumer group {name} in topic {name}")
         e2e.await_that("the route", SOON, lambda: f"{name}b" in delivery.command(first, "topic", "show", name).stdout)
-        reset = delivery.command(first, "group", "reset", name, name, "--to", "latest", "--yes")
+        reset = delivery.command(first, "group", "reset", name, name, "--to", "latest", "--yes", "--broker", f"{name}b")
         assert reset.returncode == 0, reset.stderr
         await_status(f"waiting for the dead letters in {dead} ")
         there.commit("failing", dead, 1)

@@ -17,6 +17,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("progress")]
 
 WIPE_WRITE_PERMISSION, RESET_AT_CLIENT, RESET, ALL_PROGRESS, SEND_BATCH, STATIC_TOPIC = 205, 220, 222, 317, 320, 513
 WRITE = 2
+GET_RUNTIME_INFO = 28
 NUMBERS = itertools.count()
 
 
@@ -121,6 +122,15 @@ def test_a_reset_reaches_every_member_that_broadcasts_or_is_refused(brokers, cli
             frames = iter(member.read, None)
             assert next(body for header, body in frames if header["code"] == RESET_AT_CLIENT).endswith(b":0}}")
     e2e.await_that("a refusal", SOON, lambda: client.call(RESET, reset)[0]["code"] != remoting.SUCCESS)
+
+
+def test_the_figures_for_tools_follow_the_sends(client, name):
+    def is_measured():
+        client.send(name, b"a", properties={"TIMER_DELAY_MS": 100})
+        table = json.loads(client.ok(GET_RUNTIME_INFO, {})[1])["table"]
+        return all(float(table[key]) > 0 for key in ("putMessageEntireTimeMax", "timerEnqueueTps", "timerDequeueTps"))
+
+    e2e.await_that("the figures", SOON, is_measured)
 
 
 def test_each_message_of_a_batch_gets_the_properties_of_a_send_hook(client, name):

@@ -514,6 +514,49 @@ tests:
           - {labels: '{alertname="RaftmqArchiveLagging"}', value: 6}
       - {expr: 'sum(sum_over_time(broker:raftmq_raft_new_leader:timestamp[1h]))', eval_time: 15m, exp_samples: [{value: 660}]}
 
+  - name: what can go wrong around a restore; a standby that keeps up and a group that fills up are no alert
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_problem{namespace="prod", instance="1", reason="ArchiveDamaged"}', values: '0x33 1x2'}
+      - {series: 'raftmq_problem{namespace="prod", instance="1", reason="NameTaken"}', values: '1x35'}
+      - {series: 'raftmq_problem{namespace="prod", instance="1", reason="VotersMissing"}', values: '1x35'}
+      - {series: 'raftmq_problem{namespace="staging", instance="1", reason="VotersMissing"}', values: '0x15 1x20'}
+      - {series: 'raftmq_standby_reached_timestamp_seconds{namespace="prod", instance="1"}', values: '60x35'}
+      - {series: 'raftmq_standby_reached_timestamp_seconds{namespace="staging", instance="1"}', values: '0+60x35'}
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: RaftmqArchiveDamaged
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: prod, instance: 1, reason: ArchiveDamaged}
+            exp_annotations:
+              summary: the archive of prod/1 has lost objects
+              description: Some moments or backups cannot be restored.
+              runbook: broker/docs/monitoring.md#raftmqarchivedamaged
+      - eval_time: 35m
+        alertname: RaftmqStandbyLagging
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: prod, instance: 1}
+            exp_annotations:
+              summary: the standby prod/1 is behind
+              description: A promotion without its archive would lose more than five minutes.
+              runbook: broker/docs/monitoring.md#raftmqstandbylagging
+      - eval_time: 35m
+        alertname: RaftmqNameTaken
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: prod, instance: 1, reason: NameTaken}
+            exp_annotations:
+              summary: another group has the broker name of prod/1
+              description: Clients are not told of this broker.
+              runbook: broker/docs/monitoring.md#raftmqnametaken
+      - eval_time: 35m
+        alertname: RaftmqVotersMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: prod, instance: 1, reason: VotersMissing}
+            exp_annotations:
+              summary: the group of prod/1 has fewer voters than its configuration lists
+              description: It bears fewer failures than it should.
+              runbook: broker/docs/monitoring.md#raftmqvotersmissing
+
   - name: problems that brokers report; deliberate ones and short ones are no alert
     interval: 1m
     input_series:

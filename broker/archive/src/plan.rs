@@ -121,6 +121,19 @@ impl Source {
         })
     }
 
+    /// Returns the broker names of the cluster that [`Self::of`] means which have an archive at its URL.
+    ///
+    /// # Errors
+    /// When the bucket fails, or lets these credentials see only one name.
+    pub async fn broker_names(&self, config: &BrokerConfig) -> Result<Vec<String>, ArchiveError> {
+        let own = config.restore.cluster_name.as_ref();
+        let own = own.unwrap_or(&config.cluster_name);
+        let all = self.archive.neighbours().await?.into_iter();
+        Ok(all
+            .filter_map(|(cluster, name)| (cluster == *own).then_some(name))
+            .collect())
+    }
+
     /// Returns the timeline that is meant.
     ///
     /// # Errors

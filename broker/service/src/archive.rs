@@ -183,6 +183,18 @@ impl ArchiveService {
         Ok(self.archiver()?.delete_backup(request.name).await?)
     }
 
+    /// Returns the broker names that a restore of the whole cluster has.
+    pub async fn restorable_names(
+        &self,
+        _: Authorized<'_, PlanRestore>,
+    ) -> Result<Vec<String>, Error> {
+        let config = Arc::clone(&self.node.config());
+        match Source::of(&config)?.broker_names(&config).await {
+            Err(error) if !error.is_unreachable() => Ok(Vec::new()),
+            names => Ok(names?),
+        }
+    }
+
     /// Returns `None` if the bucket certainly has no archive of this broker name.
     pub async fn plan_restore(
         &self,

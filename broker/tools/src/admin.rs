@@ -66,6 +66,11 @@ impl GroupArgs {
         let connector = self.sign_in.connector(&self.address)?;
         Ok(leader(&connector, &self.address).await?.0)
     }
+
+    /// Returns what signs in at brokers that are found through a name server.
+    pub(crate) fn connector(&self, name_server: &str) -> Result<Connector, AdminClientError> {
+        self.sign_in.connector(name_server)
+    }
 }
 
 /// `raftmq admin add-learner`.

@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, Write as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use clap::Args;
@@ -12,6 +12,8 @@ use raftmq_config::{BrokerConfig, RestoreConfig};
 use crate::config_args::ConfigArgs;
 
 const HEADING: &str = "Archive";
+/// The configuration in a pod, and of the Debian package.
+const INSTALLED: &str = "/etc/raftmq/broker.conf";
 
 /// Names an archive by the configuration of a broker, by options, or both.
 #[derive(Debug, Args)]
@@ -42,7 +44,7 @@ pub struct ArchiveArgs {
 impl ArchiveArgs {
     /// Returns the configuration, whose `restore` keys name the archive to restore from.
     pub(crate) fn to_restore(&self) -> Result<BrokerConfig, ArchiveError> {
-        let mut config = self.load()?;
+        let mut config = self.load(&self.config)?;
         if self.url.is_some()
             && self.url == config.archive.location.url
             && config.restore.location.url.is_some()
@@ -73,7 +75,10 @@ impl ArchiveArgs {
 
     /// Returns the archive that the broker writes to; if it has none, the one that it restores from.
     pub(crate) fn to_manage(&self) -> Result<Source, ArchiveError> {
-        let mut config = self.load()?;
+        let mut config = match self.url.is_none() && Path::new(INSTALLED).exists() {
+            true => self.load(&self.config.or_file(INSTALLED.into()))?,
+            false => self.load(&self.config)?,
+        };
         if config.archive.location.url.is_some() {
             config.restore = RestoreConfig::default();
         }
@@ -81,8 +86,8 @@ impl ArchiveArgs {
         Source::of(&self.with_options(config))
     }
 
-    fn load(&self) -> Result<BrokerConfig, ArchiveError> {
-        let loaded = self.config.load();
+    fn load(&self, files: &ConfigArgs) -> Result<BrokerConfig, ArchiveError> {
+        let loaded = files.load();
         let (config, warnings) =
             loaded.map_err(|error| ArchiveError::Settings(error.to_string()))?;
         for warning in &warnings {

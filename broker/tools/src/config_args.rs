@@ -31,6 +31,19 @@ impl ConfigArgs {
         self.set = settings;
     }
 
+    /// Returns the same with this file, unless they name a file or a key.
+    pub(crate) fn or_file(&self, path: PathBuf) -> Self {
+        Self {
+            config: if self.has_file() || !self.set.is_empty() {
+                self.config.clone()
+            } else {
+                vec![path]
+            },
+            set: self.set.clone(),
+            strict: self.strict,
+        }
+    }
+
     /// Whether a file is named.
     pub(crate) fn has_file(&self) -> bool {
         !self.config.is_empty()

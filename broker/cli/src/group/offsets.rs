@@ -208,7 +208,8 @@ fn check_whole(missing: &BTreeSet<String>) -> Result<(), CliError> {
         return Ok(());
     }
     Err(CliError::Failed(format!(
-        "the offsets were changed, but not at {}, which is down; repeat the command when it is back",
+        "the offsets were changed, but not at {}, which is down; repeat the command when it is back. If it \
+         is gone for good, name the others with --broker",
         Vec::from_iter(missing.iter().cloned()).join(", ")
     )))
 }

@@ -460,6 +460,14 @@ impl AdminOps for Admin {
         })
     }
 
+    fn restorable_names(&self) -> BoxFuture<'_, Result<Vec<String>, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(PlanRestore)?;
+            let done = self.broker.services.archive.restorable_names(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
     fn plan_restore(&self) -> BoxFuture<'_, Result<Option<RestorePlan>, AdminError>> {
         Box::pin(async move {
             let asked = self.authorize(PlanRestore)?;

@@ -217,6 +217,11 @@ pub trait AdminOps: Send + Sync {
         Box::pin(async { Ok(false) })
     }
 
+    /// Returns the broker names that the archive of a restore has of its cluster.
+    fn restorable_names(&self) -> BoxFuture<'_, Result<Vec<String>, AdminError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Returns what a restore as configured would do; `None` if the bucket has no archive of this broker name.
     fn plan_restore(&self) -> BoxFuture<'_, Result<Option<RestorePlan>, AdminError>> {
         Box::pin(async { Err(AdminError::Invalid("this node has no archive".to_owned())) })

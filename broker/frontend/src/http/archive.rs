@@ -41,5 +41,6 @@ pub(super) fn plan_message(plan: RestorePlan) -> admin::PlanRestoreResponse {
         timeline: plan.timeline,
         restored_ms: plan.time_ms,
         bytes: plan.bytes,
+        ..admin::PlanRestoreResponse::default()
     }
 }

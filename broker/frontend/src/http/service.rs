@@ -350,9 +350,10 @@ impl admin::admin_server::Admin for AdminService {
     ) -> Result<Response<admin::PlanRestoreResponse>, Status> {
         let ops = ops_for(&request)?;
         let plan = finish("plan restore", ops.plan_restore()).await?;
-        Ok(Response::new(
-            plan.map(archive::plan_message).unwrap_or_default(),
-        ))
+        Ok(Response::new(admin::PlanRestoreResponse {
+            broker_names: finish("plan restore", ops.restorable_names()).await?,
+            ..plan.map(archive::plan_message).unwrap_or_default()
+        }))
     }
 }
 

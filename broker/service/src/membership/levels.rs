@@ -89,4 +89,10 @@ mod tests {
         assert_eq!(next_level(1, 2, None), None, "a member is away");
         assert_eq!(next_level(2, 1, Some(2)), None, "it never falls");
     }
+
+    #[test]
+    fn by_default_a_group_rises_to_the_highest_level() {
+        let config = raftmq_config::RaftConfig::default();
+        assert_eq!(config.feature_level_max, LEVEL_MAX);
+    }
 }

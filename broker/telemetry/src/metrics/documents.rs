@@ -88,8 +88,8 @@ fn the_page_has_every_metric_as_it_is() {
             ));
         }
     }
-    // Metrics of operators have a test of their own; those of RocketMQ appear in a comparison.
-    let foreign = ["raftmq_operator_", "rocketmq_"];
+    // Metrics of operators and standbys have tests of their own; those of RocketMQ appear in a comparison.
+    let foreign = ["raftmq_operator_", "raftmq_standby_", "rocketmq_"];
     let of_brokers = page
         .keys()
         .filter(|name| !foreign.iter().any(|prefix| name.starts_with(prefix)));

@@ -1,24 +1,22 @@
 //! `raftmq backup`: looks after an archive. Only `create` needs a running group.
 
+mod create;
 mod list;
 mod verify;
 
 use std::{io, time::Duration};
 
 use clap::{Args, Subcommand};
-use raftmq_api::admin::CreateBackupRequest;
 use raftmq_archive::{ArchiveError, Outline, Source, check_backup_name};
-use raftmq_cli::Moment;
 use raftmq_host::{
     clock::{Clock as _, SystemClock},
     terminal::harmless_json,
 };
 use serde::Serialize;
 
-use self::list::ListedBackup;
 use crate::{
     admin::GroupArgs,
-    admin_client::{AdminClientError, refused},
+    admin_client::AdminClientError,
     archive_args::ArchiveArgs,
     form::Form,
     terminal::{confirm, print},
@@ -59,6 +57,12 @@ pub struct CreateArgs {
     /// Delete it after this time, such as 30d [default: never].
     #[arg(long, value_name = "TIME", value_parser = keep_ms)]
     keep: Option<u64>,
+    /// Make it at every broker name that these name servers list, separated by `;`.
+    #[arg(short, long, value_name = "HOST:PORT;...", conflicts_with = "address")]
+    namesrv: Option<String>,
+    /// Only at the broker names of this cluster.
+    #[arg(long, value_name = "NAME", requires = "namesrv")]
+    cluster: Option<String>,
     /// Output format.
     #[arg(short, long, value_enum, default_value_t = Form::Text)]
     output: Form,
@@ -86,6 +90,8 @@ pub(crate) enum BackupError {
     Archive(#[from] ArchiveError),
     #[error(transparent)]
     Admin(#[from] AdminClientError),
+    #[error(transparent)]
+    Client(#[from] raftmq_client::ClientError),
     #[error("standard input or output: {0}")]
     Terminal(#[from] io::Error),
     #[error("{0}")]
@@ -112,7 +118,7 @@ pub(crate) fn is_in_use(outline: &Outline) -> bool {
 pub(crate) async fn run(command: &BackupCommand) -> Result<(), BackupError> {
     match command {
         BackupCommand::List(args) => list::run(args).await,
-        BackupCommand::Create(args) => create(args).await,
+        BackupCommand::Create(args) => create::run(args).await,
         BackupCommand::Verify(args) => verify::run(args).await,
         BackupCommand::Delete(args) => delete(args).await,
     }
@@ -128,42 +134,6 @@ async fn outlines(source: &Source) -> Result<Vec<Outline>, ArchiveError> {
         Some(_) => Ok(vec![source.outline().await?]),
         None => source.archive.outlines().await,
     }
-}
-
-async fn create(args: &CreateArgs) -> Result<(), BackupError> {
-    #[derive(Serialize)]
-    struct Created {
-        timeline: String,
-        #[serde(flatten)]
-        backup: ListedBackup,
-    }
-    let request = CreateBackupRequest {
-        name: args.name.clone(),
-        keep_ms: args.keep.unwrap_or(0),
-    };
-    let response = args.group.leader().await?.create_backup(request).await;
-    let response = response.map_err(|status| refused("create the backup", &status))?;
-    let response = response.into_inner();
-    let backup = response.backup.unwrap_or_default();
-    let (name, time) = (&args.name, Moment(backup.created_ms));
-    if !response.created {
-        return Err(BackupError::Refused(format!(
-            "there is a backup {name} already, of {time}; choose another name, or delete it first"
-        )));
-    }
-    if args.output == Form::Text {
-        return Ok(print(format_args!(
-            "backup {name} has the state of {time}, and is in the archive"
-        ))?);
-    }
-    Ok(print_json(&Created {
-        timeline: backup.timeline,
-        backup: ListedBackup::new(
-            backup.name,
-            (backup.created_ms, backup.expires_ms),
-            backup.log_end,
-        ),
-    })?)
 }
 
 async fn delete(args: &DeleteArgs) -> Result<(), BackupError> {

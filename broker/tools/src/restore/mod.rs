@@ -1,5 +1,6 @@
 //! `raftmq restore`: fills a data folder from an archive, or sends the messages of one topic to a running cluster.
 
+mod all_names;
 mod copies;
 mod delayed;
 mod folder;
@@ -72,6 +73,8 @@ pub(crate) enum RestoreError {
     Terminal(#[from] io::Error),
     #[error("{0}")]
     Refused(String),
+    #[error("{0}")]
+    NoMessages(String),
 }
 
 impl From<ClientError> for RestoreError {
@@ -158,7 +161,15 @@ async fn restore(
     source: &Source,
 ) -> Result<(), RestoreError> {
     if let Some(name) = &args.topic.topic {
-        return topic::run(name, args, config, source.clone()).await;
+        return match args.topic.all_brokers {
+            true => all_names::restore_topic(name, args, config, source).await,
+            false => {
+                topic::run(name, args, config, source.clone()).await?;
+                all_names::tell_others(config, source, "--all-brokers restores the topic for all")
+                    .await;
+                Ok(())
+            }
+        };
     }
     if !args.archive.config.has_file() {
         let text = "give with -c the configuration of the broker whose data folder is to be restored, or --topic";
@@ -171,5 +182,13 @@ async fn restore(
     };
     // The change is made even if the output cannot be written.
     let _ = args.connect.print(&restored, &restored.to_string());
+    if !args.follow && !args.promote {
+        all_names::tell_others(
+            config,
+            source,
+            "restore each with the same --backup or --to",
+        )
+        .await;
+    }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! Shows at the HTTP port how far a standby is. Anybody may ask, so the reason of a failure is only in the output.
 
+#![expect(clippy::disallowed_types, reason = "the simulation runs no commands")]
+
 use std::net::SocketAddr;
 
 use axum::{Router, http::header::CONTENT_TYPE, routing::get};

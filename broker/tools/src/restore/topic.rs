@@ -39,6 +39,10 @@ pub(super) struct TopicArgs {
     /// Send them to this broker name [default: that of the archive].
     #[arg(long, value_name = "NAME", requires = "topic", help_heading = HEADING)]
     into_broker: Option<String>,
+    /// Do this for every broker name that the archive has of the cluster.
+    #[arg(long, requires = "topic", help_heading = HEADING,
+          conflicts_with_all = ["into_broker", "broker_name", "timeline", "to_offset", "progress_file"])]
+    pub(super) all_brokers: bool,
     /// Send them although the topic has messages, except those that it still has.
     #[arg(long, requires = "topic", help_heading = HEADING)]
     append: bool,
@@ -376,7 +380,7 @@ impl Work<'_> {
         }
         if messages + already_there == 0 {
             let topic = self.topic.escape_debug();
-            return Err(RestoreError::Refused(format!(
+            return Err(RestoreError::NoMessages(format!(
                 "the archive has no message of topic {topic} up to {time}"
             )));
         }

@@ -260,6 +260,37 @@ groups:
           summary: "the archive of {{ $labels.broker }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} has a gap"
           description: A part of the log was deleted before it was uploaded, and cannot be restored.
           runbook: broker/docs/monitoring.md#raftmqarchivegap
+      - alert: RaftmqArchiveDamaged
+        expr: raftmq_problem{reason="ArchiveDamaged"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "the archive of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} has lost objects"
+          description: Some moments or backups cannot be restored.
+          runbook: broker/docs/monitoring.md#raftmqarchivedamaged
+      - alert: RaftmqStandbyLagging
+        expr: time() - raftmq_standby_reached_timestamp_seconds > 300
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the standby {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is behind"
+          description: A promotion without its archive would lose more than five minutes.
+          runbook: broker/docs/monitoring.md#raftmqstandbylagging
+      - alert: RaftmqNameTaken
+        expr: raftmq_problem{reason="NameTaken"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "another group has the broker name of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }}"
+          description: Clients are not told of this broker.
+          runbook: broker/docs/monitoring.md#raftmqnametaken
+      - alert: RaftmqVotersMissing
+        expr: raftmq_problem{reason="VotersMissing"} == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "the group of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} has fewer voters than its configuration lists"
+          description: It bears fewer failures than it should.
+          runbook: broker/docs/monitoring.md#raftmqvotersmissing
       - alert: RaftmqArchiveDeletionsFailing
         expr: >-
           sum by (namespace, raftmq_cluster, broker) (

@@ -1,0 +1,97 @@
+"""The leader repairs its archive or reports that it cannot, and a restore salvages what follows the damage."""
+
+import re
+import shutil
+
+import pytest
+
+import archived
+import cluster as e2e
+import remoting
+from archived import TIMEOUT, TOPIC, must, run
+
+pytestmark = pytest.mark.e2e
+
+DAMAGED = 'raftmq_problem{reason="ArchiveDamaged"}'
+
+
+@pytest.fixture
+def site(tmp_path):
+    with archived.in_folder(tmp_path) as site:
+        yield site
+
+
+def filled(site, **settings):
+    """Returns a stopped broker with several segments, its messages, and a slice from the first of them."""
+    original = site.original(**settings)
+    for name in "abcd":
+        original.send(7, size=100_000)
+        original.backup(name)
+    messages = original.messages()
+    original.halt()
+    return original, messages, min(path for path in site.folder.glob("bucket/*/*/*/log/*") if path.stat().st_size > 1e5)
+
+
+def cut(path):
+    path.write_bytes(path.read_bytes()[:-1])
+
+
+@pytest.mark.parametrize("damage", [cut, lambda path: path.unlink()], ids=["cut", "deleted"])
+def test_the_leader_uploads_a_lost_slice_again(site, damage):
+    original, wanted, victim = filled(site)
+    damage(victim)
+    assert run("backup", "verify", "-c", original.conf).returncode == 1
+    original.start()
+    e2e.await_that("the repair", TIMEOUT, lambda: run("backup", "verify", "-c", original.conf).returncode == 0)
+    assert len(original.timelines()) == 1
+    assert dict(original.metrics("n1"))[DAMAGED] == 0
+    original.halt()
+    restored = site.broker("restored")
+    must("restore", "-c", restored.conf)
+    restored.start()
+    assert restored.messages() == wanted
+
+
+def test_a_loss_that_the_log_cannot_replace_is_a_problem(site):
+    original, _, victim = filled(site, fileReservedTime=0)
+    original.start()
+
+    def is_purged():
+        remoting.ask(original.address, remoting.DELETE_EXPIRED_COMMITLOG)
+        return remoting.queue_bounds(original.address, TOPIC, 0)[0] > 7
+
+    e2e.await_that("the purge", TIMEOUT, is_purged)
+    original.halt()
+    cut(victim)
+    original.start()
+    e2e.await_that("the problem", TIMEOUT, lambda: dict(original.metrics("n1"))[DAMAGED])
+
+
+def test_an_archive_that_was_emptied_is_a_problem_and_is_filled_again(site):
+    original = site.original()
+    original.send(5)
+    original.backup("lost")
+    (site.folder / "bucket/E2eCluster").rename(site.folder / "deleted")
+    shutil.rmtree(site.folder / "deleted")
+    e2e.await_that("the problem", TIMEOUT, lambda: dict(original.metrics("n1"))[DAMAGED])
+    original.backup("new")
+    assert [part["messages"] for part in archived.result("backup", "verify", "-c", original.conf)] == [5]
+
+
+def test_a_restore_names_the_time_from_which_it_can_go_on_after_damage(site):
+    _, messages, victim = filled(site)
+    cut(victim)
+    failed = run("restore", "-c", site.broker("failed").conf)
+    assert failed.returncode == 1
+    restored = site.broker("restored")
+    must("restore", "-c", restored.conf, "--from", re.search(r"--from (\d+)", failed.stderr)[1])
+    restored.start()
+    found = restored.messages()
+    assert len(found) >= 14
+    assert found == [message for message in messages if message in found]
+    assert messages[-1] in found
+
+
+def test_an_archive_in_a_folder_is_closed_to_others(site):
+    site.original().backup("first")
+    assert (site.folder / "bucket/E2eCluster/E2eBroker").stat().st_mode & 0o007 == 0

@@ -1,0 +1,158 @@
+"""A restored group among what has outlived the restore: its original, its peers, its consumers and its old files."""
+
+import shutil
+import time
+
+import pytest
+
+import archived
+import cluster as e2e
+import configured
+import delivery
+import remoting
+from archived import TIMEOUT, TOPIC, must, refusal, result
+
+pytestmark = pytest.mark.e2e
+
+PULL_OFFSET_MOVED = 21
+
+
+@pytest.fixture
+def site(tmp_path):
+    with archived.in_folder(tmp_path) as site:
+        yield site
+
+
+def problems(brokers, name="n1"):
+    return [problem["reason"] for problem in brokers.status(name).get("problems", [])]
+
+
+def test_a_consumer_that_kept_running_skips_no_new_message(site):
+    original = site.original()
+    remoting.create_group(original.address, "billing")
+    original.send(10, queueId=0)
+    remoting.commit_offset(original.address, "billing", TOPIC, 0, 8)
+    original.backup("before")
+    original.kill("n1")
+    restored = site.broker("restored")
+    must("restore", "-c", restored.conf)
+    restored.start()
+    # The consumer had come to offset 20, which these make valid again.
+    restored.send(15, queueId=0)
+    with delivery.Client(restored) as client:
+        queue = delivery.queue("billing", TOPIC, 0)
+        client.call(remoting.UPDATE_CONSUMER_OFFSET, queue | {"commitOffset": 20})
+        fields = {"queueOffset": 20, "commitOffset": 20, "maxMsgNums": 32, "sysFlag": 5, "subscription": "*"}
+        header, _ = client.call(remoting.PULL_MESSAGE, queue | fields)
+        assert (header["code"], header["extFields"]["nextBeginOffset"]) == (PULL_OFFSET_MOVED, "8")
+        assert client.offset("billing", TOPIC) == 8
+        assert len(client.pull("billing", TOPIC, 8)) == 17
+        client.commit("billing", TOPIC, 25)
+        e2e.await_that("the commit", TIMEOUT, lambda: client.offset("billing", TOPIC) == 25)
+
+
+@pytest.mark.parametrize("way", ["restored", "copied", "recovered"])
+def test_a_drill_with_the_file_of_production_takes_no_route(site, way):
+    production = site.original()
+    production.send(4)
+    production.backup("before")
+    drill = site.broker("drill", namesrvAddr=production.name_server(), archiveLabel="drill")
+    if way == "restored":
+        must("restore", "-c", drill.conf, "--timeline", production.timelines()[0]["id"])
+    else:
+        production.halt()
+        shutil.copytree(production.store, drill.store)
+        production.start()
+    if way == "recovered":
+        must("recover", "--only-survivor", "--accept-loss", "-c", drill.conf)
+    e2e.await_that("the route", TIMEOUT, lambda: remoting.master(production.name_server(), TOPIC))
+    drill.restart("n1")
+    e2e.await_that("the problem", TIMEOUT, lambda: drill.status("n1") and "NameTaken" in problems(drill))
+    assert remoting.master(production.name_server(), TOPIC) == production.address
+    assert problems(production) == []
+
+
+def test_the_peers_of_a_restored_broker_join_by_themselves(site):
+    original = site.original()
+    original.send(4)
+    wanted = original.messages()
+    original.backup("all")
+    original.kill("n1")
+    (site.folder / "group").mkdir()
+    group = configured.Brokers(site.folder / "group", archived.SETTINGS | site.settings)
+    site.brokers.append(group)
+    (group.folder / "n2.conf").write_text(group.properties("n2"))
+    must("restore", "-c", group.folder / "n2.conf")
+    group.restart("n2")
+    e2e.await_that("the broker", TIMEOUT, lambda: (group.status("n2") or {}).get("ready"))
+    assert problems(group, "n2") == ["VotersMissing"]
+    for name in ("n1", "n3"):
+        group.restart(name)
+    e2e.await_that("three voters", TIMEOUT, lambda: len(group.status("n2")["voters"]) == 3 and group.await_leader())
+    e2e.await_that("no problem", TIMEOUT, lambda: not problems(group, "n2"))
+    group.await_ready()
+    group.kill("n2")
+    original.address = group.all_nodes[group.await_leader()]["address"]
+    assert original.messages() == wanted
+
+
+def test_a_restore_url_that_was_left_in_the_file_is_not_taken_for_the_archive(site):
+    original = site.original()
+    original.send(2)
+    original.backup("former")
+    original.kill("n1")
+    (site.folder / "own").mkdir()
+    keys = {"restoreUrl": site.settings["archiveUrl"], "archiveUrl": f"file://{site.folder}/own"}
+    moved, again = site.broker("moved", **keys), site.broker("again", **keys)
+    must("restore", "-c", moved.conf)
+    moved.start()
+    moved.send(3)
+    wanted = moved.messages()
+    moved.backup("own")
+    moved.kill("n1")
+    assert "has an archive of its own" in refusal("restore", "-c", again.conf)
+    must("restore", "-c", again.conf, "--url", keys["archiveUrl"])
+    again.start()
+    assert again.messages() == wanted
+
+
+def test_the_listing_shows_the_names_at_a_url_and_the_parent_of_a_timeline(site):
+    original = site.original()
+    site.original("other", brokerName="订单").backup("other")
+    original.send(2)
+    backup = original.backup("first")
+    original.send(2)
+    original.backup("second")
+    original.kill("n1")
+    names = result("backup", "list", "--url", site.settings["archiveUrl"])["brokers"]
+    assert names == [{"cluster": "E2eCluster", "brokerName": name} for name in ("E2eBroker", "订单")]
+    restored = site.broker("restored")
+    must("restore", "-c", restored.conf, "--backup", "first")
+    restored.start()
+    restored.backup("own")
+    first, second = restored.timelines()
+    assert (first["parent"], second["parent"]) == (None, first["id"])
+    assert second["branch"]["logOffset"] == backup["logEnd"]
+
+
+def test_a_restore_to_the_past_warns_that_it_revives_users(site):
+    original = site.original()
+    original.backup("before")
+    original.send(1)
+    original.backup("after")
+    secured = site.broker("secured", **configured.SECURED)
+    assert "revoke again" in must("restore", "-c", secured.conf, "--backup", "before").stderr
+
+
+def test_a_time_may_have_a_zone(site):
+    original = site.original()
+    original.send(2)
+    wanted, moment = original.messages(), int(time.time()) + 1
+    time.sleep(moment + 0.01 - time.time())
+    original.send(2)
+    original.backup("all")
+    restored = site.broker("restored", archiveLabel="clone")
+    in_beijing = time.strftime("%Y-%m-%d %H:%M:%S +0800", time.gmtime(moment + 8 * 3600))
+    must("restore", "-c", restored.conf, "--timeline", original.timelines()[0]["id"], "--to", in_beijing)
+    restored.start()
+    assert restored.messages() == wanted
