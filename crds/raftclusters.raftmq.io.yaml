@@ -235,9 +235,16 @@ spec:
                       x-kubernetes-validations:
                       - message: 'a listener name must begin with a letter, have only lower case letters and digits, and not be leader, namesrv or peers: it becomes part of the names of Services'
                         rule: self.matches('^[a-z][a-z0-9]*$') && !(self in ['leader', 'namesrv', 'peers'])
+                    nodePort:
+                      description: 'With type NodePort: the port on the nodes.'
+                      format: int32
+                      maximum: 65535.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
                     port:
                       default: 8081
-                      description: Port of the load balancer. On the nodes, Kubernetes chooses a free port.
+                      description: Port of the load balancer. On the nodes, Kubernetes chooses a free port, unless `nodePort` does.
                       format: int32
                       maximum: 65535.0
                       minimum: 1.0
@@ -366,9 +373,18 @@ spec:
                       x-kubernetes-validations:
                       - message: 'a listener name must begin with a letter, have only lower case letters and digits, and not be leader, namesrv or peers: it becomes part of the names of Services'
                         rule: self.matches('^[a-z][a-z0-9]*$') && !(self in ['leader', 'namesrv', 'peers'])
+                    nodePorts:
+                      additionalProperties:
+                        format: int32
+                        maximum: 65000.0
+                        minimum: 1.0
+                        type: integer
+                      description: 'With type NodePort, by name of a group: the first of its ten ports on the nodes. That one leads to the leader, and the following ones to each broker.'
+                      maxProperties: 32
+                      type: object
                     port:
                       default: 10921
-                      description: Port of the brokers for this listener; they also use the port below it. A load balancer has the leader on the same port, and each broker on one of those that follow. On the nodes, Kubernetes chooses free ports.
+                      description: Port of the brokers for this listener; they also use the port below it. A load balancer has the leader on the same port, and each broker on one of those that follow. On the nodes, Kubernetes chooses free ports, unless `nodePorts` does.
                       format: int32
                       maximum: 65000.0
                       minimum: 1025.0
@@ -1062,6 +1078,11 @@ spec:
                           description: Incarnation of its empty data directory; it gets a new one.
                           nullable: true
                           type: string
+                        leftOut:
+                          description: Other groups that the archive had then, and that the specification did not list.
+                          items:
+                            type: string
+                          type: array
                         phase:
                           description: How far it is.
                           enum:

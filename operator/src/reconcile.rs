@@ -384,6 +384,9 @@ async fn pass(
         context,
     ))
     .await?;
+    context
+        .restores
+        .note_left_out(&valid, before, &mut plan.status);
     plan.status.operator = Some(context.owner.me().to_owned());
     report(guarded, cluster, before, &plan, context).await?;
     context.take(&valid, &plan, &key(guarded)).await?;

@@ -3,16 +3,16 @@
 //!
 //! A bucket that is down makes a call last for many seconds. So calls run beside the passes, which use the last answer.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::brokers::archive::plan_restore;
+use crate::brokers::archive::survey_archive;
 use crate::brokers::{BrokerError, Keyring, Target};
-use crate::crd::RaftClusterStatus;
+use crate::crd::{GROUPS_MAX, RaftClusterStatus, RestorePhase, RestoreStatus};
 use crate::endpoints::BrokerState;
 use crate::names::GroupId;
 use crate::observe::{ArchiveLookup, World};
@@ -29,8 +29,10 @@ const PAUSE: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 struct Asked {
     /// At most one call, which ends when this is dropped.
-    call: JoinSet<ArchiveLookup>,
+    call: JoinSet<(ArchiveLookup, Vec<String>)>,
     last: Option<(ArchiveLookup, Instant)>,
+    /// The groups that the archive has.
+    groups: Vec<String>,
 }
 
 /// The calls of one cluster, by the uid of the pod: the configuration of a pod never changes.
@@ -73,8 +75,10 @@ impl Restores {
         }
         let (deadline, mut calls) = (Instant::now() + PATIENCE, Calls::new());
         for (group, uid, mut asked) in pending {
-            if let Ok(Some(Ok(answer))) = timeout_at(deadline, asked.call.join_next()).await {
-                asked.last = Some((answer, Instant::now()));
+            if let Ok(Some(Ok((answer, groups)))) =
+                timeout_at(deadline, asked.call.join_next()).await
+            {
+                (asked.last, asked.groups) = (Some((answer, Instant::now())), groups);
             }
             if let Some(world) = world.groups.get_mut(&group.group) {
                 world.archive = asked.last.as_ref().map(|(answer, _)| answer.clone());
@@ -83,6 +87,35 @@ impl Restores {
         }
         if !calls.is_empty() {
             self.lock().insert(key, calls);
+        }
+    }
+
+    /// Records which groups the archive has and the specification lacks, at the groups whose restore has just been decided.
+    pub(crate) fn note_left_out(
+        &self,
+        cluster: &ValidCluster,
+        before: &RaftClusterStatus,
+        after: &mut RaftClusterStatus,
+    ) {
+        let (key, known) = (
+            (cluster.namespace.clone(), cluster.name.clone()),
+            self.lock(),
+        );
+        let answers = known.get(&key).into_iter().flat_map(Calls::values);
+        let mut left_out = BTreeSet::from_iter(answers.flat_map(|asked| &asked.groups));
+        left_out.retain(|name| cluster.groups.iter().all(|group| group.group != **name));
+        let is_pending = |restore: &RestoreStatus| restore.phase == RestorePhase::Pending;
+        for group in &mut after.groups {
+            let was = before
+                .group(&group.name)
+                .and_then(|was| was.restore.as_ref());
+            if let Some(restore) = &mut group.restore
+                && was.is_some_and(is_pending)
+                && !is_pending(restore)
+                && !restore.added_later
+            {
+                restore.left_out = left_out.iter().copied().take(GROUPS_MAX).cloned().collect();
+            }
         }
     }
 
@@ -101,10 +134,14 @@ impl Restores {
     }
 }
 
-async fn look_up(broker: Target) -> ArchiveLookup {
-    match plan_restore(broker).await {
-        Ok(Some(found)) => ArchiveLookup::Found(found),
-        Ok(None) => ArchiveLookup::Nothing,
+async fn look_up(broker: Target) -> (ArchiveLookup, Vec<String>) {
+    let failure = match survey_archive(broker).await {
+        Ok((found, groups)) => {
+            return (
+                found.map_or(ArchiveLookup::Nothing, ArchiveLookup::Found),
+                groups,
+            );
+        }
         Err(BrokerError::Refused { message, .. }) => ArchiveLookup::Refused(message),
         Err(BrokerError::TooOld { .. }) => ArchiveLookup::Refused(
             "the brokers' release has no archive, so set spec.image.name to a newer one".to_owned(),
@@ -113,5 +150,6 @@ async fn look_up(broker: Target) -> ArchiveLookup {
             ArchiveLookup::Unreachable(message)
         }
         Err(error @ BrokerError::NoLeader) => ArchiveLookup::Unreachable(error.to_string()),
-    }
+    };
+    (failure, Vec::new())
 }

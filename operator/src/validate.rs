@@ -4,6 +4,7 @@
 mod archive;
 mod inherited;
 mod migration;
+mod node_ports;
 mod nulls;
 mod security;
 
@@ -140,6 +141,7 @@ pub fn validate(cluster: &RaftCluster, defaults: &Defaults) -> Result<ValidClust
     let mut spec = cluster.spec.clone();
     check_size(&name, &spec)?;
     check_grpc_listeners(&spec)?;
+    node_ports::check(&spec)?;
     migration::check(&spec)?;
     inherited::check(&spec.inherited_metadata)?;
     inherited::pass_to_claims(&mut spec);

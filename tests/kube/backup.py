@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """backup.py [CASE...]: archives in a real S3 server, and clusters that come back from them. Runs only in the bed.
 
-  disaster     a secured cluster loses its namespace, and the same manifest brings it back
-  clone        a clone archives to the URL of its running original, which is then restored itself
-  points       clones of a backup and of a time; what cannot be restored; volumes with data are kept
-  outage       the bucket fails under a running cluster, a schedule of backups, and a restore of two groups
-  interrupted  a clone of three brokers, which are killed with the operators while they download and join
-  shapes       a single broker, and a master with its slave, lose their namespace and then all their volumes
+disaster     a secured cluster loses its namespace, and the same manifest brings it back, with keys, ports and CA
+half         one of two groups is restored, and then the other
+clone        a clone archives to the URL of its running original, which is then restored itself
+points       clones of a backup and of a time; what cannot be restored; volumes with data are kept
+outage       the bucket fails under a running cluster, a schedule of backups, and a restore of two groups
+interrupted  a clone of three brokers, which are killed with the operators while they download and join
+shapes       a single broker, and a master with its slave, lose their namespace and then all their volumes
 """
 
 import base64
@@ -38,6 +39,8 @@ from support.s3_faults import Fault
 TOPIC, FILLER, CONSUMERS = "paid", "filler", "billing"
 ENCRYPTION_KEY = base64.b64encode(os.urandom(32)).decode()
 OFTEN, SELDOM = {"archiveIntervalMillis": "500"}, {"archiveIntervalMillis": "60000"}
+APP_KEY = "key-from-git"
+NODE_PORT = 31_700
 SENT, CONSUMED = 30, 12
 BALLAST_MIB = 64
 UNREAD = list(range(CONSUMED, SENT))
@@ -56,7 +59,8 @@ def manifest(bucket, namespace, name, **spec):
         (ours, "RaftTopic", TOPIC, {"spec": {**of_cluster, "readQueueNums": 1, "writeQueueNums": 1}}),
         (ours, "RaftTopic", FILLER, {"spec": {**of_cluster, "readQueueNums": 1, "writeQueueNums": 1}}),
         (ours, "RaftGroup", CONSUMERS, {"spec": of_cluster}),
-        (ours, "RaftUser", "app", {"spec": {**of_cluster, "super": True}}),
+        ("v1", "Secret", "app-key", {"stringData": {"secretKey": f"{APP_KEY}\n"}}),
+        (ours, "RaftUser", "app", {"spec": {**of_cluster, "super": True, "keySecretName": "app-key"}}),
     ]
     objects = [
         {"apiVersion": version, "kind": kind, "metadata": {"name": name, "namespace": namespace}, **rest}
@@ -81,8 +85,8 @@ class Shop:
     def await_serving(self):
         self.cluster.await_ready()
         mq.kubectl("wait", "rafttopics,raftgroups", "--all", "--for=condition=Ready", *self.flags())
-        user = User(self.cluster, "app", super=True).await_status("its Secret", lambda status: "secretName" in status)
-        self.security = user.security()
+        self.user = User(self.cluster, "app", super=True, keySecretName="app-key")
+        self.security = self.user.await_status("its Secret", lambda status: "secretName" in status).security()
         return self
 
     def flags(self):
@@ -193,13 +197,48 @@ def highest(group, metric):
 
 
 def disaster(checks, bucket, _running, namespace, _clones):
-    shop = Shop(bucket, namespace, "orders", tls={}, auth={}, networkPolicy={}, config=OFTEN).apply().await_serving()
+    outside = {"name": "out", "type": "NodePort"}
+    spec = {"tls": {}, "auth": {}, "networkPolicy": {}, "config": OFTEN}
+    spec["listeners"] = [outside | {"nodePorts": {"broker-a": NODE_PORT}}]
+    spec["grpcListeners"] = [outside | {"nodePort": NODE_PORT + 10}]
+    shop = Shop(bucket, namespace, "orders", **spec).apply().await_serving()
     checks.check(shop.phases() == {"Skipped"}, "with an empty bucket, the manifest starts an empty cluster")
     shop.fill().await_archived()
     timelines = shop.timelines()
+    client, objects = shop.cluster.client, f"/api/v1/namespaces/{namespace}"
+    ca, application = client.get(f"{objects}/secrets/orders-ca"), shop.user.secret()
+    ca["metadata"] = {field: ca["metadata"][field] for field in ("name", "namespace", "labels")}
     shop.delete()
+    from_git = json.loads(shop.manifest)
+    from_git["items"].insert(1, ca)
+    shop.manifest = json.dumps(from_git)
     shop.apply().await_serving().check_restored(checks, "a deleted namespace")
     checks.check(not shop.timelines() & timelines, "it archives to a new timeline")
+    is_same = shop.user.secret() == application and application["secretKey"] == APP_KEY
+    checks.check(is_same, "the application has the same key and CA")
+    services = [client.get(f"{objects}/services/orders-{name}-out") for name in ("broker-a", "grpc")]
+    ports = [port["nodePort"] - NODE_PORT for service in services for port in service["spec"]["ports"]]
+    checks.check(ports == [0, 1, 2, 3, 10], "and the same node ports", ports)
+    listed = mq.kubectl("exec", "orders-broker-a-0", f"--namespace={namespace}", "--", "raftmq", "backup", "list")
+    checks.check(all(timeline in listed for timeline in timelines), "a pod lists the archive", listed)
+
+    client.patch(f"{objects}/secrets/app-key", {"stringData": {"secretKey": "next-key"}})
+    # The operator does not watch Secrets.
+    client.patch(shop.user.path, {"spec": {"rotation": {"graceSeconds": 600}}})
+    e2e.await_that("the next key", APPLIED, lambda: shop.user.secret()["secretKey"] == "next-key")
+    former, shop.security = shop.unread(), shop.user.security()
+    checks.check(shop.unread() == former, "after a change of the key, both work")
+
+
+def half(checks, bucket, _running, namespace, clones):
+    both = [{"name": "a"}, {"name": "b"}]
+    Shop(bucket, namespace, "twins", replicas=1, groups=both).apply().await_serving().fill().back_up("all")
+    shop = Shop(bucket, clones, "twins", replicas=1, groups=both[:1]).apply().await_serving()
+    message = shop.await_reason("Restored", "GroupsLeftOut")
+    checks.check("also has group b" in message, "the status names the group that is left out", message)
+    shop = Shop(bucket, clones, "twins", replicas=1, groups=both).apply()
+    shop.await_reason("Restored", "Restored")
+    shop.await_serving().check_restored(checks, "the group that is added")
 
 
 def clone(checks, bucket, _, namespace, clones):
@@ -351,7 +390,7 @@ def shapes(checks, bucket, _running, namespace, _clones):
 def run(checks):
     if not mq.IS_BED:
         raise e2e.Broken("the S3 server listens on the address of the bed")
-    cases = {case.__name__: case for case in (disaster, clone, points, outage, interrupted, shapes)}
+    cases = {case.__name__: case for case in (disaster, half, clone, points, outage, interrupted, shapes)}
     with (
         e2e.temporary_folder() as folder,
         s3.seaweedfs(folder) as server,

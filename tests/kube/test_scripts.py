@@ -40,7 +40,7 @@ BED = [
     "failover.py --rounds 5",
     "identity.py",
     "copies.py",
-    "backup.py clone points outage interrupted shapes",
+    "backup.py half clone points outage interrupted shapes",
     "take_over.py",
     "operator_down.py",
     "crossing.py",

@@ -72,6 +72,13 @@ spec:
                 default: false
                 description: Whether all requests of the user are refused. It keeps its secret key.
                 type: boolean
+              keySecretName:
+                description: A Secret of yours whose entry `secretKey` is the user's secret key, instead of a generated one. A new value there begins a rotation.
+                maxLength: 253
+                minLength: 1
+                nullable: true
+                pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                type: string
               permissions:
                 description: What the user may do; everything else is refused. A name wins over a prefix, a longer prefix over a shorter one, and then Deny over Allow.
                 items:
@@ -187,6 +194,8 @@ spec:
             x-kubernetes-validations:
             - message: 'a super user may do everything, whatever permissions says: remove one of the two'
               rule: '!self.super || !has(self.permissions) || self.permissions.size() == 0'
+            - message: 'with keySecretName, change the key in that Secret: remove rotation.trigger'
+              rule: '!has(self.keySecretName) || !has(self.rotation) || !has(self.rotation.trigger) || self.rotation.trigger == '''''
           status:
             description: What the operator reports about a user.
             nullable: true

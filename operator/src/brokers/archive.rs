@@ -90,14 +90,22 @@ pub struct Restorable {
 /// # Errors
 /// Fails when the broker or the bucket cannot be reached, or the archive cannot be restored as configured.
 pub async fn plan_restore(broker: Target) -> Result<Option<Restorable>, BrokerError> {
+    Ok(survey_archive(broker).await?.0)
+}
+
+/// Like [`plan_restore`], with all groups that the archive has of the cluster.
+pub(crate) async fn survey_archive(
+    broker: Target,
+) -> Result<(Option<Restorable>, Vec<String>), BrokerError> {
     let request = admin::PlanRestoreRequest {};
     let call = async |mut client: AdminClient<Transport>| client.plan_restore(request).await;
     let answer = ask_within(BUCKET_TIMEOUT, broker, call).await?;
-    Ok(answer.found.then(|| Restorable {
+    let found = answer.found.then(|| Restorable {
         timeline: answer.timeline,
         time: moment(answer.restored_ms),
         bytes: answer.bytes,
-    }))
+    });
+    Ok((found, answer.broker_names))
 }
 
 /// The backup of one group.

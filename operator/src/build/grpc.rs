@@ -31,7 +31,7 @@ fn is_of_sidecar(cluster: &ValidCluster, port: u16) -> bool {
 pub(crate) fn services(cluster: &ValidCluster) -> Vec<Service> {
     let inside = port(cluster).map(|_| Service {
         metadata: cluster_metadata(cluster, names::grpc(&cluster.name)),
-        spec: Some(spec(cluster, "ClusterIP", PORT_GRPC)),
+        spec: Some(spec(cluster, "ClusterIP", PORT_GRPC, None)),
         ..Service::default()
     });
     let outside = cluster
@@ -53,13 +53,18 @@ fn external(cluster: &ValidCluster, listener: &GrpcListener) -> Service {
         metadata,
         spec: Some(ServiceSpec {
             load_balancer_source_ranges: (!ranges.is_empty()).then(|| ranges.clone()),
-            ..spec(cluster, listener.kind.name(), listener.port)
+            ..spec(
+                cluster,
+                listener.kind.name(),
+                listener.port,
+                listener.node_port,
+            )
         }),
         ..Service::default()
     }
 }
 
-fn spec(cluster: &ValidCluster, kind: &str, port: u16) -> ServiceSpec {
+fn spec(cluster: &ValidCluster, kind: &str, port: u16, node_port: Option<u16>) -> ServiceSpec {
     ServiceSpec {
         type_: Some(kind.to_owned()),
         ip_family_policy: Some(cluster.spec.ip_family_policy.name().to_owned()),
@@ -72,7 +77,7 @@ fn spec(cluster: &ValidCluster, kind: &str, port: u16) -> ServiceSpec {
             protocol: Some("TCP".to_owned()),
             // A service mesh would conclude plain HTTP/2 from the name, but clients may use TLS.
             app_protocol: Some("tcp".to_owned()),
-            node_port: None,
+            node_port: node_port.map(i32::from),
         }]),
         ..ServiceSpec::default()
     }

@@ -104,9 +104,12 @@ pub fn external_service(
     metadata.annotations = Some(listener.annotations.clone());
     let members = (0..pods).map(member_port);
     let names = std::iter::once(LEADER_PORT.to_owned()).chain(members);
+    let first_node_port = listener.node_ports.get(&group.group).copied();
     let ports = (listener.port..)
         .zip(names)
         .map(|(number, name)| ServicePort {
+            node_port: first_node_port
+                .map(|first| i32::from(first) + i32::from(number - listener.port)),
             target_port: Some(IntOrString::Int(i32::from(listener.port))),
             ..port(&name, number)
         });

@@ -135,6 +135,9 @@ pub struct RestoreStatus {
     /// The moment that was found there. A restore to the end of an archive that still grows gets a later one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<MicroTime>,
+    /// Other groups that the archive had then, and that the specification did not list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
 }
 
 /// How far the restore of a group is.

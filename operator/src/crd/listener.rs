@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use kube::KubeSchema;
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use super::rules;
+use super::{GROUPS_MAX, rules};
 use crate::names::PORT_GRPC;
 
 /// Largest number of listeners in a cluster. Each one takes a Service per group and a port per broker.
@@ -33,11 +33,18 @@ pub struct Listener {
     pub kind: ListenerKind,
 
     /// Port of the brokers for this listener; they also use the port below it. A load balancer has the leader on the
-    /// same port, and each broker on one of those that follow. On the nodes, Kubernetes chooses free ports.
+    /// same port, and each broker on one of those that follow. On the nodes, Kubernetes chooses free ports, unless
+    /// `nodePorts` does.
     #[serde(default = "default_port")]
     #[schemars(range(min = 1025, max = 65_000), extend("format" = "int32"))]
     #[x_kube(validation = rules::listener_port())]
     pub port: u16,
+
+    /// With type NodePort, by name of a group: the first of its ten ports on the nodes. That one leads to the leader, and
+    /// the following ones to each broker.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "node_ports_schema")]
+    pub node_ports: BTreeMap<String, u16>,
 
     /// Name or address by which clients reach the nodes or the load balancer, without a port. `{group}` is replaced
     /// with the name of the group. Defaults to the addresses of the nodes that brokers run on, or to that of the load
@@ -74,10 +81,15 @@ pub struct GrpcListener {
     #[serde(rename = "type")]
     pub kind: ListenerKind,
 
-    /// Port of the load balancer. On the nodes, Kubernetes chooses a free port.
+    /// Port of the load balancer. On the nodes, Kubernetes chooses a free port, unless `nodePort` does.
     #[serde(default = "default_grpc_port")]
     #[schemars(range(min = 1, max = 65_535), extend("format" = "int32"))]
     pub port: u16,
+
+    /// With type NodePort: the port on the nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_535), extend("format" = "int32"))]
+    pub node_port: Option<u16>,
 
     /// Name or address by which clients reach the nodes or the load balancer, without a port. It goes into the status
     /// and, with `tls`, into the certificate.
@@ -117,6 +129,14 @@ impl ListenerKind {
             Self::LoadBalancer => "LoadBalancer",
         }
     }
+}
+
+fn node_ports_schema(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "object",
+        "maxProperties": GROUPS_MAX,
+        "additionalProperties": {"type": "integer", "format": "int32", "minimum": 1, "maximum": 65_000}
+    })
 }
 
 fn default_port() -> u16 {

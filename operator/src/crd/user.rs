@@ -60,7 +60,7 @@ const NAME_OR_PREFIX: &str = "^[%|a-zA-Z0-9_-]*[*]?$";
     printcolumn(name = "Super", type_ = "boolean", json_path = ".spec.super", priority = 1),
     printcolumn(name = "Rotation", type_ = "string", json_path = ".status.rotation.phase", priority = 1)
 )]
-#[x_kube(validation = super_has_no_permissions())]
+#[x_kube(validation = super_has_no_permissions(), validation = own_key_has_no_trigger())]
 #[serde(rename_all = "camelCase")]
 pub struct RaftUserSpec {
     /// The RaftCluster that has the user.
@@ -76,6 +76,15 @@ pub struct RaftUserSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = OBJECT_NAME_LENGTH_MAX), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub secret_name: Option<String>,
+
+    /// A Secret of yours whose entry `secretKey` is the user's secret key, instead of a generated one. A new value there
+    /// begins a rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(min = 1, max = 253),
+        regex(pattern = "^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$")
+    )]
+    pub key_secret_name: Option<String>,
 
     /// What the user may do; everything else is refused. A name wins over a prefix, a longer prefix over a shorter one,
     /// and then Deny over Allow.
@@ -268,6 +277,13 @@ fn super_has_no_permissions() -> Rule {
     rules::rule(
         "!self.super || !has(self.permissions) || self.permissions.size() == 0",
         "a super user may do everything, whatever permissions says: remove one of the two",
+    )
+}
+
+fn own_key_has_no_trigger() -> Rule {
+    rules::rule(
+        "!has(self.keySecretName) || !has(self.rotation) || !has(self.rotation.trigger) || self.rotation.trigger == ''",
+        "with keySecretName, change the key in that Secret: remove rotation.trigger",
     )
 }
 

@@ -15,6 +15,7 @@
 //!   nothing, or with a person's consent.
 //! - R3: while a folder may be receiving the archive, the group is not formed in any other way.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
@@ -49,6 +50,8 @@ pub(super) const REFUSED: &str = "RestoreRefused";
 const HAS_DATA: &str = "HasData";
 /// Reason when a group was formed without data.
 const STARTED_EMPTY: &str = "StartedEmpty";
+/// Reason when the archive has groups that the specification lacks.
+const GROUPS_LEFT_OUT: &str = "GroupsLeftOut";
 /// Reason when every group was formed from the archive.
 pub(super) const RESTORED: &str = "Restored";
 
@@ -205,7 +208,8 @@ pub(super) fn finish(restore: Option<RestoreStatus>, is_formed: bool) -> Option<
 /// Says what `spec.restoreFrom` has done. Nothing else would tell a person that it was not applied to a group.
 pub(super) fn outcome<'a>(groups: impl Iterator<Item = &'a GroupStatus>) -> Finding {
     let (mut reasons, mut parts) = (Vec::new(), Vec::new());
-    for group in groups {
+    let groups = Vec::from_iter(groups);
+    for group in &groups {
         let (reason, what) = group.restore.as_ref().map_or_else(
             || (HAS_DATA, "had data, and is not overwritten".to_owned()),
             outcome_of,
@@ -213,7 +217,16 @@ pub(super) fn outcome<'a>(groups: impl Iterator<Item = &'a GroupStatus>) -> Find
         reasons.push(reason);
         parts.push(format!("group {} {what}", group.name));
     }
-    let mut others = [RESTORING, HAS_DATA, STARTED_EMPTY].into_iter();
+    let records = groups.iter().flat_map(|group| &group.restore);
+    let mut left_out = BTreeSet::from_iter(records.flat_map(|restore| &restore.left_out));
+    left_out.retain(|name| groups.iter().all(|group| group.name != **name));
+    for name in left_out {
+        reasons.push(GROUPS_LEFT_OUT);
+        parts.push(format!(
+            "the archive also has group {name}, which comes back if you add it to spec.groups"
+        ));
+    }
+    let mut others = [RESTORING, HAS_DATA, STARTED_EMPTY, GROUPS_LEFT_OUT].into_iter();
     let reason = others.find(|reason| reasons.contains(reason));
     let mut message = parts.join("; ");
     if reason != Some(RESTORING) {

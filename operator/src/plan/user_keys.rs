@@ -121,6 +121,19 @@ impl UserKeys {
         Some(after)
     }
 
+    /// Returns the state that begins a rotation to a key that the user has chosen, if that is due. A key that is only on
+    /// offer is replaced, since brokers may refuse it for ever.
+    pub(crate) fn towards(&self, chosen: &Key, rotation: &KeyRotation) -> Option<Self> {
+        let is_due = matches!(self.state, State::Settled | State::Offering { .. })
+            && self.valid().0 != chosen;
+        is_due.then(|| Self {
+            state: State::Offering {
+                next: chosen.clone(),
+            },
+            ..Self::new(self.current.clone(), &rotation.trigger)
+        })
+    }
+
     /// Returns the end of the grace period, during one.
     pub(crate) fn grace_end(&self, rotation: &KeyRotation) -> Option<Timestamp> {
         let State::Grace { since, .. } = &self.state else {
@@ -130,9 +143,9 @@ impl UserKeys {
         since.0.checked_add(grace).ok()
     }
 
-    /// Returns what the status says; `None` if there has never been a trigger.
+    /// Returns what the status says; `None` if there has never been a trigger, and no key is being replaced.
     pub(crate) fn status(&self, rotation: &KeyRotation) -> Option<KeyRotationStatus> {
-        (!self.trigger.is_empty()).then(|| KeyRotationStatus {
+        (!self.trigger.is_empty() || self.valid().1.is_some()).then(|| KeyRotationStatus {
             trigger: self.trigger.clone(),
             phase: match self.state {
                 State::Settled => KeyRotationPhase::Done,
@@ -242,6 +255,17 @@ mod tests {
             prop_assert_eq!(world.keyring().state, State::Settled);
             prop_assert!(world.brokers.iter().flatten().all(|key| !unwanted.contains(key)));
         }
+    }
+
+    #[test]
+    fn a_chosen_key_is_offered_once_and_can_be_corrected() {
+        let [first, wrong, right] = ["first", "wrong", "right"].map(|text| Key(text.to_owned()));
+        let (keyring, rotation) = (UserKeys::new(first.clone(), ""), KeyRotation::default());
+        assert_eq!(keyring.towards(&first, &rotation), None);
+        let offered = keyring.towards(&wrong, &rotation).unwrap();
+        let corrected = offered.towards(&right, &rotation).unwrap();
+        assert_eq!(corrected.valid(), (&right, Some(&first)));
+        assert_eq!(corrected.towards(&right, &rotation), None);
     }
 
     #[test]

@@ -82,6 +82,8 @@ impl Pass<'_> {
             self.delete_everywhere().await;
         }
         let (mut secrets, mut keyring) = opened?;
+        // Without its Secret, the user keeps the key that it has, and still gets its permissions.
+        let chosen = secrets.chosen().await;
         loop {
             let brokers = Outcome::Asked(self.put_everywhere(&keyring).await);
             // An application starts when its Secret appears, so the first key must work by then.
@@ -91,10 +93,17 @@ impl Pass<'_> {
             let progress = Progress {
                 brokers,
                 keyring: Some(keyring.clone()),
-                secret: published.map(|exists| exists.then_some(())).transpose(),
+                secret: (chosen.clone().and(published))
+                    .map(|exists| exists.then_some(()))
+                    .transpose(),
             };
             let (rotation, now) = (&self.user.spec.rotation, Timestamp::now());
-            match keyring.next(rotation, progress.is_applied(), random_key()?, now) {
+            let (begun, fresh) = match &chosen {
+                Ok(Some(key)) => (keyring.towards(key, rotation), key.clone()),
+                Ok(None) => (None, random_key()?),
+                Err(_) => (None, keyring.current.clone()),
+            };
+            match begun.or_else(|| keyring.next(rotation, progress.is_applied(), fresh, now)) {
                 Some(next) => keyring = next,
                 None => return Ok(progress),
             }

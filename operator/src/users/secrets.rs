@@ -72,10 +72,39 @@ impl<'a> Secrets<'a> {
         let published = secrets.read(&user.secret_name()).await?;
         let keyring = match text(&published, SECRET_KEY) {
             Some(key) => UserKeys::restored(Key(key.to_owned()), user.status.as_ref()),
-            None => UserKeys::new(random_key()?, &user.spec.rotation.trigger),
+            None => {
+                let key = secrets.chosen().await?.map_or_else(random_key, Ok)?;
+                UserKeys::new(key, &user.spec.rotation.trigger)
+            }
         };
         secrets.store(&keyring).await?;
         Ok((secrets, keyring))
+    }
+
+    /// Reads the key that `spec.keySecretName` names.
+    pub(super) async fn chosen(&self) -> Result<Option<Key>, Problem> {
+        let Some(name) = &self.user.spec.key_secret_name else {
+            return Ok(None);
+        };
+        let unusable = |why: &str| {
+            Problem::new(
+                "KeyUnusable",
+                format!("Secret {name} of spec.keySecretName {why}"),
+            )
+        };
+        if *name == self.user.secret_name() {
+            return Err(unusable(
+                "has the name of the one that the operator writes: give it another name",
+            ));
+        }
+        let found = answered("Secret", name, self.api.get_opt(name)).await;
+        let found = found.map_err(|error| unusable(&format!("cannot be read: {error}")))?;
+        let secret = found.ok_or_else(|| unusable("does not exist"))?;
+        // As files and `echo` leave it.
+        let key = text(&secret, SECRET_KEY).map(|key| key.trim_end_matches(['\r', '\n']));
+        let key = key.filter(|key| !key.is_empty());
+        let key = key.ok_or_else(|| unusable("has no text in its entry secretKey"))?;
+        Ok(Some(Key(key.to_owned())))
     }
 
     /// Replaces the keyring.
