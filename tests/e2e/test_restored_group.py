@@ -1,6 +1,8 @@
 """A restored group among what has outlived the restore: its original, its peers, its consumers and its old files."""
 
+import os
 import shutil
+import subprocess
 import time
 
 import pytest
@@ -155,4 +157,28 @@ def test_a_time_may_have_a_zone(site):
     in_beijing = time.strftime("%Y-%m-%d %H:%M:%S +0800", time.gmtime(moment + 8 * 3600))
     must("restore", "-c", restored.conf, "--timeline", original.timelines()[0]["id"], "--to", in_beijing)
     restored.start()
+    assert restored.messages() == wanted
+
+
+def test_old_messages_get_their_time_to_be_read(site):
+    """A second restore, which keeps nothing, shows when retention has run."""
+    library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
+    past = {**os.environ, "LD_PRELOAD": library, "FAKETIME": "-5d", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    site.settings["deleteWhen"] = ";".join(f"{hour:02}" for hour in range(24))
+    original = site.broker("original")
+    original.launch = lambda _: {"env": past}
+    original.start()
+    remoting.create_topic(original.address, TOPIC, archived.QUEUES)
+    original.send(40, size=100_000)
+    wanted = original.messages()
+    original.backup("old")
+    original.halt()
+    site.settings["restoreUrl"] = site.settings.pop("archiveUrl")
+    restored, witness = site.broker("restored"), site.broker("witness")
+    for broker in (restored, witness):
+        must("restore", "-c", broker.conf)
+    witness.settings["fileReservedTime"] = 0
+    for broker in (restored, witness):
+        broker.start()
+    e2e.await_that("the purge", TIMEOUT, lambda: remoting.queue_bounds(witness.address, TOPIC, 0)[0])
     assert restored.messages() == wanted
