@@ -109,13 +109,13 @@ class Client(remoting.Connection):
         fields["bornTime"] = int(time.time() * 1000)
         return decode(self.call(POP, queue(group, topic, -1) | fields | other)[1])
 
-    def heartbeat(self, group, topics, model="CLUSTERING"):
+    def heartbeat(self, group, topics, model="CLUSTERING", begins="CONSUME_FROM_LAST_OFFSET"):
         subscriptions = [{"topic": topic, "subString": "*", "subVersion": 1} for topic in topics]
         consumer = {
             "groupName": group,
             "consumeType": "CONSUME_PASSIVELY",
             "messageModel": model,
-            "consumeFromWhere": "CONSUME_FROM_LAST_OFFSET",
+            "consumeFromWhere": begins,
             "subscriptionDataSet": subscriptions,
         }
         body = {"clientID": f"client{id(self)}", "consumerDataSet": [consumer]}

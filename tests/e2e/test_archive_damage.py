@@ -92,6 +92,25 @@ def test_a_restore_names_the_time_from_which_it_can_go_on_after_damage(site):
     assert messages[-1] in found
 
 
+@pytest.mark.parametrize("lost", ["timelines/{}", "{}/meta"])
+def test_a_timeline_that_was_given_up_does_not_pass_for_a_damaged_newer_one(site, lost):
+    original, restored = site.original(), site.broker("restored")
+    former = original.backup("good")["timeline"]
+    original.send(2)
+    original.backup("bad")
+    original.kill("n1")
+    must("restore", "-c", restored.conf, "--backup", "good")
+    restored.start()
+    restored.send(1)
+    newer = restored.backup("new")["timeline"]
+    restored.kill("n1")
+    (site.folder / "bucket/E2eCluster/E2eBroker" / lost.format(newer)).rename(site.folder / "lost")
+    again = site.broker("again")
+    for command in (("restore",), ("backup", "verify")):
+        assert f"{newer} has a newer log" in archived.refusal(*command, "-c", again.conf)
+    must("restore", "-c", again.conf, "--timeline", former)
+
+
 def test_an_archive_in_a_folder_is_closed_to_others(site):
     site.original().backup("first")
     assert (site.folder / "bucket/E2eCluster/E2eBroker").stat().st_mode & 0o007 == 0

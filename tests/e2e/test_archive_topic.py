@@ -104,6 +104,24 @@ def test_an_append_sends_only_what_the_topic_lacks(broker):
     done = result(*restore(broker, TOPIC, "--append"))
     assert (done["messages"], done["alreadyThere"]) == (0, 6)
     assert broker.messages() == wanted
+    # The copies are archived too.
+    for _ in range(2):
+        remoting.ask(broker.address, DELETE_TOPIC, {"topic": TOPIC})
+        assert result(*restore(broker, TOPIC))["messages"] == 6
+    remoting.create_topic(broker.address, TOPIC, QUEUES, writeQueueNums=1)
+    assert result(*restore(broker, TOPIC, "--append"))["messages"] == 0
+    assert content(broker.messages()) == content(wanted)
+
+
+def test_a_topic_is_restored_with_what_was_not_uploaded_yet(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with archived.in_folder(tmp_path) as site:
+        broker = site.original(archiveIntervalMillis=3000)
+        broker.send(2)
+        broker.backup("first")
+        broker.send(2)
+        remoting.ask(broker.address, DELETE_TOPIC, {"topic": TOPIC})
+        assert result(*restore(broker, TOPIC))["messages"] == 4
 
 
 def test_a_topic_goes_to_another_cluster_only_if_the_command_names_it(broker, tmp_path):
@@ -141,8 +159,14 @@ def test_a_backup_and_a_restore_cover_all_broker_names(broker, tmp_path):
         e2e.await_that("the name", archived.TIMEOUT, lambda: "Second" in must("topic", "show", TOPIC, *names).stdout)
         assert "E2eBroker had a backup later already" in must("backup", "create", "later", *names).stderr
 
+        del site.settings["archiveUrl"]
+        site.original("third", brokerName="Third")
+        e2e.await_that("the name", archived.TIMEOUT, lambda: "Third" in must("topic", "show", TOPIC, *names).stdout)
+        assert "not restored for Third" in refusal(*restore(broker, TOPIC, "--append", "--all-brokers"))
 
-def test_a_killed_restore_continues_and_repeats_at_most_one_batch(broker, tmp_path):
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_killed_restore_adds_what_its_topic_lacks(broker, tmp_path, is_deleted):
     broker.send(500, size=50_000)
     broker.backup("all")
     command, progress = restore(broker, TOPIC, "--into", "Again"), tmp_path / "raftmq-restore-E2eBroker-Again.json"
@@ -150,6 +174,9 @@ def test_a_killed_restore_continues_and_repeats_at_most_one_batch(broker, tmp_pa
         while not (progress.exists() and json.loads(progress.read_text())["messages"]):
             assert process.poll() is None
     assert "another restore" in refusal(*restore(broker, "Other", "--into", "Again"))
+    assert "another restore" in refusal(*command, "--backup", "all")
+    if is_deleted:
+        remoting.ask(broker.address, DELETE_TOPIC, {"topic": "Again"})
     assert "continuing after" in must(*command).stderr
     keys = [message.properties["KEYS"] for message in broker.messages("Again")]
     assert list(dict.fromkeys(keys)) == [message.properties["KEYS"] for message in broker.messages()]

@@ -21,8 +21,6 @@ LOCK = 41
 SEGMENT_BYTES = 2 << 20
 SETTINGS = {"mappedFileSizeCommitLog": SEGMENT_BYTES, "maxMessageSize": 1 << 19, "messageDelayLevel": "1s 1s 1s 1s"}
 NUMBERS = itertools.count()
-# Unit: seconds.
-SAME_START = 10
 
 
 @contextlib.contextmanager
@@ -165,25 +163,28 @@ def test_a_group_that_began_just_before_its_name_failed_skips_nothing_under_anot
     assert bodies(client.pop(name, name)) == [b"a", b"b"]
 
 
-def test_a_group_goes_back_when_a_name_that_was_down_tells_where_it_had_begun():
+@pytest.mark.parametrize("way", ["pop", "pull from a time"])
+def test_a_group_goes_back_when_a_name_that_was_down_tells_where_it_had_begun(way):
     with broker_name("down") as down, Client(down) as old:
         old.topic("late")
         old.group("late")
         consume_one(old, "late")
-        began = time.monotonic()
         down.kill("n1")
         with broker_name("added") as added, Client(added) as new:
             new.topic("late")
             new.send("late", b"a", b"b")
             age(new)
-            # Starts that are closer together count as one.
-            time.sleep(max(0, began + SAME_START + 1 - time.monotonic()))
-            assert b"a" not in bodies(new.pop("late", "late"))
+            if way == "pop":
+                assert b"a" not in bodies(new.pop("late", "late"))
+            else:
+                new.heartbeat("late", ["late"], begins="CONSUME_FROM_TIMESTAMP")
+                assert new.offset("late", "late") is None
+                new.commit("late", "late", 2)
             down.settings["namesrvAddr"] = added.name_server()
             down.start()
-            found = []
-            e2e.await_that("the messages", 2 * SOON, lambda: found.extend(new.pop("late", "late")) or len(found) >= 2)
-            assert bodies(found) == [b"a", b"b"]
+            e2e.await_that("the move", 2 * SOON, lambda: new.offset("late", "late") == 0)
+            fetch = new.pop if way == "pop" else new.pull
+            assert bodies(gather(2, lambda: fetch("late", "late"))) == [b"a", b"b"]
 
 
 def test_commands_tell_of_a_broker_name_that_is_down():
@@ -192,11 +193,18 @@ def test_commands_tell_of_a_broker_name_that_is_down():
         here.group("clone")
         with broker_name("gone", up) as gone, Client(gone) as there:
             there.topic("split")
-            there.group("split")
+            for group in ("split", "witness"):
+                there.group(group)
             consume_one(there, "split")
-            e2e.await_that("the group to be known", 2 * SOON, lambda: here.progress("split"))
-        here.group("split")
-        consume_one(here, "split")
+            here.group("split")
+            consume_one(here, "split")
+            # A new name makes itself known. The older one would not look before half a minute has passed.
+            asked = {"consumerGroup": "split", "allTopics": "true"}
+            e2e.await_that("the name", SOON, lambda: here.ok(delivery.GET_PROGRESS, asked)[0]["otherBrokerNames"])
+            there.commit("witness", "split", 0)
+            e2e.await_that("a round", 2 * SOON, lambda: here.progress("witness"))
+        up.kill("n1")
+        up.start()
 
         def missing():
             shown = delivery.command(up, "group", "lag", "split", "-o", "json").stdout
@@ -206,7 +214,21 @@ def test_commands_tell_of_a_broker_name_that_is_down():
         for words in (("reset", "split", "split", "--to", "earliest"), ("clone-offsets", "split", "clone")):
             done = delivery.command(up, "group", *words, "--yes")
             assert (done.returncode, "not at gone" in done.stderr) == (1, True), done.stderr
-        assert here.offset("split", "split") == 0
+        assert remoting.committed_offset(up.all_nodes["n1"]["address"], "split", "split", 0) == 0
+
+
+def test_a_new_group_under_a_former_name_takes_nothing_back():
+    with broker_name("stays") as stays, Client(stays) as here:
+        here.topic("reused")
+        for group in ("former", "witness"):
+            with broker_name("again", stays) as other, Client(other) as there:
+                there.topic("reused")
+                there.group(group)
+                there.commit(group, "reused", 0)
+                e2e.await_that("a round", 2 * SOON, lambda group=group: here.progress(group))
+                here.send("reused", group.encode())
+                age(here)
+        assert bodies(here.pop("former", "reused")) == [b"former", b"witness"]
 
 
 def test_a_message_without_room_for_a_retry_becomes_a_dead_letter(client, name):
@@ -287,6 +309,8 @@ def test_a_drain_waits_for_a_group_of_another_name_and_for_dead_letters(first, c
         await_status(f"waiting for the dead letters in {dead} ")
         there.commit("failing", dead, 1)
         await_status(", drained")
+    others = client.ok(delivery.GET_PROGRESS, {"consumerGroup": name, "allTopics": "true"})[0]["otherBrokerNames"]
+    assert f"{name}b" not in others.split()
 
 
 @pytest.mark.parametrize("is_ordered", [False, True])

@@ -29,7 +29,8 @@ def problems(brokers, name="n1"):
     return [problem["reason"] for problem in brokers.status(name).get("problems", [])]
 
 
-def test_a_consumer_that_kept_running_skips_no_new_message(site):
+@pytest.mark.parametrize("stale", [20, 9], ids=["of the original", "of an earlier attempt"])
+def test_a_consumer_that_kept_running_skips_no_message(site, stale):
     original = site.original()
     remoting.create_group(original.address, "billing")
     original.send(10, queueId=0)
@@ -39,12 +40,13 @@ def test_a_consumer_that_kept_running_skips_no_new_message(site):
     restored = site.broker("restored")
     must("restore", "-c", restored.conf)
     restored.start()
-    # The consumer had come to offset 20, which these make valid again.
+    # These make its offset valid again.
     restored.send(15, queueId=0)
     with delivery.Client(restored) as client:
         queue = delivery.queue("billing", TOPIC, 0)
-        client.call(remoting.UPDATE_CONSUMER_OFFSET, queue | {"commitOffset": 20})
-        fields = {"queueOffset": 20, "commitOffset": 20, "maxMsgNums": 32, "sysFlag": 5, "subscription": "*"}
+        client.heartbeat("billing", [TOPIC])
+        client.call(remoting.UPDATE_CONSUMER_OFFSET, queue | {"commitOffset": stale})
+        fields = {"queueOffset": stale, "commitOffset": stale, "maxMsgNums": 32, "sysFlag": 5, "subscription": "*"}
         header, _ = client.call(remoting.PULL_MESSAGE, queue | fields)
         assert (header["code"], header["extFields"]["nextBeginOffset"]) == (PULL_OFFSET_MOVED, "8")
         assert client.offset("billing", TOPIC) == 8

@@ -140,7 +140,13 @@ impl Source {
     /// When there is none, or more than one.
     pub async fn outline(&self) -> Result<Outline, ArchiveError> {
         let outlines = self.archive.outlines().await?;
-        choose(&outlines, self.timeline.as_deref(), &self.label, &self.goal).cloned()
+        let chosen = choose(&outlines, self.timeline.as_deref(), &self.label, &self.goal)?;
+        if self.timeline.is_none() && self.goal == Goal::End && chosen.head.is_some() {
+            self.archive
+                .check_none_lost(&outlines, chosen.end().1)
+                .await?;
+        }
+        Ok(chosen.clone())
     }
 
     /// Finds the goal. Reads the last slice, so it also proves the key.

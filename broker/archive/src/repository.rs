@@ -295,6 +295,46 @@ impl Archive {
         })
     }
 
+    /// Fails if a part of a log was uploaded after a time, to a timeline that has lost the objects which describe it. An
+    /// older timeline would otherwise pass for the newest.
+    ///
+    /// # Errors
+    /// Then, and when the bucket fails.
+    pub async fn check_none_lost(
+        &self,
+        outlines: &[Outline],
+        after_ms: u64,
+    ) -> Result<(), ArchiveError> {
+        let folders = match self
+            .0
+            .bucket
+            .folders(self.key("").trim_end_matches('/').to_owned())
+            .await
+        {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Vec::new(),
+            folders => folders.map_err(self.failed("list", ""))?,
+        };
+        let is_whole = |id: &String| {
+            outlines
+                .iter()
+                .any(|one| one.timeline.id == *id && one.head.is_some())
+        };
+        for id in folders
+            .iter()
+            .filter(|id| Timeline::is_id(id) && !is_whole(id))
+        {
+            let log = self.list_all(&format!("{id}/log")).await?;
+            if log.iter().any(|listed| listed.stored_ms > after_ms) {
+                return Err(ArchiveError::Refused(format!(
+                    "{} has a newer log than the other timelines, but has lost the objects that describe it; to do \
+                     without it, name another timeline",
+                    self.shown(id)
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Lists the small objects of a timeline. The head is then its newest mark.
     pub(crate) async fn meta(&self, timeline: Timeline) -> Result<Outline, ArchiveError> {
         if timeline.format != FORMAT {

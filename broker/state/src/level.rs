@@ -12,7 +12,7 @@
 //! | 7 | between members, readings of their clocks, and problems in their reports; limits of their own for subscriptions |
 //! | 8 | tokens of commands; between members, attempts of sends and checks of transactions; the attribute `dedup.window` |
 //! | 9 | commands 29-30 and checkpoint version 9 (what groups are owed); between members, digests of their logs |
-//! | 10 | key-values `begun-at-end` |
+//! | 10 | key-values `begun-at-end` and `broker-names` |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -49,7 +49,7 @@ pub const LEVEL_DEDUP: u8 = 8;
 /// support it send checksums to each other at any level.
 pub const LEVEL_DELIVERY: u8 = 9;
 
-/// Level from which a leader records which groups began at the end of a topic.
+/// Level from which a leader records which groups began at the end of a topic, and which broker names it has met.
 pub const LEVEL_LATE_STARTS: u8 = 10;
 
 impl Tag {

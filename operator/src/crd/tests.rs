@@ -151,7 +151,7 @@ fn every_rule_has_a_message() {
         (RaftCluster::crd(), 48),
         (RaftTopic::crd(), 8),
         (RaftGroup::crd(), 5),
-        (RaftUser::crd(), 9),
+        (RaftUser::crd(), 10),
     ] {
         let crd = serde_json::to_value(crd).unwrap();
         let mut rules = Vec::new();

@@ -28,6 +28,8 @@ pub(super) async fn runtime_info(broker: &Broker, request: &Request) -> Handled 
     put(&mut rows, "putMessageFailedTimes", failed_sends(broker));
     identity_rows(&info, &mut rows);
     raft_rows(&info, &mut rows);
+    let formation = broker.consensus().formation();
+    put(&mut rows, "raftFormation", formation.unwrap_or_default());
     counter_rows(&info, &mut rows);
     store_rows(&info, &mut rows);
     schedule_rows(&info, &mut rows);

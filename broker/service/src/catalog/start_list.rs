@@ -15,6 +15,8 @@ pub struct ListStarts {
     pub(crate) after: (String, String),
     /// Asks for none if the table has this version.
     pub(crate) known: Option<String>,
+    /// The broker name that asks, and whether a drain has closed it.
+    pub(crate) from: Option<(String, bool)>,
 }
 
 impl ListStarts {

@@ -408,6 +408,13 @@ impl Sessions {
         })
     }
 
+    /// Whether the members of a consumer group are known to begin with the oldest message.
+    pub(crate) fn begins_at_oldest(&self, group: &str) -> bool {
+        self.with_group(group, |group| {
+            &*group.consume_from_where == "CONSUME_FROM_FIRST_OFFSET"
+        }) == Some(true)
+    }
+
     /// Whether the members of a consumer group commit their offsets to the broker.
     pub(crate) fn commits_offsets(&self, group: &str) -> bool {
         self.with_group(group, ConsumerGroup::commits_offsets)

@@ -148,7 +148,7 @@ impl OffsetService {
             return Ok(committed);
         }
         let Some((owed, oldest)) = self.starts.begin_of(group, topic, queue).await? else {
-            if self.sessions.begins_at_end(group) != Some(false) {
+            if !self.sessions.begins_at_oldest(group) {
                 Box::pin(self.starts.note_begun_at_end(group, topic)).await;
             }
             return Ok(None);
@@ -183,10 +183,16 @@ impl OffsetService {
             return Ok(Committed::Superseded);
         }
         let queue = (commit.group, commit.topic, commit.queue_id);
+        let is_of_tool = || self.sessions.begins_at_end(commit.group).is_none();
         if self.is_in_doubt(&commit)
-            && Box::pin(stale::instead_of(&self.node, queue, commit.offset))
-                .await?
-                .is_some()
+            && Box::pin(stale::instead_of(
+                &self.node,
+                queue,
+                commit.offset,
+                is_of_tool(),
+            ))
+            .await?
+            .is_some()
         {
             let text = "the offset may be from before this broker was restored or recovered: pull from the queue first, or \
                         reset the group";

@@ -67,11 +67,13 @@ impl StaleOffsets {
     }
 }
 
-/// Returns where a group that is in doubt continues, if `offset` lies beyond what the queue had at the branch point.
+/// Returns where a group that is in doubt continues, if `offset` lies beyond that. Even one below the branch point may be
+/// from another history, that of an earlier restore, unless it `is_chosen` by a tool.
 pub(crate) async fn instead_of(
     node: &Arc<Node>,
     (group, topic, queue_id): GroupQueue<'_>,
     offset: u64,
+    is_chosen: bool,
 ) -> Result<Option<u64>, Error> {
     let number = lookup::queue_number(node, topic, queue_id.cast_signed());
     let Some((branch, number)) = node.branch().await?.zip(number) else {
@@ -82,5 +84,6 @@ pub(crate) async fn instead_of(
     let shared = node.cold_reads.run(find).await??;
     let committed = node.machine.state().consumer_offset(group, topic, queue_id);
     let place = committed.unwrap_or(shared);
-    Ok((offset > shared && place <= shared).then_some(place))
+    let trusted = if is_chosen { shared } else { place };
+    Ok((offset > trusted && place <= shared).then_some(place))
 }

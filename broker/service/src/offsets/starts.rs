@@ -6,9 +6,10 @@
 
 mod adoption;
 mod late;
+mod roster;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -44,6 +45,11 @@ const NAMES_KEPT: Duration = Duration::from_secs(5);
 impl OffsetService {
     pub fn list_starts(&self, asked: Authorized<'_, ListStarts>) -> StartList {
         let (now_ms, is_leader) = (self.node.clock.now_ms(), self.node.is_serving());
+        if let Some((name, is_retiring)) = &asked.from {
+            if self.starts.meet(name, *is_retiring) {
+                self.starts.wanted.notify_one();
+            }
+        }
         let listed = self.starts.known().listed.clone();
         let state = self.node.machine.state();
         let inherited = |group: &str, topic: &str| {
@@ -88,18 +94,6 @@ impl OffsetService {
         }
         list
     }
-
-    /// Returns the other broker names that this leader has heard of while its messages last, unless they were drained. One
-    /// that the name servers do not list is down.
-    pub fn names_in_service(&self) -> Vec<String> {
-        let (node, known) = (&self.node, self.starts.known());
-        let since_ms = node.clock.now_ms().saturating_sub(node.message_life_ms());
-        let lately = known.heard.iter().filter(|(_, at_ms)| **at_ms >= since_ms);
-        let names = lately.map(|(name, _)| name.clone());
-        names
-            .filter(|name| !known.retiring.contains(name))
-            .collect()
-    }
 }
 
 /// Changes when a start is recorded, and when a group is created or deleted.
@@ -141,8 +135,8 @@ struct Known {
     answers: BTreeMap<(String, String), (Instant, Answer)>,
     /// By name, when this process last adopted its starts. Unit: ms since 1970.
     heard: BTreeMap<String, u64>,
-    /// Those of them that a drain had closed then.
-    retiring: BTreeSet<String>,
+    /// The names that have asked or answered.
+    met: BTreeMap<String, roster::Met>,
     /// The other names as of the last round.
     listed: Option<Names>,
     /// When the last round began, and whom it has not heard.

@@ -96,7 +96,7 @@ impl<F: PullForwarder> Call<'_, F> {
             return Ok(Some(answer));
         }
         let offset = u64::try_from(self.pull.offset).unwrap_or(0);
-        let place = stale::instead_of(node, queue, offset).await?;
+        let place = stale::instead_of(node, queue, offset, false).await?;
         if node.is_serving() {
             self.parts.commits.stale.clear(node, queue);
         } else if place.is_some() {

@@ -23,12 +23,13 @@ struct Verified {
 pub(super) async fn run(args: &ReadArgs) -> Result<(), BackupError> {
     let source = args.archive.to_manage()?;
     let mut results = Vec::new();
-    for outline in outlines(&source).await? {
+    let all = outlines(&source).await?;
+    for outline in &all {
         for stretch in outline.stretches() {
             let mut progress = Progress::new(stretch.start()..stretch.end, true);
             let read = source
                 .archive
-                .verify(&outline, &stretch, |at| progress.show(at))
+                .verify(outline, &stretch, |at| progress.show(at))
                 .await;
             drop(progress);
             let read = match read {
@@ -51,6 +52,13 @@ pub(super) async fn run(args: &ReadArgs) -> Result<(), BackupError> {
     }
     if args.output == Form::Json {
         print_json(&results)?;
+    }
+    if source.timeline.is_none() {
+        let newest_ms = all.iter().map(|outline| outline.end().1).max();
+        source
+            .archive
+            .check_none_lost(&all, newest_ms.unwrap_or(0))
+            .await?;
     }
     match (
         results

@@ -32,7 +32,24 @@ pub(super) async fn restore_topic(
     source: &Source,
 ) -> Result<(), RestoreError> {
     let (mut failed, mut has_restored) = (Vec::new(), false);
-    for name in source.broker_names(config).await? {
+    let archived = source.broker_names(config).await?;
+    let mut running = topic::cluster_of(args, config)?;
+    let listed = &running.info().await?.broker_addr_table;
+    let clusters = archived
+        .iter()
+        .filter_map(|name| Some(&listed.get(name)?.cluster));
+    let clusters = Vec::from_iter(clusters);
+    for (name, _) in listed
+        .iter()
+        .filter(|(name, data)| clusters.contains(&&data.cluster) && !archived.contains(name))
+    {
+        say(format_args!(
+            "{}: it has no archive at this URL",
+            name.escape_debug()
+        ));
+        failed.push(name.escape_debug().to_string());
+    }
+    for name in archived {
         let (shown, mut config) = (name.escape_debug().to_string(), config.clone());
         config.restore.broker_name = Some(name);
         let source = Source {

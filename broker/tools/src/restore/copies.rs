@@ -5,7 +5,7 @@ use raftmq_client::{ClientError, Cluster, Pull, Queue, SendHeader, Start, is_sto
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode, SerializeType,
     batch::{BatchItem, encode_item},
-    body::{PERM_READ, PERM_WRITE, TopicConfig},
+    body::{KvTable, PERM_READ, PERM_WRITE, TopicConfig},
     message::{MessageRecord, views},
     sys_flag::{COMPRESSED, COMPRESSION_MASK},
 };
@@ -26,6 +26,8 @@ pub(super) struct Copies {
     topic: String,
     /// Its queues; 0 while it does not exist.
     queues: u32,
+    /// Those that may have messages.
+    read_queues: u32,
 }
 
 impl Copies {
@@ -37,11 +39,14 @@ impl Copies {
         let request =
             RemotingCommand::request(RequestCode::GET_TOPIC_CONFIG).with_ext("topic", topic);
         let answered = cluster.ask_leader(broker, &request).await?;
-        let queues = match answered.code() {
-            ResponseCode::TOPIC_NOT_EXIST => 0,
+        let (queues, read_queues) = match answered.code() {
+            ResponseCode::TOPIC_NOT_EXIST => (0, 0),
             _ => {
                 let config: TopicConfig = answered.success()?.body()?;
-                config.write_queue_nums.min(config.read_queue_nums).max(1)
+                (
+                    config.write_queue_nums.min(config.read_queue_nums).max(1),
+                    config.read_queue_nums.max(1),
+                )
             }
         };
         let (broker, topic) = (broker.to_owned(), topic.to_owned());
@@ -50,6 +55,7 @@ impl Copies {
             broker,
             topic,
             queues,
+            read_queues,
         })
     }
 
@@ -65,10 +71,28 @@ impl Copies {
             .map(|broker| broker.cluster.clone()))
     }
 
+    /// Returns the end of the running broker's log, if that is the log with this formation id.
+    pub(super) async fn end_of_log(&mut self, formation: &str) -> Result<Option<u64>, ClientError> {
+        let request = RemotingCommand::request(RequestCode::GET_BROKER_RUNTIME_INFO);
+        let answered = self.cluster.ask_leader(&self.broker, &request).await?;
+        // RocketMQ's brokers do not name their log, and a user may have rights to the topic alone.
+        let table = answered
+            .body::<KvTable>()
+            .map(|info| info.table)
+            .unwrap_or_default();
+        let is_same = table
+            .get("raftFormation")
+            .is_some_and(|own| own == formation);
+        Ok(table
+            .get("commitLogMaxOffset")
+            .filter(|_| is_same)
+            .and_then(|end| end.parse().ok()))
+    }
+
     /// Reads the messages that the topic has now.
     pub(super) async fn present(&mut self) -> Result<Present, ClientError> {
         let mut present = Present::default();
-        for queue_id in 0..self.queues {
+        for queue_id in 0..self.read_queues {
             let queue = Queue {
                 group: READER_GROUP,
                 topic: &self.topic,
@@ -110,7 +134,7 @@ impl Copies {
 
     /// Whether the topic has ever had a message.
     pub(super) async fn has_messages(&mut self) -> Result<bool, ClientError> {
-        for queue_id in 0..self.queues {
+        for queue_id in 0..self.read_queues {
             let (topic, broker_name) = (&self.topic, &self.broker);
             let request = Queue {
                 group: GROUP,

@@ -47,7 +47,12 @@ fn unique_key(message: &MessageRecord) -> &str {
 
 impl Delayed {
     /// Keeps a stored record if it waits for `topic`. `state` is that after its entry.
-    pub(super) fn note(&mut self, topic: &str, state: &State, record: &[u8]) -> Option<()> {
+    pub(super) fn note(
+        &mut self,
+        topic: &str,
+        state: &State,
+        (physical, record): (u64, &[u8]),
+    ) -> Option<()> {
         let view = MessageView::new(record).ok()?;
         let is_timer = view.topic() == TIMER_TOPIC;
         if !is_timer && view.topic() != SCHEDULE_TOPIC
@@ -57,6 +62,7 @@ impl Delayed {
         }
         // A copy, because a part of a slice would keep all of it in memory.
         let mut message = MessageRecord::decode(&record.to_vec().into()).ok()?;
+        message.physical_offset = physical;
         message.queue_id = view.property(PROPERTY_REAL_QUEUE_ID)?.parse().ok()?;
         let together = if is_timer {
             let due_ms = view.property(PROPERTY_TIMER_OUT_MS)?.parse().ok()?;

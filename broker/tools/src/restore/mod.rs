@@ -128,9 +128,12 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), RestoreError> {
             .time_after_damage(last.map_or(0, |last| last.physical))
             .await
         && source.since_ms < Some(time_ms)
+        && let Ok(outline) = source.outline().await
     {
         say(format_args!(
-            "what follows the damage can be restored with --from {time_ms}, which is {}; a data folder must be empty for that",
+            "what follows the damage can be restored with --timeline {} --from {time_ms}, which is {}; a data folder must \
+             be empty for that",
+            outline.timeline.id,
             Moment(time_ms)
         ));
     }

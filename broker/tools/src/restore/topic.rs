@@ -4,11 +4,13 @@ use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use clap::Args;
 use raftmq_archive::{Base, Goal, Plan, Replay, Replayed, Source};
 use raftmq_cli::Moment;
+use raftmq_client::Cluster;
 use raftmq_config::{BrokerConfig, name_servers};
 use raftmq_remoting::{
     body::TopicConfig,
@@ -17,13 +19,23 @@ use raftmq_remoting::{
 };
 use raftmq_state::State;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 
-use super::{RestoreArgs, RestoreError, copies::Copies, delayed::Delayed, present::Present, say};
+use super::{
+    RestoreArgs, RestoreError,
+    copies::Copies,
+    delayed::Delayed,
+    present::{Present, Verdict},
+    say,
+};
 use crate::progress::Progress;
 
 const HEADING: &str = "One topic";
 /// Messages are collected up to this size, so that the batches of many queues are not tiny. Unit: bytes.
 const ROUND_BYTES: usize = 16 << 20;
+/// How long a restore waits for the running broker's uploads, and the pause between two looks.
+const UPLOAD_PATIENCE: Duration = Duration::from_secs(30);
+const UPLOAD_POLL: Duration = Duration::from_millis(500);
 /// Added to the id of a queue for the delayed messages that the broker has dropped. They are numbered by themselves.
 const DROPPED: u32 = 1 << 31;
 
@@ -57,6 +69,9 @@ pub(super) struct TopicArgs {
 struct Note {
     /// Describes the command, which must be the same to continue.
     request: String,
+    /// Its backup or offset, or the kind of its goal. Earlier releases wrote none, and did not mark their copies.
+    #[serde(default)]
+    goal: Option<String>,
     timeline: String,
     /// Where the archive ended at the first attempt. Unit: physical offset.
     log_end: u64,
@@ -72,6 +87,8 @@ struct Note {
 #[serde(rename_all = "camelCase")]
 struct Done<'a> {
     timeline: &'a str,
+    /// The archive was read up to this moment.
+    time: Moment,
     topic: &'a str,
     broker_name: &'a str,
     messages: u64,
@@ -95,14 +112,25 @@ impl TopicArgs {
     }
 }
 
+fn goal_of(source: &Source) -> String {
+    match &source.goal {
+        Goal::End => "the end".to_owned(),
+        Goal::Time(_) => "a time".to_owned(),
+        Goal::Backup(name) => format!("backup {name}"),
+        Goal::Offset(physical) => format!("offset {physical}"),
+    }
+}
+
 impl Note {
     /// Makes the source that of the first attempt: a time such as `2h` means another one by now.
     fn resume(&self, request: &str, path: &Path, source: &mut Source) -> Result<(), RestoreError> {
         let (sent, path) = (self.messages, path.display());
-        if self.request != request {
-            let other = self.request.escape_debug();
+        let goal = self.goal.clone().unwrap_or_else(|| goal_of(source));
+        if self.request != request || goal != goal_of(source) {
+            let other = format!("{}, to {goal}", self.request);
             return Err(RestoreError::Refused(format!(
-                "{path} is about another restore: {other}"
+                "{path} is about another restore: {}; finish that, or delete the file",
+                other.escape_debug()
             )));
         }
         source.timeline = Some(self.timeline.clone());
@@ -157,13 +185,14 @@ pub(super) async fn run(
         "{topic} of {} into {into} of {broker}",
         source.archive.place()
     );
-    let begun = Note::read(&path)?;
+    let (begun, goal) = (Note::read(&path)?, goal_of(&source));
     if let Some(note) = &begun {
         note.resume(&request, &path, &mut source)?;
     }
     let from_ms = *source.since_ms.get_or_insert(0);
     let plan = source.plan().await?;
     let mut copies = open(args, config, &plan, (broker, into)).await?;
+    let plan = caught_up(&source, plan, &mut copies).await?;
     let has_messages = copies.has_messages().await?;
     if begun.is_none() && !args.topic.append && has_messages {
         return Err(RestoreError::Refused(format!(
@@ -172,8 +201,9 @@ pub(super) async fn run(
     }
     let (id, end) = (&plan.outline.timeline.id, plan.end.at.physical);
     let base = first_base(&source, &plan, from_ms)?;
-    let note = begun.unwrap_or_else(|| Note {
+    let mut note = begun.unwrap_or_else(|| Note {
         request,
+        goal: Some(goal),
         timeline: id.clone(),
         log_end: end,
         from_ms,
@@ -181,11 +211,12 @@ pub(super) async fn run(
         ..Note::default()
     });
     let mut replay = Replay::open(&source.archive, id, base, end).await?;
-    let present = if args.topic.append {
-        copies.present().await?
-    } else {
-        Present::default()
-    };
+    // The topic knows better than the file what has arrived: it may have been deleted since.
+    if note.goal.is_some() || !has_messages {
+        (note.messages, note.sent) = (0, BTreeMap::new());
+        note.is_own |= copies.queues() == 0;
+    }
+    let present = copies.present().await?;
     let mut work = Work {
         topic,
         copies,
@@ -199,13 +230,22 @@ pub(super) async fn run(
     work.send_all(&mut replay).await?;
     let done = Done {
         timeline: id,
+        time: Moment(plan.end.time_ms),
         topic: into,
         broker_name: broker,
         messages: work.note.messages,
         already_there: work.found.already_there,
         not_due: work.found.delayed.count(topic, replay.state()),
     };
-    work.finish(&done, Moment(plan.end.time_ms), args)
+    work.finish(&done, args)
+}
+
+pub(super) fn cluster_of(
+    args: &RestoreArgs,
+    config: &BrokerConfig,
+) -> Result<Cluster, RestoreError> {
+    let known = args.archive.config.has_file().then(|| name_servers(config));
+    Ok(args.connect.cluster_at(&known.unwrap_or_default())?)
 }
 
 /// Finds the running broker. Unless the arguments name its cluster, that must be the one of the archive.
@@ -215,12 +255,7 @@ async fn open(
     plan: &Plan,
     (broker, into): (&str, &str),
 ) -> Result<Copies, RestoreError> {
-    let known = if args.archive.config.has_file() {
-        name_servers(config)
-    } else {
-        Vec::new()
-    };
-    let mut copies = Copies::open(args.connect.cluster_at(&known)?, broker, into).await?;
+    let mut copies = Copies::open(cluster_of(args, config)?, broker, into).await?;
     let (found, archived) = (copies.cluster_name().await?, &plan.outline.timeline.cluster);
     let is_other = |found: &String| {
         !args.connect.names_cluster() && found != archived && *found != config.cluster_name
@@ -232,6 +267,32 @@ async fn open(
         ))),
         None => Ok(copies),
     }
+}
+
+/// Waits until the archive has what the running broker has stored by now, if its end is wanted and that broker writes it.
+async fn caught_up(
+    source: &Source,
+    mut plan: Plan,
+    copies: &mut Copies,
+) -> Result<Plan, RestoreError> {
+    let end = match source.goal {
+        Goal::End => copies.end_of_log(&plan.outline.timeline.formation).await?,
+        _ => None,
+    };
+    let deadline = Instant::now() + UPLOAD_PATIENCE;
+    while end.is_some_and(|end| plan.end.at.physical < end) {
+        if Instant::now() > deadline {
+            let time_ms = plan.end.time_ms;
+            return Err(RestoreError::Refused(format!(
+                "the archive reaches only to {}, and the broker has not uploaded the rest; `raftmq status` says why. \
+                 --to {time_ms} restores what is there",
+                Moment(time_ms)
+            )));
+        }
+        sleep(UPLOAD_POLL).await;
+        plan = source.plan().await?;
+    }
+    Ok(plan)
 }
 
 /// Returns where the replay begins, and says so if the archive has lost or expired older messages.
@@ -297,7 +358,7 @@ impl Work<'_> {
             .found
             .config
             .as_ref()
-            .filter(|_| self.note.is_own && self.note.messages > 0)
+            .filter(|_| self.note.is_own && self.note.messages + self.found.already_there > 0)
         {
             self.copies.provide(config, 0).await?;
         }
@@ -322,14 +383,15 @@ impl Work<'_> {
                 }
             }
             Replayed::Message(physical, record) => {
-                found.delayed.note(self.topic, state, &record);
+                found.delayed.note(self.topic, state, (physical, &record));
                 let is_wanted = |view: MessageView<'_>| {
                     view.topic() == self.topic && view.store_timestamp_ms() >= self.note.from_ms
                 };
                 // A copy, because a part of a slice would keep all of it in memory.
                 if MessageView::new(&record).is_ok_and(is_wanted)
-                    && let Ok(message) = MessageRecord::decode(&record.to_vec().into())
+                    && let Ok(mut message) = MessageRecord::decode(&record.to_vec().into())
                 {
+                    message.physical_offset = physical;
                     self.keep(message.queue_id, physical, message);
                 }
             }
@@ -339,7 +401,7 @@ impl Work<'_> {
 
     /// Adds a message to the next round, unless the topic has it. `position` grows within a queue.
     fn keep(&mut self, queue: u32, position: u64, mut message: MessageRecord) {
-        let is_there = self.found.present.take(&message);
+        let verdict = self.found.present.take(&mut message);
         if self
             .note
             .sent
@@ -348,8 +410,8 @@ impl Work<'_> {
         {
             return;
         }
-        if is_there {
-            self.found.already_there += 1;
+        if verdict != Verdict::Send {
+            self.found.already_there += u64::from(verdict == Verdict::IsThere);
             return;
         }
         message.physical_offset = position;
@@ -358,19 +420,15 @@ impl Work<'_> {
     }
 
     /// Prints the result, and what is not as it was.
-    fn finish(
-        &self,
-        done: &Done<'_>,
-        time: Moment,
-        args: &RestoreArgs,
-    ) -> Result<(), RestoreError> {
+    fn finish(&self, done: &Done<'_>, args: &RestoreArgs) -> Result<(), RestoreError> {
         let Done {
+            timeline,
+            time,
             topic,
             broker_name,
             messages,
             already_there,
             not_due,
-            ..
         } = *done;
         if not_due > 0 {
             say(format_args!(
@@ -381,7 +439,9 @@ impl Work<'_> {
         if messages + already_there == 0 {
             let topic = self.topic.escape_debug();
             return Err(RestoreError::NoMessages(format!(
-                "the archive has no message of topic {topic} up to {time}"
+                "the archive has no message of topic {topic} from {} to {time} in timeline {timeline}; `raftmq backup \
+                 list` shows whether it has others",
+                Moment(self.note.from_ms)
             )));
         }
         let (has, had) = (
@@ -396,10 +456,12 @@ impl Work<'_> {
                 "warning: topic {topic} has {has} queues, and the original had {had}"
             ));
         }
-        if messages > 0 {
+        if self.path.exists() {
             fs::remove_file(self.path).map_err(|error| file_error(self.path, &error))?;
         }
-        let mut text = format!("restored: {messages} messages into topic {topic} of {broker_name}");
+        let mut text = format!(
+            "restored: {messages} messages into topic {topic} of {broker_name}, up to {time}"
+        );
         if already_there > 0 {
             text = format!("{text}; it still had {already_there} others");
         }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use raftmq_state::{AdoptedStart, ClaimChange, Command, State, level::LEVEL_DELIVERY};
+use raftmq_state::{AdoptedStart, ClaimChange, Command, Drain, State, level::LEVEL_DELIVERY};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{ListStarts, SLACK_MS, StartList, Starts, Untold};
@@ -52,6 +52,9 @@ impl Starts {
                 let began = Instant::now();
                 let unheard = self.round(offsets, &mut heard).await;
                 self.known().round = Some((began, unheard));
+            } else if Duration::from_millis(node.uptime_ms()) < INTERVAL {
+                // A new group is about to rise to that level.
+                continue;
             }
             // A timeout is a reason for the next round, too.
             let _ = timeout(node.until_tick(INTERVAL), self.wanted.notified()).await;
@@ -87,6 +90,7 @@ impl Starts {
         // The next round tries again.
         let _ = self.propose(needless).await;
         let _ = self.forget_old_beginnings().await;
+        let _ = self.keep_roster().await;
         let Some(names) = self.names().await else {
             return vec!["a name server".to_owned()];
         };
@@ -127,7 +131,9 @@ impl Starts {
         let node = &self.node;
         let (asked_ms, topics) = (node.clock.now_ms(), node.machine.state().topics.version());
         let known = before.filter(|before| before.versions.1 == topics.counter);
+        let is_retiring = node.machine.state().drain() == Some(Drain::Closed);
         let mut asked = ListStarts {
+            from: Some((node.config().broker_name.clone(), is_retiring)),
             known: known.and_then(|known| known.versions.0.clone()),
             ..ListStarts::default()
         };
@@ -135,10 +141,19 @@ impl Starts {
         let booted_ms = asked_ms.saturating_sub(node.uptime_ms());
         let unknown_ms = before.map_or(booted_ms, |before| before.asked_ms);
         let mut list = self.ask(addresses, &asked).await?;
-        match list.is_retiring {
-            true => self.known().retiring.insert(name.to_owned()),
-            false => self.known().retiring.remove(name),
-        };
+        self.meet(name, list.is_retiring);
+        let formation = list
+            .version
+            .as_deref()
+            .and_then(|version| version.split(' ').next());
+        if let Some(formation) = formation.filter(|formation| !formation.is_empty()) {
+            if self.has_other_log(name, formation) {
+                self.disown(name).await?;
+            }
+            self.record(name, Some(formation))
+                .await
+                .map_err(|_| Untold::Silent)?;
+        }
         let mut now = Heard {
             asked_ms,
             has_refuted: false,
@@ -179,7 +194,26 @@ impl Starts {
         Ok(now)
     }
 
-    fn adopted_from(&self, name: &str) -> BTreeSet<(String, String)> {
+    /// Keeps the starts that a name has told as those of a name that is gone. The group that has the name now never knew
+    /// them, and must not take them back.
+    async fn disown(&self, name: &str) -> Result<(), Untold> {
+        let changes: Vec<Change> = {
+            let state = self.node.machine.state();
+            let told = state
+                .claims
+                .all_adopted()
+                .filter(|(.., start)| start.broker_name == name);
+            let of_former = |(group, topic, start): (&str, &str, &AdoptedStart)| {
+                let mut start = start.clone();
+                start.broker_name = format!("{name} (former)");
+                (group.to_owned(), topic.to_owned(), Some(start))
+            };
+            told.map(of_former).collect()
+        };
+        self.propose(changes).await
+    }
+
+    pub(super) fn adopted_from(&self, name: &str) -> BTreeSet<(String, String)> {
         let state = self.node.machine.state();
         let all = state.claims.all_adopted();
         let from = all.filter(|(.., start)| start.broker_name == name);

@@ -120,7 +120,7 @@ impl OffsetService {
             let Some((start_ms, begun_ms)) = start_ms.zip(begun_ms) else {
                 continue;
             };
-            if start_ms + SLACK_MS >= begun_ms {
+            if start_ms >= begun_ms {
                 continue;
             }
             let commits = self.passed(group, topic, (start_ms, begun_ms)).await?;

@@ -1,0 +1,143 @@
+//! The other broker names that this one has met. Name servers forget a name that is down, and so would a new leader, so
+//! they are in the key-value table: as long as their messages last, or a start that they have told.
+
+use std::collections::BTreeMap;
+
+use raftmq_state::{Command, State, level::LEVEL_LATE_STARTS};
+
+use super::Starts;
+use crate::{error::Error, offsets::OffsetService};
+
+/// A key is a broker name. A value is a time, `open` or `closed`, and a formation id if known. Spaces separate them.
+const NAMESPACE: &str = "broker-names";
+const NAMES_MAX: usize = 1_024;
+const NAME_BYTES_MAX: usize = 127;
+/// How often the time of a name is renewed within the life of a message.
+const RENEWALS: u64 = 8;
+
+/// The last contact with a name.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Met {
+    /// Unit: ms since 1970.
+    at_ms: u64,
+    /// Whether a drain had closed it, so that nobody need miss it.
+    is_retiring: bool,
+}
+
+fn parse(value: &str) -> Option<(Met, &str)> {
+    let mut words = value.split(' ');
+    let met = Met {
+        at_ms: words.next()?.parse().ok()?,
+        is_retiring: words.next()? == "closed",
+    };
+    Some((met, words.next().unwrap_or_default()))
+}
+
+fn recorded<'a>(state: &'a State, name: &str) -> Option<(Met, &'a str)> {
+    parse(state.key_values.get(NAMESPACE, name)?)
+}
+
+impl Starts {
+    /// Notes a contact. Returns whether it is news.
+    pub(super) fn meet(&self, name: &str, is_retiring: bool) -> bool {
+        let (at_ms, met) = (self.node.clock.now_ms(), &mut self.known().met);
+        let has_room =
+            met.contains_key(name) || met.len() < NAMES_MAX && name.len() <= NAME_BYTES_MAX;
+        let is_news = |before: Met| before.is_retiring != is_retiring;
+        has_room
+            && met
+                .insert(name.to_owned(), Met { at_ms, is_retiring })
+                .is_none_or(is_news)
+    }
+
+    /// Whether a name was set up anew, restored or recovered since it was recorded.
+    pub(super) fn has_other_log(&self, name: &str, formation: &str) -> bool {
+        let state = self.node.machine.state();
+        recorded(&state, name).is_some_and(|(_, former)| !former.is_empty() && former != formation)
+    }
+
+    /// Logs the last contact with a name, unless the table says nearly the same.
+    pub(super) async fn record(&self, name: &str, formation: Option<&str>) -> Result<(), Error> {
+        let (node, met) = (&self.node, self.known().met.get(name).copied());
+        let Some(met) = met.filter(|_| node.machine.level() >= LEVEL_LATE_STARTS) else {
+            return Ok(());
+        };
+        let fresh_ms = node.message_life_ms() / RENEWALS;
+        let value = {
+            let state = node.machine.state();
+            let before = recorded(&state, name);
+            let formation = formation
+                .or(before.map(|(_, formation)| formation))
+                .unwrap_or_default();
+            let is_known = |(old, log): (Met, &str)| {
+                let is_same =
+                    old.is_retiring == met.is_retiring && met.at_ms <= old.at_ms + fresh_ms;
+                log == formation && (is_same || met.at_ms < old.at_ms)
+            };
+            if before.is_some_and(is_known)
+                || before.is_none() && state.key_values.count(NAMESPACE) >= NAMES_MAX
+            {
+                return Ok(());
+            }
+            let word = if met.is_retiring { "closed" } else { "open" };
+            format!("{} {word} {formation}", met.at_ms)
+        };
+        let (namespace, key) = (NAMESPACE.to_owned(), name.to_owned());
+        node.propose(Command::PutKv {
+            namespace,
+            key,
+            value,
+        })
+        .await
+        .map(drop)
+    }
+
+    /// Logs the names that have asked, and forgets those that no longer matter.
+    pub(super) async fn keep_roster(&self) -> Result<(), Error> {
+        let node = &self.node;
+        let expired_ms = node.clock.now_ms().saturating_sub(node.message_life_ms());
+        self.known().met.retain(|_, met| met.at_ms >= expired_ms);
+        let names = Vec::from_iter(self.known().met.keys().cloned());
+        for name in &names {
+            self.record(name, None).await?;
+        }
+        let old = self
+            .roster()
+            .into_iter()
+            .filter(|(_, met)| met.at_ms < expired_ms);
+        let old = old.filter(|(name, _)| self.adopted_from(name).is_empty());
+        let forget = |(key, _)| Command::DeleteKv {
+            namespace: NAMESPACE.to_owned(),
+            key,
+        };
+        node.propose_all(old.map(forget).collect()).await
+    }
+
+    fn roster(&self) -> BTreeMap<String, Met> {
+        let mut all = self.known().met.clone();
+        let state = self.node.machine.state();
+        for (name, value) in state.key_values.iter(NAMESPACE) {
+            if let Some((met, _)) = parse(value)
+                && all.get(name).is_none_or(|own| own.at_ms < met.at_ms)
+            {
+                all.insert(name.to_owned(), met);
+            }
+        }
+        all
+    }
+}
+
+impl OffsetService {
+    /// Returns the other broker names whose messages may still be there, unless they were drained. One that the name
+    /// servers do not list is down.
+    pub fn names_in_service(&self) -> Vec<String> {
+        let expired_ms = self
+            .node
+            .clock
+            .now_ms()
+            .saturating_sub(self.node.message_life_ms());
+        let roster = self.starts.roster().into_iter();
+        let in_service = roster.filter(|(_, met)| !met.is_retiring && met.at_ms >= expired_ms);
+        in_service.map(|(name, _)| name).collect()
+    }
+}
