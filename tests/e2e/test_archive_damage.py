@@ -52,6 +52,17 @@ def test_the_leader_uploads_a_lost_slice_again(site, damage):
     assert restored.messages() == wanted
 
 
+@pytest.mark.parametrize("lost", ["timelines/*", "*/log/*"])
+def test_a_new_backup_can_be_restored_whatever_was_deleted_before(site, lost):
+    original = site.original(archiveIntervalMillis=60_000)
+    original.send(5)
+    original.backup("first")
+    for path in site.folder.glob(f"bucket/*/*/{lost}"):
+        path.unlink()
+    original.backup("second")
+    must("backup", "verify", "-c", original.conf)
+
+
 def test_a_loss_that_the_log_cannot_replace_is_a_problem(site):
     original, _, victim = filled(site, fileReservedTime=0)
     original.start()

@@ -123,6 +123,8 @@ def test_a_standby_is_promoted_without_its_bucket_and_its_process(site, bucket):
     wanted = original.messages()
     original.kill("n1")
     assert "is a standby" in refusal("restore", "-c", standby.conf)
+    with bucket.failing(Fault.SLOW_DOWN):
+        assert "still a standby" in refusal("restore", "-c", standby.conf, "--promote", "--accept-loss")
     with bucket.failing(Fault.HANG):
         assert "archive: does not answer" in must("restore", "-c", standby.conf, "--promote", "--accept-loss").stderr
         standby.start()

@@ -24,9 +24,9 @@ NUMBERS = itertools.count()
 
 
 @contextlib.contextmanager
-def broker_name(name, first=None):
+def broker_name(name, first=None, **settings):
     shared = {"namesrvAddr": first.name_server()} if first else {}
-    with configured.running_brokers(SETTINGS | {"brokerName": name} | shared, count=1) as brokers:
+    with configured.running_brokers(SETTINGS | {"brokerName": name} | shared | settings, count=1) as brokers:
         yield brokers
 
 
@@ -121,10 +121,10 @@ def test_a_hidden_message_without_room_for_a_copy_is_a_dead_letter_and_holds_up_
     assert bodies(client.pull(name, f"%DLQ%{name}")) == [b"long"]
 
 
-@pytest.mark.parametrize("way", ["pull", "pop"])
-def test_a_new_broker_name_is_read_from_its_beginning(first, client, name, way):
+@pytest.mark.parametrize(("way", "cluster"), [("pull", "E2eCluster"), ("pop", "E2eCluster"), ("pop", "Another")])
+def test_a_new_broker_name_is_read_from_its_beginning(first, client, name, way, cluster):
     consume_one(client, name)
-    with broker_name(f"{name}b", first) as second, Client(second) as there:
+    with broker_name(f"{name}b", first, brokerClusterName=cluster) as second, Client(second) as there:
         there.topic(name)
         there.send(name, b"a", b"b")
         age(there)
@@ -215,6 +215,10 @@ def test_commands_tell_of_a_broker_name_that_is_down():
             done = delivery.command(up, "group", *words, "--yes")
             assert (done.returncode, "not at gone" in done.stderr) == (1, True), done.stderr
         assert remoting.committed_offset(up.all_nodes["n1"]["address"], "split", "split", 0) == 0
+        address = ("--address", up.all_nodes["n1"]["httpAddress"])
+        assert delivery.command(up, "admin", "drain", "--notice", "1s", *address).returncode == 0
+        waits = "broker name gone, which is down,"
+        e2e.await_that("the drain", SOON, lambda: waits in delivery.command(up, "status", *address).stdout)
 
 
 def test_a_new_group_under_a_former_name_takes_nothing_back():
@@ -248,6 +252,7 @@ def test_a_name_passes_on_the_groups_of_one_that_it_has_replaced(first, client, 
         there.topic(name)
         there.send(name, b"a", b"b")
         age(there)
+        assert there.offset(name, name) == 0
         e2e.await_that("the group to be passed on", 2 * SOON, lambda: there.progress(name))
         assert bodies(there.pop(name, name)) == [b"a", b"b"]
 

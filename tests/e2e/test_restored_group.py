@@ -89,7 +89,7 @@ def test_the_peers_of_a_restored_broker_join_by_themselves(site):
     must("restore", "-c", group.folder / "n2.conf")
     group.restart("n2")
     e2e.await_that("the broker", TIMEOUT, lambda: (group.status("n2") or {}).get("ready"))
-    assert problems(group, "n2") == ["VotersMissing"]
+    assert "problem VotersMissing" in must("status", "--address", group.all_nodes["n2"]["httpAddress"]).stdout
     for name in ("n1", "n3"):
         group.restart(name)
     e2e.await_that("three voters", TIMEOUT, lambda: len(group.status("n2")["voters"]) == 3 and group.await_leader())
@@ -98,6 +98,27 @@ def test_the_peers_of_a_restored_broker_join_by_themselves(site):
     group.kill("n2")
     original.address = group.all_nodes[group.await_leader()]["address"]
     assert original.messages() == wanted
+
+
+def test_of_peers_that_were_all_restored_one_serves(site):
+    original = site.original()
+    original.backup("all")
+    original.kill("n1")
+    (site.folder / "group").mkdir()
+    group = configured.Brokers(site.folder / "group", archived.SETTINGS | {"restoreUrl": site.settings["archiveUrl"]})
+    group.settings["namesrvAddr"] = group.name_server()
+    site.brokers.append(group)
+    for name in group.all_nodes:
+        (group.folder / f"{name}.conf").write_text(group.properties(name))
+        must("restore", "-c", group.folder / f"{name}.conf")
+    for name in group.all_nodes:
+        group.restart(name)
+
+    def count():
+        return sum(bool(group.status(name)) and "NameTaken" in problems(group, name) for name in group.all_nodes)
+
+    e2e.await_that("two to stay out", TIMEOUT, lambda: count() == 2)
+    e2e.await_that("the route", TIMEOUT, lambda: remoting.master(group.name_server(), TOPIC))
 
 
 def test_a_restore_url_that_was_left_in_the_file_is_not_taken_for_the_archive(site):

@@ -352,6 +352,10 @@ pub(crate) const SEAMS: [Seam; 7] = [
                 "broker/frontend/src/port_keeper/listen_port.rs",
                 "the files beside the keeper's socket",
             ),
+            (
+                "broker/archive/src/cloud.rs",
+                "the real bucket may be a folder",
+            ),
             ("broker/host/src/memory.rs", "reads /proc"),
             ("broker/host/src/net/hosts.rs", "part of the real network"),
             (

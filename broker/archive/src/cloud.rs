@@ -268,7 +268,7 @@ fn failed(error: object_store::Error) -> io::Error {
         .join(" ");
     let line: String = line.chars().take(ERROR_CHARS_MAX).collect();
     // The library has no other way to tell the status of a failed listing.
-    match text.contains("status code: 4") {
+    match text.contains("status code: ") {
         true => refusal(line),
         false => io::Error::other(line),
     }

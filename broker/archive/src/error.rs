@@ -85,7 +85,7 @@ impl ArchiveError {
         self
     }
 
-    /// Whether the bucket may be gone: it is silent, or fails without refusing the request.
+    /// Whether the bucket may be gone: no server has answered.
     #[must_use]
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Self::Bucket { source, .. } if source.kind() != io::ErrorKind::PermissionDenied)

@@ -208,7 +208,10 @@ impl Archive {
                     .folders(format!("{cluster}/{broker}"))
                     .await
                     .map_err(failed)?;
-                if parts.iter().any(|part| part == "timelines") {
+                if parts
+                    .iter()
+                    .any(|part| part == "timelines" || Timeline::is_id(part))
+                {
                     found.extend(unescaped(&cluster).zip(unescaped(&broker)));
                 }
             }
@@ -230,7 +233,7 @@ impl Archive {
     }
 
     /// Returns `None` if the timeline has just been deleted.
-    async fn timeline(&self, id: &str) -> Result<Option<Timeline>, ArchiveError> {
+    pub(crate) async fn timeline(&self, id: &str) -> Result<Option<Timeline>, ArchiveError> {
         let object = format!("timelines/{id}");
         let Some(json) = self.get(&object).await? else {
             return Ok(None);

@@ -78,9 +78,14 @@ pub(super) fn line(status: &NodeStatus) -> String {
     };
     let drain = status.drain.as_ref().map(drain).unwrap_or_default();
     let archive = status.archive.as_ref().map(archive).unwrap_or_default();
+    let problems = status
+        .problems
+        .iter()
+        .map(|problem| format!(", problem {}", problem.reason.escape_debug()));
+    let problems = String::from_iter(problems);
     format!(
         "{}/{} node {} {role} term {} leader {leader} applied {applied} voters [{}] learners [{}] \
-         level {}/{} version {} config {} incarnation {} {ready}{drain}{archive}",
+         level {}/{} version {} config {} incarnation {} {ready}{problems}{drain}{archive}",
         status.cluster,
         status.group,
         status.node_id,

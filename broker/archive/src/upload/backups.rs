@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use raftmq_store::Boundary;
 use tokio::time::timeout;
 
 use super::{Archiver, Known};
 use crate::{
     error::ArchiveError,
     object::{Backup, Meta, check_backup_name},
+    outline::Outline,
 };
 
 /// Timeout for the upload of everything that a backup contains.
@@ -69,6 +71,7 @@ impl Archiver {
                 "there are {BACKUPS_MAX} backups; delete some"
             )));
         }
+        self.check_restorable(&outline, at).await?;
         let backup = Backup {
             at,
             time_ms,
@@ -83,6 +86,26 @@ impl Archiver {
             .put_meta(&id, &Meta::Backup(backup.clone()))
             .await?;
         Ok((id, backup, true))
+    }
+
+    /// Makes sure that the bucket lists all that a restore to a boundary needs, and uploads again what it lacks.
+    async fn check_restorable(&self, outline: &Outline, at: Boundary) -> Result<(), ArchiveError> {
+        let id = &outline.timeline.id;
+        if self.archive.timeline(id).await?.is_none() {
+            self.archive
+                .begin_timeline(outline.timeline.clone())
+                .await?;
+        }
+        let is_whole = match outline.base_at(at.physical) {
+            Some(base) => self.mend(outline, base.at, at, at.physical).await?.1,
+            None => false,
+        };
+        match is_whole {
+            true => Ok(()),
+            false => Err(ArchiveError::Refused(
+                "the archive has lost objects that this backup needs; `raftmq backup verify` names them".to_owned(),
+            )),
+        }
     }
 
     fn too_slow(&self) -> ArchiveError {

@@ -56,11 +56,27 @@ impl Archiver {
         outline: &Outline,
         round: &mut Round,
     ) -> Result<(), ArchiveError> {
-        let (id, head) = (&outline.timeline.id, outline.head.unwrap_or_default().at);
+        let head = outline.head.unwrap_or_default().at;
         let Some(from) = round.next(outline) else {
             return Ok(());
         };
         let until = head.physical.min(from.physical + LISTED_BYTES);
+        let (at, is_whole) = self.mend(outline, from, head, until).await?;
+        round.has_found_loss |= !is_whole;
+        self.end_step(round, Fault::Missing, at, head);
+        Ok(())
+    }
+
+    /// Fills the holes from a boundary to the address `until`, on the way to `head`. Returns how far it came, and whether it
+    /// could fill all.
+    pub(super) async fn mend(
+        &self,
+        outline: &Outline,
+        from: Boundary,
+        head: Boundary,
+        until: u64,
+    ) -> Result<(Boundary, bool), ArchiveError> {
+        let (id, mut is_whole) = (&outline.timeline.id, true);
         let mut at = self.archive.chain(id, from, until).await?.end;
         while at.physical < until {
             let later = self.archive.slices(id, at.physical..until).await?;
@@ -73,7 +89,7 @@ impl Archiver {
             let next = ends.fold(head, Boundary::min);
             let is_filled = self.fill(id, at, next).await?;
             let (from, to) = (at.physical, next.physical);
-            round.has_found_loss |= !is_filled;
+            is_whole &= is_filled;
             report(
                 is_filled,
                 &format!("{id}/log, from physical offset {from} to {to}"),
@@ -81,8 +97,7 @@ impl Archiver {
             );
             at = self.archive.chain(id, next, until).await?.end;
         }
-        self.end_step(round, Fault::Missing, at, head);
-        Ok(())
+        Ok((at, is_whole))
     }
 
     /// Reads some slices, and at the beginning of a round the base from which a restore of the end begins.

@@ -7,7 +7,7 @@ use raftmq_host::limits::NAMESRV_CONFIRM_TIMEOUT;
 use raftmq_namesrv::{Routes, Told};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
-    body::{self, ClusterInfo, ConsumerOffsetSerializeWrapper, QueueData},
+    body::{self, ClusterInfo, ConsumerOffsetSerializeWrapper, QueueData, TopicRouteData},
     message::body_crc,
 };
 use raftmq_service::{
@@ -84,6 +84,31 @@ impl Registry for NameServers {
                 names.get_or_insert_default().extend(others);
             }
             names
+        })
+    }
+
+    fn other_names_with<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> BoxFuture<'a, BTreeMap<String, Vec<String>>> {
+        Box::pin(async move {
+            let own = self.node.config().broker_name.clone();
+            let request = RemotingCommand::request(RequestCode::GET_ROUTEINFO_BY_TOPIC)
+                .with_ext("topic", topic);
+            let answers = self.routes.ask_all(&request).await.into_iter();
+            let routes = answers
+                .filter_map(|(_, answer)| body::decode::<TopicRouteData>(&answer?.body).ok());
+            let others = routes
+                .flat_map(|route| route.broker_datas)
+                .filter(|broker| broker.broker_name != own);
+            others
+                .map(|broker| {
+                    (
+                        broker.broker_name,
+                        broker.broker_addrs.into_values().collect(),
+                    )
+                })
+                .collect()
         })
     }
 

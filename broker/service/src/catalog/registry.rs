@@ -27,6 +27,14 @@ pub trait Registry: Debug + Send + Sync {
         Box::pin(ready(Some(BTreeMap::new())))
     }
 
+    /// Like [`Self::other_names`], for those that have a topic, in any cluster.
+    fn other_names_with<'a>(
+        &'a self,
+        _topic: &'a str,
+    ) -> BoxFuture<'a, BTreeMap<String, Vec<String>>> {
+        Box::pin(ready(BTreeMap::new()))
+    }
+
     /// Asks a broker of another name.
     fn list_starts<'a>(
         &'a self,

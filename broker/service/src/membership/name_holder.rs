@@ -1,9 +1,9 @@
 //! Decides whether another living group holds this broker name. A restored, recovered, imported or copied group has a
 //! later term, and would take the name's routes and traffic from it.
 
-use std::sync::atomic::Ordering;
+use std::sync::{Arc, atomic::Ordering};
 
-use raftmq_replica::raft::is_restored;
+use raftmq_replica::raft::{descends_from, is_recovered, is_restored};
 use serde::{Deserialize, Serialize};
 
 use super::{GetMaster, MembershipService};
@@ -89,6 +89,39 @@ impl MembershipService {
             _ if formation.is_some_and(|own| is_restored(&own)) => Holder::OtherGroup,
             _ => Holder::Harmless,
         }
+    }
+
+    /// Returns the Raft address of a peer that was restored or recovered beside this broker, and goes first by its id. If
+    /// they start together, neither finds the other at a name server.
+    pub async fn rival_peer(&self) -> Option<String> {
+        let config = Arc::clone(&self.node.config());
+        let own = self
+            .node
+            .consensus
+            .formation()
+            .filter(|own| is_recovered(own))?;
+        let earlier = self
+            .node
+            .missing_peers()
+            .into_iter()
+            .filter(|peer| peer.id < config.raft.self_id);
+        for peer in earlier {
+            let seen = self
+                .part
+                .discovery
+                .look_at(&config, &peer.address)
+                .await
+                .ok();
+            let other = seen
+                .filter(|seen| seen.refusal.is_none())
+                .and_then(|seen| seen.formation);
+            if other.is_some_and(|other| {
+                other != own && is_recovered(&other) && !descends_from(&own, &other)
+            }) {
+                return Some(peer.address);
+            }
+        }
+        None
     }
 
     /// Shows among the problems whether this broker stays out of the name servers.

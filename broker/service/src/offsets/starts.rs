@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use raftmq_replica::lag;
 use raftmq_state::{Drain, State, level::LEVEL_DELIVERY};
 use tokio::{
@@ -54,7 +54,9 @@ impl OffsetService {
         let state = self.node.machine.state();
         let inherited = |group: &str, topic: &str| {
             let start = state.claims.adopted(group, topic)?;
-            let is_gone = !listed.as_ref()?.contains_key(&start.broker_name);
+            // A consumer waits for this answer, which nobody keeps; the name that told the start may just have gone.
+            let is_urgent = asked.only.is_some() && asked.from.is_none();
+            let is_gone = is_urgent || !listed.as_ref()?.contains_key(&start.broker_name);
             let age_ms = Some(now_ms.saturating_sub(start.time_ms));
             is_gone.then(|| (group.to_owned(), topic.to_owned(), age_ms))
         };
@@ -251,7 +253,10 @@ impl Starts {
             ..ListStarts::default()
         };
         let ask_each = async || {
-            let names = self.names().await.unwrap_or_default();
+            // Clients use every name that has the topic, whatever its cluster.
+            let (listed, mut names) =
+                join(self.names(), self.registry.other_names_with(topic)).await;
+            names.extend(listed.iter().flat_map(|listed| BTreeMap::clone(listed)));
             let now_ms = self.node.clock.now_ms();
             let mut each = Vec::new();
             for (name, addresses) in names.iter() {

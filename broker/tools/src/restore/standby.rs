@@ -156,6 +156,15 @@ async fn describe_loss(
                     "archive: reaches to {}; the standby takes the rest, or stays a standby",
                     Moment(outline.end().1)
                 ));
+                if outline.timeline.id != note.timeline {
+                    say(format_args!(
+                        "warning: the standby has timeline {0}, and takes the rest from timeline {1}, which a group began \
+                         at {2}. If that was a drill, stop `--follow`, and add --timeline {0}",
+                        note.timeline,
+                        outline.timeline.id,
+                        Moment(outline.timeline.created_ms)
+                    ));
+                }
                 if is_in_use(&outline) {
                     say(
                         "warning: the original group has written to the archive within the last minute; stop it first",

@@ -100,7 +100,12 @@ impl Starts {
         if heard.values().any(|last| last.has_refuted) {
             heard.values_mut().for_each(|last| last.versions.0 = None);
         }
-        let mut unheard = Vec::new();
+        let down = offsets
+            .names_in_service()
+            .into_iter()
+            .filter(|name| !names.contains_key(name));
+        let mut unheard =
+            Vec::from_iter(down.map(|name| format!("broker name {name}, which is down,")));
         for (name, addresses) in names.iter() {
             match self
                 .adopt_from(offsets, (name, addresses), heard.get(name))

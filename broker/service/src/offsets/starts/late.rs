@@ -34,11 +34,13 @@ fn time_of(value: &str) -> u64 {
     first.and_then(|time| time.parse().ok()).unwrap_or(0)
 }
 
-/// Returns when a group began at the end of a topic, if it did so without the word of this name.
-fn begun_without(state: &State, name: &str, group: &str, topic: &str) -> Option<u64> {
+/// Returns when a group began at the end of a topic, and whether this name had answered then.
+fn beginning(state: &State, name: &str, group: &str, topic: &str) -> Option<(u64, bool)> {
     let value = state.key_values.get(NAMESPACE, &key_of(group, topic))?;
-    let mut answered = value.split(' ').skip(1);
-    answered.all(|other| other != name).then(|| time_of(value))
+    Some((
+        time_of(value),
+        value.split(' ').skip(1).any(|other| other == name),
+    ))
 }
 
 impl Starts {
@@ -115,12 +117,13 @@ impl OffsetService {
         asked_ms: u64,
     ) -> Result<(), Error> {
         for (group, topic, age_ms) in &list.starts {
-            let begun_ms = begun_without(&self.node.machine.state(), name, group, topic);
+            let begun = beginning(&self.node.machine.state(), name, group, topic);
             let start_ms = age_ms.map(|age_ms| asked_ms.saturating_sub(age_ms));
-            let Some((start_ms, begun_ms)) = start_ms.zip(begun_ms) else {
+            let Some((start_ms, (begun_ms, had_answered))) = start_ms.zip(begun) else {
                 continue;
             };
-            if start_ms >= begun_ms {
+            // There the group may have begun just after the answer, which is no reason for repeats.
+            if start_ms + if had_answered { SLACK_MS } else { 0 } >= begun_ms {
                 continue;
             }
             let commits = self.passed(group, topic, (start_ms, begun_ms)).await?;
