@@ -28,16 +28,17 @@ class Message:
     offset: int
     physical_offset: int
     properties: dict
+    flag: int
 
 
 def decode(records):
     found = []
     while records:
-        size, _, _, queue_id, _, offset, physical_offset = struct.unpack_from(">iiiiiqq", records)
+        size, _, _, queue_id, flag, offset, physical_offset = struct.unpack_from(">iiiiiqq", records)
         end = 88 + struct.unpack_from(">i", records, 84)[0]
         entries = records[end + 1 + records[end] + 2 : size].decode().split("\x02")
         properties = dict(entry.split("\x01", 1) for entry in entries if entry)
-        found.append(Message(records[88:end], queue_id, offset, physical_offset, properties))
+        found.append(Message(records[88:end], queue_id, offset, physical_offset, properties, flag))
         records = records[size:]
     return found
 

@@ -58,6 +58,12 @@ def age(client):
     client.send("filler", *[bytes(SEGMENT_BYTES // 5)] * 11)
 
 
+def names_in_service(client):
+    return client.ok(delivery.GET_PROGRESS, {"consumerGroup": "any", "allTopics": "true"})[0][
+        "otherBrokerNames"
+    ].split()
+
+
 def consume_one(client, name):
     client.send(name, b"first")
     client.commit(name, name, 1)
@@ -183,8 +189,16 @@ def test_a_group_goes_back_when_a_name_that_was_down_tells_where_it_had_begun(wa
             down.settings["namesrvAddr"] = added.name_server()
             down.start()
             e2e.await_that("the move", 2 * SOON, lambda: new.offset("late", "late") == 0)
-            fetch = new.pop if way == "pop" else new.pull
-            assert bodies(gather(2, lambda: fetch("late", "late"))) == [b"a", b"b"]
+            if way == "pop":
+                assert bodies(new.pop("late", "late")) == [b"a", b"b"]
+                return
+            # The consumer has not been told yet, and undoes the move at the next leader.
+            added.kill("n1")
+            added.start()
+            with Client(added) as again:
+                again.commit("late", "late", 2)
+                e2e.await_that("the move", 2 * SOON, lambda: again.offset("late", "late") == 0)
+                assert bodies(gather(2, lambda: again.pull("late", "late"))) == [b"a", b"b"]
 
 
 def test_commands_tell_of_a_broker_name_that_is_down():
@@ -199,8 +213,7 @@ def test_commands_tell_of_a_broker_name_that_is_down():
             here.group("split")
             consume_one(here, "split")
             # A new name makes itself known. The older one would not look before half a minute has passed.
-            asked = {"consumerGroup": "split", "allTopics": "true"}
-            e2e.await_that("the name", SOON, lambda: here.ok(delivery.GET_PROGRESS, asked)[0]["otherBrokerNames"])
+            e2e.await_that("the name", SOON, lambda: names_in_service(here))
             there.commit("witness", "split", 0)
             e2e.await_that("a round", 2 * SOON, lambda: here.progress("witness"))
         up.kill("n1")
@@ -233,6 +246,21 @@ def test_a_new_group_under_a_former_name_takes_nothing_back():
                 here.send("reused", group.encode())
                 age(here)
         assert bodies(here.pop("former", "reused")) == [b"former", b"witness"]
+
+
+def test_a_resend_to_a_group_keeps_the_flag_and_the_broker_name(first, client, name):
+    retries = f"%RETRY%{name}"
+    client.send(name, b"again", flag=7, properties={"UNIQ_KEY": "A" * 32})
+    client.heartbeat(name, [name, retries])
+    with broker_name(f"{name}b", first) as second, Client(second) as there:
+        there.heartbeat(name, [name, retries])
+        e2e.await_that(
+            "the route", SOON, lambda: f"{name}b" in delivery.command(first, "topic", "show", retries).stdout
+        )
+        for _ in range(6):
+            done = delivery.command(first, "message", "resend", name, "A" * 32, "--group", name)
+            assert done.returncode == 0, done.stderr
+        assert [message.flag for message in client.pull(name, retries)] == [7] * 6
 
 
 def test_a_message_without_room_for_a_retry_becomes_a_dead_letter(client, name):
@@ -308,14 +336,14 @@ def test_a_drain_waits_for_a_group_of_another_name_and_for_dead_letters(first, c
         there.send_back("failing", there.pull("failing", name)[0], delay_level=-1)
         assert delivery.command(second, "admin", "drain", "--notice", "1s", *address).returncode == 0
         await_status(f"consumer group {name} in topic {name}")
+        assert f"{name}b" in names_in_service(client)
         e2e.await_that("the route", SOON, lambda: f"{name}b" in delivery.command(first, "topic", "show", name).stdout)
         reset = delivery.command(first, "group", "reset", name, name, "--to", "latest", "--yes", "--broker", f"{name}b")
         assert reset.returncode == 0, reset.stderr
         await_status(f"waiting for the dead letters in {dead} ")
         there.commit("failing", dead, 1)
         await_status(", drained")
-    others = client.ok(delivery.GET_PROGRESS, {"consumerGroup": name, "allTopics": "true"})[0]["otherBrokerNames"]
-    assert f"{name}b" not in others.split()
+    assert f"{name}b" not in names_in_service(client)
 
 
 @pytest.mark.parametrize("is_ordered", [False, True])

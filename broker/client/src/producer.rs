@@ -160,6 +160,18 @@ impl Producer {
     /// # Errors
     /// The last error, when all attempts have failed; the message may still have been stored.
     pub async fn send(&mut self, message: &Outgoing) -> Result<Sent, ClientError> {
+        self.send_with_flag(message, 0).await
+    }
+
+    /// Like [`Self::send`], with the flag that an application may set.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn send_with_flag(
+        &mut self,
+        message: &Outgoing,
+        flag: i32,
+    ) -> Result<Sent, ClientError> {
         let mut properties = message.properties.clone();
         let given = properties.get(PROPERTY_UNIQ_KEY).map(str::to_owned);
         let unique_key = given.unwrap_or_else(|| self.keys.make(self.clock.as_ref()));
@@ -169,7 +181,10 @@ impl Producer {
         let begun = Instant::now();
         let mut unclear = 0;
         loop {
-            let error = match self.try_once(message, properties.as_str(), born_ms).await {
+            let error = match self
+                .try_once(message, properties.as_str(), (born_ms, flag))
+                .await
+            {
                 Ok(sent) => return Ok(Sent { unique_key, ..sent }),
                 Err(error) => error,
             };
@@ -195,7 +210,7 @@ impl Producer {
         &mut self,
         message: &Outgoing,
         properties: &str,
-        born_ms: u64,
+        (born_ms, flag): (u64, i32),
     ) -> Result<Sent, ClientError> {
         let (place, queue_id) = self.place(message).await?;
         let header = SendHeader {
@@ -206,7 +221,10 @@ impl Producer {
             sys_flag: message.sys_flag,
             properties,
         };
-        let request = header.request(born_ms).with_body(message.body.clone());
+        let request = header
+            .request(born_ms)
+            .with_ext("h", flag)
+            .with_body(message.body.clone());
         let answered = self.attempt(&place.address, request).await?;
         if !is_stored(answered.code()) {
             return Err(answered.refusal());

@@ -169,6 +169,9 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CliError> {
         missing.extend(progress.missing_brokers);
     }
     note_missing(&missing);
+    if !missing.is_empty() {
+        note("if a broker name is gone for good, name the others with --broker");
+    }
     if args.queue.is_some() {
         // Check all brokers before changing the first.
         for broker in &brokers {
@@ -208,8 +211,7 @@ fn check_whole(missing: &BTreeSet<String>) -> Result<(), CliError> {
         return Ok(());
     }
     Err(CliError::Failed(format!(
-        "the offsets were changed, but not at {}, which is down; repeat the command when it is back. If it \
-         is gone for good, name the others with --broker",
+        "the offsets were changed, but not at {}, which is down; repeat the command when it is back",
         Vec::from_iter(missing.iter().cloned()).join(", ")
     )))
 }

@@ -65,9 +65,14 @@ pub(super) async fn run(args: &ResendArgs) -> Result<(), CliError> {
         body: message.body.clone(),
         sys_flag: message.sys_flag & (COMPRESSED | COMPRESSION_MASK),
         properties,
+        // Another broker name may lack the topic of the message, or the group.
+        broker_name: args.group.as_ref().map(|_| broker),
         ..Outgoing::default()
     };
-    let sent: Sent = context.producer(&topic).send(&outgoing).await?;
+    let sent: Sent = context
+        .producer(&topic)
+        .send_with_flag(&outgoing, message.flag)
+        .await?;
     context.print(&vec![SentMessage::new(&topic, sent)])
 }
 

@@ -37,7 +37,7 @@ fn copy(message: &MessageRecord, group: Option<&str>, now_ms: u64) -> RemotingCo
     let (topic, properties) = message.copy_for(group);
     let compression = sys_flag::COMPRESSED | sys_flag::COMPRESSION_MASK;
     let how = (message.sys_flag & compression, now_ms);
-    send_request(&topic, &properties, how, message.body.clone())
+    send_request(&topic, &properties, how, message.body.clone()).with_ext("flag", message.flag)
 }
 
 /// Form for sending one message.

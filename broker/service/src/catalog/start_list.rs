@@ -15,7 +15,7 @@ pub struct ListStarts {
     pub(crate) after: (String, String),
     /// Asks for none if the table has this version.
     pub(crate) known: Option<String>,
-    /// The broker name that asks, and whether a drain has closed it.
+    /// The broker name that asks, and whether it is drained.
     pub(crate) from: Option<(String, bool)>,
 }
 
@@ -43,7 +43,7 @@ pub struct StartList {
     pub(crate) has_more: bool,
     /// Whether the leader says that the one topic that was asked for exists, and the group has not consumed it.
     pub(crate) is_refuted: bool,
-    /// Whether a drain has closed the name, so that nobody need miss it.
+    /// Whether the name is drained, so that nobody need miss it.
     pub(crate) is_retiring: bool,
 }
 

@@ -228,7 +228,15 @@ async fn look(
                 .map(|who| format!("{who} to tell which groups consume"));
             let reader = backlog.clone();
             match backlog.node.cold_reads.run(move || left(&reader)).await {
-                Ok(left) => of_closed(left.into_iter().chain(unheard).collect(), in_term),
+                Ok(mut left) => {
+                    left.extend(unheard);
+                    if !backlog.starts.tell_emptied(left.is_empty()) && left.is_empty() {
+                        left.push(
+                            "the other broker names to learn that nothing is left".to_owned(),
+                        );
+                    }
+                    of_closed(left, in_term)
+                }
                 Err(error) => {
                     tracing::warn!(%error, "drain: failed to check what is left");
                     waits_for("the disk to answer")

@@ -149,7 +149,7 @@ impl OffsetService {
         }
         let Some((owed, oldest)) = self.starts.begin_of(group, topic, queue).await? else {
             if !self.sessions.begins_at_oldest(group) {
-                Box::pin(self.starts.note_begun_at_end(group, topic)).await;
+                Box::pin(self.starts.note_begun_at_end(group, topic, true)).await;
             }
             return Ok(None);
         };

@@ -103,7 +103,9 @@ impl OffsetService {
             return self.reset_each_member(&request, self.shown(topic, &commits));
         }
         let offsets = self.move_group(&request, commits).await?;
-        self.starts.forget_beginning(group, topic).await?;
+        if request.queue_id.is_none() {
+            self.starts.forget_beginning(group, topic).await?;
+        }
         Ok(offsets)
     }
 

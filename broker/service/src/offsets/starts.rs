@@ -51,6 +51,7 @@ impl OffsetService {
             }
         }
         let listed = self.starts.known().listed.clone();
+        let is_emptied = self.starts.known().emptied.is_some();
         let state = self.node.machine.state();
         let inherited = |group: &str, topic: &str| {
             let start = state.claims.adopted(group, topic)?;
@@ -68,7 +69,7 @@ impl OffsetService {
                 .then(|| (group.to_owned(), topic.to_owned(), age_ms))
         };
         let mut list = StartList {
-            is_retiring: state.drain() == Some(Drain::Closed),
+            is_retiring: is_emptied && state.drain() == Some(Drain::Closed),
             ..StartList::default()
         };
         if let Some((group, topic)) = &asked.only {
@@ -139,6 +140,10 @@ struct Known {
     heard: BTreeMap<String, u64>,
     /// The names that have asked or answered.
     met: BTreeMap<String, roster::Met>,
+    /// By group and topic: the term and the queues of a move back, of which a consumer has yet to be told.
+    moved: BTreeMap<(String, String), (u64, Vec<u32>)>,
+    /// Since when a drain finds nothing left here.
+    emptied: Option<Instant>,
     /// The other names as of the last round.
     listed: Option<Names>,
     /// When the last round began, and whom it has not heard.

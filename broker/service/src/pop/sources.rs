@@ -172,7 +172,12 @@ pub(super) async fn begin_of(
     }
     let owed = Box::pin(service.starts.begin_of(group, &source.topic, source.queue)).await?;
     if owed.is_none() {
-        Box::pin(service.starts.note_begun_at_end(group, &source.topic)).await;
+        Box::pin(
+            service
+                .starts
+                .note_begun_at_end(group, &source.topic, false),
+        )
+        .await;
     }
     // As in RocketMQ, a new group starts at the newest message.
     let newest = max.saturating_sub(u64::from(!source.is_hidden));

@@ -27,6 +27,7 @@ use std::{sync::Arc, time::Duration};
 use raftmq_host::process::blocking;
 use raftmq_remoting::name::TIMER_TOPIC;
 use raftmq_replica::{
+    branch::branches,
     checkpoint::RollPoint,
     machine::Machine,
     raft::{has_ancestor, is_restored},
@@ -256,20 +257,25 @@ async fn clean(
     }
 }
 
-/// Makes the messages of a restored log younger by the time from its last message to the restore.
+/// Makes the messages of a restored log younger by the time from its last message to the restore, for each restore.
 async fn leave_out_time_in_archive(node: &Node, rolls: &mut [RollPoint]) {
-    let branch = node.branch().await.ok().flatten();
-    let Some(branch) =
-        branch.filter(|one| is_restored(&one.formation) && has_ancestor(&one.formation))
-    else {
+    if !matches!(node.branch().await, Ok(Some(_))) {
         return;
-    };
-    let restored_ms = branch.since_ms.unwrap_or(node.clock.now_ms());
-    // Also the roll points after it, as long as they have no newer message.
-    let is_restored =
-        |roll: &&mut RollPoint| (1..=branch.until_ms).contains(&roll.last_store_timestamp_ms);
-    for roll in rolls.iter_mut().filter(is_restored) {
-        roll.last_store_timestamp_ms += restored_ms.saturating_sub(branch.until_ms);
+    }
+    let log = Arc::clone(node.machine.log());
+    let all = node.cold_reads.run(move || branches(&log)).await;
+    let mut restores = all.ok().and_then(Result::ok).unwrap_or_default();
+    restores.retain(|one| is_restored(&one.formation) && has_ancestor(&one.formation));
+    let now_ms = node.clock.now_ms();
+    for roll in rolls {
+        // Also the roll points after a restore, as long as they have no newer message.
+        let later = restores
+            .iter()
+            .filter(|one| (1..=one.until_ms).contains(&roll.last_store_timestamp_ms));
+        let archived_ms: u64 = later
+            .map(|one| one.since_ms.unwrap_or(now_ms).saturating_sub(one.until_ms))
+            .sum();
+        roll.last_store_timestamp_ms += archived_ms;
     }
 }
 

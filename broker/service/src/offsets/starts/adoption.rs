@@ -44,11 +44,14 @@ fn lacks_offset(state: &State, group: &str, topic: &str) -> bool {
 impl Starts {
     /// Adopts starts for as long as the process runs. Idle while this node does not lead.
     pub(crate) async fn run(&self, offsets: &OffsetService) {
-        let (node, mut heard) = (&self.node, BTreeMap::new());
+        let (node, mut heard, mut term) = (&self.node, BTreeMap::<String, Heard>::new(), None);
         loop {
             node.until_serving().await;
             sleep(PAUSE_MIN).await;
             if node.machine.level() >= LEVEL_DELIVERY {
+                if std::mem::replace(&mut term, node.serving_term()) != term {
+                    heard.values_mut().for_each(|last| last.versions.0 = None);
+                }
                 let began = Instant::now();
                 let unheard = self.round(offsets, &mut heard).await;
                 self.known().round = Some((began, unheard));
@@ -76,6 +79,16 @@ impl Starts {
         unheard
     }
 
+    /// Notes whether a drain finds nothing left. Returns whether the other names know that, so that they will not miss this one.
+    pub(crate) fn tell_emptied(&self, is_emptied: bool) -> bool {
+        let since = {
+            let emptied = &mut self.known().emptied;
+            *emptied = is_emptied.then(|| emptied.unwrap_or_else(Instant::now));
+            *emptied
+        };
+        since.is_some_and(|since| self.unheard_within(since.elapsed()).is_empty())
+    }
+
     async fn round(
         &self,
         offsets: &OffsetService,
@@ -90,6 +103,7 @@ impl Starts {
         // The next round tries again.
         let _ = self.propose(needless).await;
         let _ = self.forget_old_beginnings().await;
+        let _ = offsets.forget_told_moves().await;
         let _ = self.keep_roster().await;
         let Some(names) = self.names().await else {
             return vec!["a name server".to_owned()];
@@ -136,7 +150,8 @@ impl Starts {
         let node = &self.node;
         let (asked_ms, topics) = (node.clock.now_ms(), node.machine.state().topics.version());
         let known = before.filter(|before| before.versions.1 == topics.counter);
-        let is_retiring = node.machine.state().drain() == Some(Drain::Closed);
+        let is_emptied = self.known().emptied.is_some();
+        let is_retiring = is_emptied && node.machine.state().drain() == Some(Drain::Closed);
         let mut asked = ListStarts {
             from: Some((node.config().broker_name.clone(), is_retiring)),
             known: known.and_then(|known| known.versions.0.clone()),

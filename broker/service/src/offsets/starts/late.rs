@@ -14,9 +14,11 @@ use crate::{
     offsets::{OffsetService, ResetOffsets},
 };
 
-/// A key is a group and a topic. A value is a time and broker names. Spaces separate them.
+/// A key is a group and a topic. A value is a time, broker names, and [`PULLS`] if so. Spaces separate them.
 const NAMESPACE: &str = "begun-at-end";
-/// Leaves most of the table to others.
+/// The consumer has an offset of its own, and would undo a move that it is not told of.
+const PULLS: &str = "*pulls";
+/// Leaves most of the table to others. The oldest beginning makes room.
 const KEYS_MAX: usize = 4_096;
 
 fn key_of(group: &str, topic: &str) -> String {
@@ -34,38 +36,48 @@ fn time_of(value: &str) -> u64 {
     first.and_then(|time| time.parse().ok()).unwrap_or(0)
 }
 
-/// Returns when a group began at the end of a topic, and whether this name had answered then.
-fn beginning(state: &State, name: &str, group: &str, topic: &str) -> Option<(u64, bool)> {
+/// Returns when a group began at the end of a topic, and whether that was recorded with this word.
+fn beginning(state: &State, word: &str, group: &str, topic: &str) -> Option<(u64, bool)> {
     let value = state.key_values.get(NAMESPACE, &key_of(group, topic))?;
     Some((
         time_of(value),
-        value.split(' ').skip(1).any(|other| other == name),
+        value.split(' ').skip(1).any(|other| other == word),
     ))
 }
 
 impl Starts {
     /// Records that a group begins at the end of a topic. Its consumer does not wait for a log that is full or slow to
     /// recover, so a failure is only reported.
-    pub(crate) async fn note_begun_at_end(&self, group: &str, topic: &str) {
+    pub(crate) async fn note_begun_at_end(&self, group: &str, topic: &str, pulls: bool) {
         let (node, key) = (&self.node, key_of(group, topic));
         let is_wanted = {
             let state = node.machine.state();
             state.level() >= LEVEL_LATE_STARTS
                 && state.group(group).is_some()
                 && state.key_values.get(NAMESPACE, &key).is_none()
-                && state.key_values.count(NAMESPACE) < KEYS_MAX
         };
         if !is_wanted || !node.is_serving() || !super::is_told(group, topic) {
             return;
         }
         let mut words = vec![node.clock.now_ms().to_string()];
         words.extend(self.ask_all(group, topic).await.answered);
+        words.extend(pulls.then(|| PULLS.to_owned()));
         let put = Command::PutKv {
             namespace: NAMESPACE.to_owned(),
             key,
             value: words.join(" "),
         };
-        if let Err(error) = node.propose(put).await {
+        let oldest = {
+            let table = &node.machine.state().key_values;
+            let is_full = table.count(NAMESPACE) >= KEYS_MAX;
+            let all = table.iter(NAMESPACE).take_while(|_| is_full);
+            all.min_by_key(|(_, value)| time_of(value))
+                .map(|(key, _)| forget(key.to_owned()))
+        };
+        if let Err(error) = node
+            .propose_all(oldest.into_iter().chain([put]).collect())
+            .await
+        {
             tracing::warn!(group, topic, %error, "failed to record that a group begins at the end");
         }
     }
@@ -108,6 +120,27 @@ impl Starts {
 }
 
 impl OffsetService {
+    /// Forgets the beginnings of the groups that have been told of their move. Until then, a new leader repeats it.
+    pub(super) async fn forget_told_moves(&self) -> Result<(), Error> {
+        let moved = self.starts.known().moved.clone();
+        for (pair, (term, queues)) in moved {
+            let (group, topic) = &pair;
+            let is_waiting = |id: &u32| {
+                self.commits
+                    .resets()
+                    .is_waiting(|| Some(term), group, topic, *id)
+            };
+            if self.node.serving_term() == Some(term) {
+                if queues.iter().any(is_waiting) {
+                    continue;
+                }
+                self.starts.forget_beginning(group, topic).await?;
+            }
+            self.starts.known().moved.remove(&pair);
+        }
+        Ok(())
+    }
+
     /// Moves back the groups that began at the end here, although they had begun under this name, which has told `list`
     /// at `asked_ms`.
     pub(super) async fn honour_late_starts(
@@ -124,6 +157,10 @@ impl OffsetService {
             };
             // There the group may have begun just after the answer, which is no reason for repeats.
             if start_ms + if had_answered { SLACK_MS } else { 0 } >= begun_ms {
+                continue;
+            }
+            let pair = (group.clone(), topic.clone());
+            if self.starts.known().moved.contains_key(&pair) {
                 continue;
             }
             let commits = self.passed(group, topic, (start_ms, begun_ms)).await?;
@@ -143,7 +180,24 @@ impl OffsetService {
                     timestamp_ms: i64::try_from(start_ms).ok(),
                     is_force: true,
                 };
+                let pulls = beginning(&self.node.machine.state(), PULLS, group, topic)
+                    .is_some_and(|(_, pulls)| pulls);
+                let offsets = Vec::from_iter(
+                    commits
+                        .iter()
+                        .map(|commit| (commit.queue_id, commit.offset)),
+                );
+                // Also if no member is known now: one may be cut off.
+                let term = self.node.serving_term().filter(|_| pulls);
+                if let Some(term) = term {
+                    self.commits.resets().put(group, topic, &offsets, term);
+                }
                 self.move_group(&reset, commits).await?;
+                if let Some(term) = term {
+                    let queues = offsets.into_iter().map(|(id, _)| id).collect();
+                    self.starts.known().moved.insert(pair, (term, queues));
+                    continue;
+                }
             }
             self.starts.forget_beginning(group, topic).await?;
         }
@@ -170,7 +224,7 @@ impl OffsetService {
             for (queue_id, number, committed) in queues {
                 let offset = node.offset_since(number, start_ms)?;
                 let is_passed = offset < node.offset_since(number, begun_ms + SLACK_MS)?;
-                if is_passed && committed.is_none_or(|committed| offset < committed) {
+                if is_passed && committed.is_none_or(|committed| offset <= committed) {
                     commits.push(OffsetCommit {
                         group: group.clone(),
                         topic: topic.clone(),

@@ -8,7 +8,7 @@ use raftmq_state::{Command, State, level::LEVEL_LATE_STARTS};
 use super::Starts;
 use crate::{error::Error, offsets::OffsetService};
 
-/// A key is a broker name. A value is a time, `open` or `closed`, and a formation id if known. Spaces separate them.
+/// A key is a broker name. A value is a time, `open` or `drained`, and a formation id if known. Spaces separate them.
 const NAMESPACE: &str = "broker-names";
 const NAMES_MAX: usize = 1_024;
 const NAME_BYTES_MAX: usize = 127;
@@ -20,7 +20,7 @@ const RENEWALS: u64 = 8;
 pub(super) struct Met {
     /// Unit: ms since 1970.
     at_ms: u64,
-    /// Whether a drain had closed it, so that nobody need miss it.
+    /// Whether it was drained, so that nobody need miss it.
     is_retiring: bool,
 }
 
@@ -28,7 +28,7 @@ fn parse(value: &str) -> Option<(Met, &str)> {
     let mut words = value.split(' ');
     let met = Met {
         at_ms: words.next()?.parse().ok()?,
-        is_retiring: words.next()? == "closed",
+        is_retiring: words.next()? == "drained",
     };
     Some((met, words.next().unwrap_or_default()))
 }
@@ -79,7 +79,7 @@ impl Starts {
             {
                 return Ok(());
             }
-            let word = if met.is_retiring { "closed" } else { "open" };
+            let word = if met.is_retiring { "drained" } else { "open" };
             format!("{} {word} {formation}", met.at_ms)
         };
         let (namespace, key) = (NAMESPACE.to_owned(), name.to_owned());
