@@ -151,14 +151,19 @@ def test_an_encrypted_archive_hides_its_content_and_needs_every_key_that_wrote_i
     old, new = (base64.b64encode(os.urandom(32)).decode() for _ in range(2))
     keys = site.folder / "keys"
     keys.write_text(f"{old}\n")
-    original = site.original(archiveEncryptionKeyPath=keys)
+    original = site.original(archiveEncryptionKeyPath=keys, archiveIntervalMillis=60_000)
     original.send(5)
     original.backup("old")
     keys.write_text(f"{new}\n{old}\n")
     original.send(5)
     wanted = original.messages()
     original.backup("new")
+    keys.write_text(f"{new}\n")
+    assert "its key is not among" in refusal(
+        "backup", "create", "unreadable", "--address", original.node["httpAddress"]
+    )
     original.kill("n1")
+    keys.write_text(f"{new}\n{old}\n")
     stored = b"".join(files(site.folder / "bucket").values())
     assert b"<secret" not in stored
     assert TOPIC.encode() not in stored
@@ -171,7 +176,7 @@ def test_an_encrypted_archive_hides_its_content_and_needs_every_key_that_wrote_i
     )
     one.write_text(new[:-4])
     assert new[:-4] not in refusal("restore", "-c", restored.conf, "--encryption-key", one)
-    must("restore", "-c", restored.conf, "--encryption-key", keys)
+    assert "without encryption" in must("restore", "-c", restored.conf, "--encryption-key", keys).stderr
     restored.start()
     assert restored.messages() == wanted
 

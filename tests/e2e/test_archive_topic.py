@@ -174,7 +174,8 @@ def test_a_killed_restore_adds_what_its_topic_lacks(broker, tmp_path, is_deleted
         while not (progress.exists() and json.loads(progress.read_text())["messages"]):
             assert process.poll() is None
     assert "another restore" in refusal(*restore(broker, "Other", "--into", "Again"))
-    assert "another restore" in refusal(*command, "--backup", "all")
+    for other in (("--backup", "all"), ("--from", "1h")):
+        assert "another restore" in refusal(*command, *other)
     if is_deleted:
         remoting.ask(broker.address, DELETE_TOPIC, {"topic": "Again"})
     assert "continuing after" in must(*command).stderr

@@ -248,6 +248,19 @@ def test_a_new_group_under_a_former_name_takes_nothing_back():
         assert bodies(here.pop("former", "reused")) == [b"former", b"witness"]
 
 
+def test_the_lag_warns_of_a_name_that_refuses_another():
+    with broker_name("open") as plain, Client(plain) as here:
+        here.topic("hidden")
+        here.group("hidden")
+        consume_one(here, "hidden")
+        with broker_name("secured", plain, **configured.SECURED):
+
+            def warning():
+                return delivery.command(plain, "group", "lag", "hidden", "--topic", "hidden").stderr
+
+            e2e.await_that("the warning", SOON, lambda: "secured refuses the inner user of open" in warning())
+
+
 def test_a_resend_to_a_group_keeps_the_flag_and_the_broker_name(first, client, name):
     retries = f"%RETRY%{name}"
     client.send(name, b"again", flag=7, properties={"UNIQ_KEY": "A" * 32})
@@ -263,11 +276,16 @@ def test_a_resend_to_a_group_keeps_the_flag_and_the_broker_name(first, client, n
         assert [message.flag for message in client.pull(name, retries)] == [7] * 6
 
 
-def test_a_message_without_room_for_a_retry_becomes_a_dead_letter(client, name):
+def test_a_message_without_room_for_a_retry_becomes_a_dead_letter(first, client, name):
     client.send(name, b"full", properties={"own": "x" * 32_650})
     client.send_back(name, client.pull(name, name)[0])
     (letter,) = gather(1, lambda: client.pull(name, f"%DLQ%{name}"))
     assert (letter.body, len(letter.properties["own"])) == (b"full", 32_650)
+    dead = f"%DLQ%{name}"
+    e2e.await_that("the route", SOON, lambda: remoting.master(first.name_server(), dead))
+    resend = ("message", "resend", dead, letter.properties["UNIQ_KEY"])
+    assert "name the topic with --to" in delivery.command(first, *resend).stderr
+    assert "does not say where it came from" in delivery.command(first, *resend, "--group", name).stderr
 
 
 def test_a_name_passes_on_the_groups_of_one_that_it_has_replaced(first, client, name):

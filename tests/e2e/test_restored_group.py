@@ -100,7 +100,7 @@ def test_the_peers_of_a_restored_broker_join_by_themselves(site):
     assert original.messages() == wanted
 
 
-def test_of_peers_that_were_all_restored_one_serves(site):
+def test_of_peers_that_were_all_restored_at_most_one_serves_and_keeps_the_name(site):
     original = site.original()
     original.backup("all")
     original.kill("n1")
@@ -117,8 +117,20 @@ def test_of_peers_that_were_all_restored_one_serves(site):
     def count():
         return sum(bool(group.status(name)) and "NameTaken" in problems(group, name) for name in group.all_nodes)
 
-    e2e.await_that("two to stay out", TIMEOUT, lambda: count() == 2)
-    e2e.await_that("the route", TIMEOUT, lambda: remoting.master(group.name_server(), TOPIC))
+    e2e.await_that("two to stay out", TIMEOUT, lambda: count() >= 2)
+
+    group.stop()
+    last = group.all_nodes["n3"]
+    group.settings["namesrvAddr"] = names = f"127.0.0.1:{last['nameServerPort']}"
+    group.restart("n3")
+    e2e.await_that("the route", TIMEOUT, lambda: remoting.master(names, TOPIC))
+    original.address = last["address"]
+    original.send(1)
+    group.restart("n1")
+    e2e.await_that("the stray one to stay out", TIMEOUT, lambda: count() == 1)
+    group.kill("n3")
+    group.restart("n3")
+    assert e2e.await_that("the route", TIMEOUT, lambda: remoting.master(names, TOPIC)) == last["address"]
 
 
 def test_a_restore_url_that_was_left_in_the_file_is_not_taken_for_the_archive(site):

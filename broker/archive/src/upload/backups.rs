@@ -96,16 +96,23 @@ impl Archiver {
                 .begin_timeline(outline.timeline.clone())
                 .await?;
         }
-        let is_whole = match outline.base_at(at.physical) {
-            Some(base) => self.mend(outline, base.at, at, at.physical).await?.1,
-            None => false,
+        let lost = || {
+            let text = "the archive has lost objects that this backup needs; `raftmq backup verify` names them";
+            ArchiveError::Refused(text.to_owned())
         };
-        match is_whole {
-            true => Ok(()),
-            false => Err(ArchiveError::Refused(
-                "the archive has lost objects that this backup needs; `raftmq backup verify` names them".to_owned(),
-            )),
+        let from = outline.base_at(at.physical).ok_or_else(lost)?.at;
+        if !self.mend(outline, from, at, at.physical).await?.1 {
+            return Err(lost());
         }
+        // The oldest slice shows whether a former key was dropped.
+        let first = self
+            .archive
+            .chain(id, from, at.physical.min(from.physical + 1))
+            .await?;
+        if let Some(slice) = first.slices.first() {
+            self.archive.read_slice(id, *slice).await?;
+        }
+        Ok(())
     }
 
     fn too_slow(&self) -> ArchiveError {

@@ -269,6 +269,11 @@ pub(super) async fn ask_progress(
     let answered = context.cluster.ask_leader(broker, &request).await?;
     let answered = answered.success()?;
     let fields = &answered.command.ext_fields;
+    for name in fields.text("refusingBrokerNames").split_whitespace() {
+        note(&format!(
+            "warning: broker name {name} refuses the inner user of {broker}, so what {group} is owed at {broker} may be missing"
+        ));
+    }
     let listed = &context.cluster.info().await?.broker_addr_table;
     let known = fields.text("otherBrokerNames").split_whitespace();
     let missing = known.filter(|name| !listed.contains_key(*name));

@@ -15,7 +15,7 @@ use super::find;
 use crate::completion;
 use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
-use crate::output::{Report, Table, or_nothing};
+use crate::output::{Report, Table, note, or_nothing};
 use crate::produce::SentMessage;
 
 /// Timeout for a consumer to process a message. The broker gives up after 10 s.
@@ -59,6 +59,12 @@ pub(super) async fn run(args: &ResendArgs) -> Result<(), CliError> {
     if name::is_dlq_topic(&origin) && args.to.is_none() {
         let text = "this dead letter does not say where it came from; name the topic with --to";
         return Err(CliError::Usage(text.to_owned()));
+    }
+    if args.group.is_some() && name::is_dlq_topic(&message.copy_for(None).0) {
+        note(
+            "warning: this dead letter does not say where it came from, so only a push consumer that pulls gets it; for \
+             others, name its topic with --to",
+        );
     }
     let topic = args.to.clone().unwrap_or(origin);
     let outgoing = Outgoing {

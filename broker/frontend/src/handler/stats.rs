@@ -93,7 +93,10 @@ pub(super) async fn consume_stats(broker: &Broker, request: &Request) -> Handled
     let mut response = success(request).with_body(written(rows, write).await?);
     if all {
         let names = broker.services.offsets.names_in_service();
-        response = response.with_ext("otherBrokerNames", names.join(" "));
+        let refusing = broker.services.offsets.refusing_names();
+        response = response
+            .with_ext("otherBrokerNames", names.join(" "))
+            .with_ext("refusingBrokerNames", refusing.join(" "));
     }
     Ok(match delayed_retries {
         0 => response,

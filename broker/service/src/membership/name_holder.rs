@@ -75,7 +75,9 @@ impl MembershipService {
         // The copy of a single broker still has its original's address in its log.
         let is_alone = matches!(&voters[..], [only] if only.id == config.raft.self_id);
         let is_copy = is_alone && card.teller == card.leader && card.teller != config.ha_address();
-        match is_copy || !self.is_member(&card.leader) && card.teller != config.ha_address() {
+        // The slaves of a master that has moved still know its former address.
+        let is_led_elsewhere = config.enable_dledger_commit_log && !self.is_member(&card.leader);
+        match is_copy || is_led_elsewhere && card.teller != config.ha_address() {
             true => Holder::OtherGroup,
             false => Holder::OwnGroup,
         }
@@ -91,21 +93,18 @@ impl MembershipService {
         }
     }
 
-    /// Returns the Raft address of a peer that was restored or recovered beside this broker, and goes first by its id. If
+    /// Returns the Raft address of a peer that was restored or recovered beside this broker, unless this one has served. If
     /// they start together, neither finds the other at a name server.
     pub async fn rival_peer(&self) -> Option<String> {
-        let config = Arc::clone(&self.node.config());
-        let own = self
-            .node
-            .consensus
-            .formation()
-            .filter(|own| is_recovered(own))?;
-        let earlier = self
-            .node
-            .missing_peers()
-            .into_iter()
-            .filter(|peer| peer.id < config.raft.self_id);
-        for peer in earlier {
+        let (node, config) = (&self.node, Arc::clone(&self.node.config()));
+        let branch = node.branch().await.ok()??;
+        if node.machine.last_store_timestamp_ms() > branch.until_ms
+            || !node.other_members().is_empty()
+        {
+            return None;
+        }
+        let own = branch.formation;
+        for peer in node.missing_peers() {
             let seen = self
                 .part
                 .discovery

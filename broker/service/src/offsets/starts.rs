@@ -142,6 +142,8 @@ struct Known {
     met: BTreeMap<String, roster::Met>,
     /// By group and topic: the term and the queues of a move back, of which a consumer has yet to be told.
     moved: BTreeMap<(String, String), (u64, Vec<u32>)>,
+    /// The names that have refused to answer in the last round.
+    refusing: Vec<String>,
     /// Since when a drain finds nothing left here.
     emptied: Option<Instant>,
     /// The other names as of the last round.

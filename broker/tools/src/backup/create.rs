@@ -23,6 +23,8 @@ use crate::{
     terminal::print,
 };
 
+const DOWN: &str = "it is down; if it was stopped for good without a drain, use --address for each of the others until its \
+                    messages would have expired";
 /// How long a broker name may be without a leader.
 const PATIENCE: Duration = Duration::from_secs(15);
 
@@ -144,7 +146,7 @@ async fn run_everywhere(args: &CreateArgs, name_servers: Vec<String>) -> Result<
         (broker, create.await)
     });
     let mut results = BTreeMap::from_iter(join_all(calls).await);
-    let is_down = || Err(BackupError::Refused("it is down".to_owned()));
+    let is_down = || Err(BackupError::Refused(DOWN.to_owned()));
     results.extend(down.into_iter().map(|broker| (broker, is_down())));
     report(args, results)
 }

@@ -69,7 +69,8 @@ pub(super) async fn restore_topic(
     }
     if !failed.is_empty() {
         return Err(RestoreError::Refused(format!(
-            "not restored for {}; when that is solved, repeat the command with --append",
+            "not restored for {}; when that is solved, repeat the command with --append. To leave a name out, give each \
+             of the others with --broker-name",
             failed.join(", ")
         )));
     }

@@ -10,7 +10,7 @@ use raftmq_remoting::{
     sys_flag::{COMPRESSED, COMPRESSION_MASK},
 };
 
-use super::present::Present;
+use super::{present::Present, say};
 
 const GROUP: &str = "raftmq_restore";
 /// Brokers let this group read without creating it.
@@ -63,6 +63,11 @@ impl Copies {
         self.queues
     }
 
+    /// Whether this is the original topic, and did not let one of its queues be read.
+    pub(super) fn hides(&self, original: &str, queue_id: u32) -> bool {
+        self.topic == original && queue_id >= self.read_queues
+    }
+
     /// Returns the name of the cluster that its broker belongs to.
     pub(super) async fn cluster_name(&mut self) -> Result<Option<String>, ClientError> {
         let brokers = &self.cluster.info().await?.broker_addr_table;
@@ -75,7 +80,14 @@ impl Copies {
     pub(super) async fn end_of_log(&mut self, formation: &str) -> Result<Option<u64>, ClientError> {
         let request = RemotingCommand::request(RequestCode::GET_BROKER_RUNTIME_INFO);
         let answered = self.cluster.ask_leader(&self.broker, &request).await?;
-        // RocketMQ's brokers do not name their log, and a user may have rights to the topic alone.
+        if answered.code() != ResponseCode::SUCCESS {
+            say(format_args!(
+                "warning: the archive may lack the newest messages, and the broker does not tell: {}",
+                answered.refusal()
+            ));
+            return Ok(None);
+        }
+        // RocketMQ's brokers do not name their log.
         let table = answered
             .body::<KvTable>()
             .map(|info| info.table)

@@ -29,8 +29,8 @@ use crate::archive_args::ArchiveArgs;
 pub struct RestoreArgs {
     /// Restore the state at this time: '2026-12-18 18:20:05' in UTC, or '2h' for two hours ago [default: the end of
     /// the archive].
-    #[arg(long, value_name = "TIME", value_parser = parse_moment, group = "goal")]
-    to: Option<Moment>,
+    #[arg(long, value_name = "TIME", value_parser = typed_time, group = "goal")]
+    to: Option<TypedTime>,
     /// Restore this backup.
     #[arg(long, value_name = "NAME", group = "goal")]
     backup: Option<String>,
@@ -38,8 +38,8 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "OFFSET", group = "goal")]
     to_offset: Option<u64>,
     /// Older messages are not needed. They may be left out; with --topic they are.
-    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with_all = ["follow", "promote"])]
-    from: Option<Moment>,
+    #[arg(long, value_name = "TIME", value_parser = typed_time, conflicts_with_all = ["follow", "promote"])]
+    from: Option<TypedTime>,
     /// Keep following the archive, as a standby, until --promote is run.
     #[arg(long, group = "goal", conflicts_with = "topic")]
     follow: bool,
@@ -95,6 +95,19 @@ fn advice(error: &ArchiveError) -> String {
     }
 }
 
+/// A time with its text, which is the same in a repeated command even if it is relative.
+#[derive(Debug, Clone)]
+struct TypedTime {
+    /// Unit: ms since 1970.
+    ms: u64,
+    text: String,
+}
+
+fn typed_time(text: &str) -> Result<TypedTime, String> {
+    let (ms, text) = (parse_moment(text)?.0, text.to_owned());
+    Ok(TypedTime { ms, text })
+}
+
 /// Tells how the work goes. Standard output is for the result.
 fn say(line: impl Display) {
     let _ = writeln!(io::stderr(), "{line}");
@@ -103,7 +116,7 @@ fn say(line: impl Display) {
 pub(crate) async fn run(args: &RestoreArgs) -> Result<(), RestoreError> {
     let config = args.archive.to_restore()?;
     let mut source = Source::of(&config)?;
-    let goal = (args.to.map(|time| Goal::Time(time.0)))
+    let goal = (args.to.as_ref().map(|time| Goal::Time(time.ms)))
         .or(args.backup.clone().map(Goal::Backup))
         .or(args.to_offset.map(Goal::Offset));
     if goal.is_none() && source.goal != Goal::End && !args.follow && !args.promote {
@@ -112,8 +125,12 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), RestoreError> {
         );
     }
     source.goal = goal.unwrap_or(source.goal);
-    source.since_ms = args.from.map(|from| from.0);
-    if args.from.zip(args.to).is_some_and(|(from, to)| from > to) {
+    source.since_ms = args.from.as_ref().map(|from| from.ms);
+    if source
+        .since_ms
+        .zip(args.to.as_ref())
+        .is_some_and(|(from_ms, to)| from_ms > to.ms)
+    {
         return Err(RestoreError::Refused(
             "--from is later than --to".to_owned(),
         ));
@@ -177,6 +194,17 @@ async fn restore(
     if !args.archive.config.has_file() {
         let text = "give with -c the configuration of the broker whose data folder is to be restored, or --topic";
         return Err(RestoreError::Refused(text.to_owned()));
+    }
+    if config.is_slave() {
+        say(
+            "warning: this is the configuration of a slave, and only a master can start on a restored folder",
+        );
+    }
+    let own = &config.archive.location;
+    if config.restore.location.key_path.is_some() && own.url.is_some() && own.key_path.is_none() {
+        say(
+            "warning: this broker will archive the log without encryption; set archiveEncryptionKeyPath before it starts",
+        );
     }
     let restored = match (args.follow, args.promote) {
         (true, _) => standby::follow(config, source).await?,

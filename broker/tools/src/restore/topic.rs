@@ -69,7 +69,7 @@ pub(super) struct TopicArgs {
 struct Note {
     /// Describes the command, which must be the same to continue.
     request: String,
-    /// Its backup or offset, or the kind of its goal. Earlier releases wrote none, and did not mark their copies.
+    /// Where it begins and ends, as typed. Earlier releases wrote none, and did not mark their copies.
     #[serde(default)]
     goal: Option<String>,
     timeline: String,
@@ -112,21 +112,32 @@ impl TopicArgs {
     }
 }
 
-fn goal_of(source: &Source) -> String {
-    match &source.goal {
-        Goal::End => "the end".to_owned(),
-        Goal::Time(_) => "a time".to_owned(),
-        Goal::Backup(name) => format!("backup {name}"),
-        Goal::Offset(physical) => format!("offset {physical}"),
-    }
+fn goal_of(source: &Source, args: &RestoreArgs) -> String {
+    let end = match (&source.goal, &args.to) {
+        (Goal::End, _) => "the end".to_owned(),
+        (Goal::Time(_), Some(time)) => time.text.clone(),
+        (Goal::Time(time_ms), None) => Moment(*time_ms).to_string(),
+        (Goal::Backup(name), _) => format!("backup {name}"),
+        (Goal::Offset(physical), _) => format!("offset {physical}"),
+    };
+    let from = args
+        .from
+        .as_ref()
+        .map(|from| format!(", from {}", from.text));
+    end + &from.unwrap_or_default()
 }
 
 impl Note {
     /// Makes the source that of the first attempt: a time such as `2h` means another one by now.
-    fn resume(&self, request: &str, path: &Path, source: &mut Source) -> Result<(), RestoreError> {
+    fn resume(
+        &self,
+        (request, wanted): (&str, &str),
+        path: &Path,
+        source: &mut Source,
+    ) -> Result<(), RestoreError> {
         let (sent, path) = (self.messages, path.display());
-        let goal = self.goal.clone().unwrap_or_else(|| goal_of(source));
-        if self.request != request || goal != goal_of(source) {
+        let goal = self.goal.as_deref().unwrap_or(wanted);
+        if self.request != request || goal != wanted {
             let other = format!("{}, to {goal}", self.request);
             return Err(RestoreError::Refused(format!(
                 "{path} is about another restore: {}; finish that, or delete the file",
@@ -185,9 +196,9 @@ pub(super) async fn run(
         "{topic} of {} into {into} of {broker}",
         source.archive.place()
     );
-    let (begun, goal) = (Note::read(&path)?, goal_of(&source));
+    let (begun, goal) = (Note::read(&path)?, goal_of(&source, args));
     if let Some(note) = &begun {
-        note.resume(&request, &path, &mut source)?;
+        note.resume((&request, &goal), &path, &mut source)?;
     }
     let from_ms = *source.since_ms.get_or_insert(0);
     let plan = source.plan().await?;
@@ -321,6 +332,8 @@ struct Found {
     dropped: u64,
     present: Present,
     already_there: u64,
+    /// Whether a message is sent although a queue that is hidden now may still have it.
+    may_repeat: bool,
 }
 
 struct Work<'a> {
@@ -414,6 +427,7 @@ impl Work<'_> {
             self.found.already_there += u64::from(verdict == Verdict::IsThere);
             return;
         }
+        self.found.may_repeat |= self.copies.hides(self.topic, message.queue_id);
         message.physical_offset = position;
         self.found.bytes += message.encoded_bytes();
         self.found.queues.entry(queue).or_default().push(message);
@@ -443,6 +457,11 @@ impl Work<'_> {
                  list` shows whether it has others",
                 Moment(self.note.from_ms)
             )));
+        }
+        if self.found.may_repeat && already_there > 0 {
+            say(
+                "warning: the topic has had more queues; messages that those still have were sent again",
+            );
         }
         let (has, had) = (
             self.copies.queues(),

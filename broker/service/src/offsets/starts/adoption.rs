@@ -120,6 +120,7 @@ impl Starts {
             .filter(|name| !names.contains_key(name));
         let mut unheard =
             Vec::from_iter(down.map(|name| format!("broker name {name}, which is down,")));
+        let mut refusing = Vec::new();
         for (name, addresses) in names.iter() {
             match self
                 .adopt_from(offsets, (name, addresses), heard.get(name))
@@ -128,6 +129,7 @@ impl Starts {
                 Ok(now) => drop(heard.insert(name.clone(), now)),
                 Err(Untold::Silent) => unheard.push(format!("broker name {name}")),
                 Err(Untold::Refused) => {
+                    refusing.push(name.clone());
                     unheard.push(format!(
                         "broker name {name}, which refuses this broker's user,"
                     ));
@@ -138,6 +140,7 @@ impl Starts {
             .iter()
             .map(|(name, last)| (name.clone(), last.asked_ms));
         self.known().heard.extend(times);
+        self.known().refusing = refusing;
         unheard
     }
 

@@ -128,6 +128,11 @@ impl Starts {
 }
 
 impl OffsetService {
+    /// Returns the other broker names that do not let this one ask for their groups.
+    pub fn refusing_names(&self) -> Vec<String> {
+        self.starts.known().refusing.clone()
+    }
+
     /// Returns the other broker names whose messages may still be there, unless they were drained. One that the name
     /// servers do not list is down.
     pub fn names_in_service(&self) -> Vec<String> {
