@@ -16,6 +16,7 @@ import json
 import os
 import pathlib
 import re
+import shutil
 import subprocess
 import sys
 import time
@@ -186,6 +187,16 @@ def key(number):
     return f"BAC{number:029}"
 
 
+def in_pod(namespace, pod, *command):
+    """Returns the output of a command, as `kubectl exec` would; the bed has no kubelet for that."""
+    pid = mq.process_of(namespace, pod)
+    variables = pathlib.Path(f"/proc/{pid}/environ").read_text().split("\0")
+    environment = dict(variable.split("=", 1) for variable in variables if variable)
+    enter = [shutil.which("nsenter"), f"--target={pid}", "--mount", "--net", "--root", "--wd"]
+    done = subprocess.run([*enter, *command], env=environment, capture_output=True, text=True, check=False)
+    return done.stdout + done.stderr
+
+
 def highest(group, metric):
     """Returns the highest value that a broker of the group has for a metric."""
     values = []
@@ -219,7 +230,7 @@ def disaster(checks, bucket, _running, namespace, _clones):
     services = [client.get(f"{objects}/services/orders-{name}-out") for name in ("broker-a", "grpc")]
     ports = [port["nodePort"] - NODE_PORT for service in services for port in service["spec"]["ports"]]
     checks.check(ports == [0, 1, 2, 3, 10], "and the same node ports", ports)
-    listed = mq.kubectl("exec", "orders-broker-a-0", f"--namespace={namespace}", "--", "raftmq", "backup", "list")
+    listed = in_pod(namespace, "orders-broker-a-0", "raftmq", "backup", "list")
     checks.check(all(timeline in listed for timeline in timelines), "a pod lists the archive", listed)
 
     client.patch(f"{objects}/secrets/app-key", {"stringData": {"secretKey": "next-key"}})

@@ -14,6 +14,14 @@ use crate::config_args::ConfigArgs;
 const HEADING: &str = "Archive";
 /// The configuration in a pod, and of the Debian package.
 const INSTALLED: &str = "/etc/raftmq/broker.conf";
+/// The folder in a pod with a further file for each broker.
+const OF_PODS: &str = "/etc/raftmq-nodes";
+
+fn installed_files() -> Vec<PathBuf> {
+    let own = std::env::var("POD_NAME").map(|pod| Path::new(OF_PODS).join(format!("{pod}.conf")));
+    let own = own.ok().filter(|path| path.exists());
+    [PathBuf::from(INSTALLED)].into_iter().chain(own).collect()
+}
 
 /// Names an archive by the configuration of a broker, by options, or both.
 #[derive(Debug, Args)]
@@ -76,7 +84,7 @@ impl ArchiveArgs {
     /// Returns the archive that the broker writes to; if it has none, the one that it restores from.
     pub(crate) fn to_manage(&self) -> Result<Source, ArchiveError> {
         let mut config = match self.url.is_none() && Path::new(INSTALLED).exists() {
-            true => self.load(&self.config.or_file(INSTALLED.into()))?,
+            true => self.load(&self.config.or_files(installed_files()))?,
             false => self.load(&self.config)?,
         };
         if config.archive.location.url.is_some() {

@@ -31,13 +31,13 @@ impl ConfigArgs {
         self.set = settings;
     }
 
-    /// Returns the same with this file, unless they name a file or a key.
-    pub(crate) fn or_file(&self, path: PathBuf) -> Self {
+    /// Returns the same with these files, unless they name a file or a key.
+    pub(crate) fn or_files(&self, paths: Vec<PathBuf>) -> Self {
         Self {
             config: if self.has_file() || !self.set.is_empty() {
                 self.config.clone()
             } else {
-                vec![path]
+                paths
             },
             set: self.set.clone(),
             strict: self.strict,
