@@ -61,8 +61,8 @@ def test_listings_need_not_be_sorted(site, monkeypatch):
 
 def test_a_bucket_with_object_lock_gets_checksums(site, monkeypatch):
     refusal = (
-        b"<Error><Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object "
-        b"requests with Object Lock parameters</Message></Error>"
+        b"<Error><Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP header is required for "
+        b"Put Object requests with Object Lock parameters</Message></Error>"
     )
 
     def put(relay):

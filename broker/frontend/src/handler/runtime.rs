@@ -28,8 +28,6 @@ pub(super) async fn runtime_info(broker: &Broker, request: &Request) -> Handled 
     put(&mut rows, "putMessageFailedTimes", failed_sends(broker));
     identity_rows(&info, &mut rows);
     raft_rows(&info, &mut rows);
-    let formation = broker.consensus().formation();
-    put(&mut rows, "raftFormation", formation.unwrap_or_default());
     counter_rows(&info, &mut rows);
     store_rows(&info, &mut rows);
     schedule_rows(&info, &mut rows);
@@ -38,6 +36,11 @@ pub(super) async fn runtime_info(broker: &Broker, request: &Request) -> Handled 
         request.authorize(ViewCluster)
     });
     backlog_rows(broker, &monitoring.backlog(view()?), &mut rows);
+    put(
+        &mut rows,
+        "raftFormation",
+        monitoring.formation(view()?).unwrap_or_default(),
+    );
     let lag = monitoring.timer_lag(view()?).await?;
     timer_rows(lag, monitoring.flows(view()?), &mut rows);
     Ok(success(request).with_body(body::encode(&KvTable { table: rows })))

@@ -90,6 +90,11 @@ impl MonitoringService {
         self.read(|this| Ok(this.read_runtime_info())).await
     }
 
+    /// Returns the id of the group's log, which a restore or a recovery changes.
+    pub fn formation(&self, _: Authorized<'_, ViewCluster>) -> Option<String> {
+        self.node.consensus.formation()
+    }
+
     pub fn backlog(&self, _: Authorized<'_, ViewCluster>) -> Backlog {
         let log = self.node.machine.log();
         let status = self.node.consensus.status().borrow().clone();

@@ -45,10 +45,10 @@ const NAMES_KEPT: Duration = Duration::from_secs(5);
 impl OffsetService {
     pub fn list_starts(&self, asked: Authorized<'_, ListStarts>) -> StartList {
         let (now_ms, is_leader) = (self.node.clock.now_ms(), self.node.is_serving());
-        if let Some((name, is_retiring)) = &asked.from {
-            if self.starts.meet(name, *is_retiring) {
-                self.starts.wanted.notify_one();
-            }
+        if let Some((name, is_retiring)) = &asked.from
+            && self.starts.meet(name, *is_retiring)
+        {
+            self.starts.wanted.notify_one();
         }
         let listed = self.starts.known().listed.clone();
         let is_emptied = self.starts.known().emptied.is_some();
