@@ -1,5 +1,6 @@
 """Addresses that move, as on Kubernetes: peers that DNS has wrong, and a leader behind `leaderServiceAddress`."""
 
+import contextlib
 import json
 import os
 import select
@@ -131,9 +132,15 @@ def test_a_leader_without_a_quorum_sends_its_clients_away(group):
 
 
 def test_a_leader_without_a_quorum_sends_away_an_old_client_that_keeps_sending(group):
-    leader = group.await_leader()
+    def creates_topic():
+        """A leader whose followers were paused keeps its role for a moment, without a quorum."""
+        leader = group.await_leader()
+        with contextlib.suppress(remoting.Failed):
+            remoting.create_topic(group.all_nodes[leader]["address"], "Orders", 1)
+            return group.leader() == leader and leader
+
+    leader = e2e.await_that("a leader with a quorum", TIMEOUT, creates_topic)
     others = [process for name, process in group.processes.items() if name != leader]
-    remoting.create_topic(group.all_nodes[leader]["address"], "Orders", 1)
     with remoting.Connection(f"127.0.0.1:{group.all_nodes[leader]['leaderPort']}", TIMEOUT) as client:
 
         def is_closed():

@@ -1,13 +1,20 @@
 //! Decides whether another living group holds this broker name. A restored, recovered, imported or copied group has a
 //! later term, and would take the name's routes and traffic from it.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use raftmq_replica::raft::{descends_from, is_recovered, is_restored};
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::{GetMaster, MembershipService};
 use crate::access::Authorized;
+
+/// How long a restored broker that has found a rival waits to lead its own group.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a broker whose group has a leader tells about that group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,11 +105,6 @@ impl MembershipService {
     pub async fn rival_peer(&self) -> Option<String> {
         let (node, config) = (&self.node, Arc::clone(&self.node.config()));
         let branch = node.branch().await.ok()??;
-        if node.machine.last_store_timestamp_ms() > branch.until_ms
-            || !node.other_members().is_empty()
-        {
-            return None;
-        }
         let own = branch.formation;
         for peer in node.missing_peers() {
             let seen = self
@@ -117,7 +119,11 @@ impl MembershipService {
             if other.is_some_and(|other| {
                 other != own && is_recovered(&other) && !descends_from(&own, &other)
             }) {
-                return Some(peer.address);
+                // The end of its log is applied only once it leads.
+                let _ = timeout(ELECTION_TIMEOUT, node.until_serving()).await;
+                let has_served = node.machine.last_store_timestamp_ms() > branch.until_ms
+                    || !node.other_members().is_empty();
+                return (!has_served).then_some(peer.address);
             }
         }
         None
