@@ -27,12 +27,7 @@ def build(tree, *command):
     environment = {**os.environ, "CARGO_TARGET_DIR": str(tree / "target"), "CARGO_TERM_COLOR": "never"}
     begin = time.monotonic()
     done = subprocess.run(
-        ["cargo", *command, "--locked", "--quiet"],
-        cwd=tree,
-        env=environment,
-        capture_output=True,
-        text=True,
-        check=False,
+        ["cargo", *command, "--locked", "--quiet"], cwd=tree, env=environment, capture_output=True, text=True, check=False
     )
     if done.returncode != 0:
         raise SystemExit(f"cargo {' '.join(command)} fails:\n{done.stderr[-3000:]}")

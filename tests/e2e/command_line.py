@@ -193,12 +193,7 @@ class Round:
         self.cli.call("topic", "create", TOPIC, "--queues", QUEUES, "--type", "normal", "--broker", self.broker)
         self.cli.call("topic", "create", OTHER, "-q", 1)
         config = self.config(TOPIC)
-        shown = (
-            config["readQueueNums"],
-            config["writeQueueNums"],
-            config["perm"],
-            config["attributes"]["message.type"],
-        )
+        shown = (config["readQueueNums"], config["writeQueueNums"], config["perm"], config["attributes"]["message.type"])
         self.equal(shown, (QUEUES, QUEUES, 6, "NORMAL"), "topic create")
         e2e.await_that("the route of the new topic", KNOWN_SOON, lambda: self.has_route(TOPIC))
         errors = self.cli.call("topic", "create", TOPIC, code=FAILED)
@@ -229,9 +224,7 @@ class Round:
     def reads(self):
         """Tests consume without a group."""
         bodies = set(self.cli.call("consume", TOPIC).splitlines())
-        self.equal(
-            bodies, {"first", *(f"line {number}" for number in range(FIRST_LINES))}, "consume prints all messages"
-        )
+        self.equal(bodies, {"first", *(f"line {number}" for number in range(FIRST_LINES))}, "consume prints all messages")
         (first,) = self.cli.messages(TOPIC, "--tag", "A || C")
         shown = (first["body"], first["keys"], first["tag"], first["properties"]["size"], first["uniqueKey"])
         self.equal(shown, ("first", ["key1", "key2"], "A", "7", self.first["uniqueKey"]), "consume --tag")
@@ -452,9 +445,7 @@ class Round:
     def deletes(self):
         """Tests the commands that delete."""
         (plan,) = self.cli.json("topic", "delete", TOPIC)
-        self.equal(
-            (plan["messages"], plan["deleted"]), (MESSAGES, False), "topic delete without --yes tells what is lost"
-        )
+        self.equal((plan["messages"], plan["deleted"]), (MESSAGES, False), "topic delete without --yes tells what is lost")
         self.check(self.has_route(TOPIC), "and deletes nothing")
         self.cli.call("group", "delete", GROUP, "--yes")
         self.cli.call("group", "show", GROUP, code=FAILED)

@@ -328,7 +328,9 @@ def explain(comparison_run):
             f"{bytes_text(SIZES[-1])}: {', '.join(used)})."
         )
     beside = [
-        f"{label} {100 * cpu / seconds:.1f} %" for label, (cpu, seconds) in comparison_run.beside.items() if seconds
+        f"{label} {100 * cpu / seconds:.1f} %"
+        for label, (cpu, seconds) in comparison_run.beside.items()
+        if seconds
     ]
     if beside:
         lines.append(f"Clusters without load stayed up and used of one core, three brokers: {', '.join(beside)}.")

@@ -73,15 +73,7 @@ PAGES_MAX = 400
 # Number of messages sent through a form. A follower is only a moment behind its leader, so a single one proves little.
 SENDS = 300
 TABS = [
-    "/",
-    "/members",
-    "/topics",
-    "/groups",
-    "/messages",
-    "/dead-letters",
-    "/waiting",
-    "/name-servers",
-    "/configuration",
+    "/", "/members", "/topics", "/groups", "/messages", "/dead-letters", "/waiting", "/name-servers", "/configuration",
     "/monitoring",
 ]
 # Width of small phones. Unit: CSS pixels.
@@ -348,10 +340,7 @@ def contents(checks, group, visitor):
         f"/messages?topic={TOPIC}&find=KEY8": ["order-8 "],
         f"/messages?topic={TOPIC}&find=packed": ["a" * 100],
         f"/trace?topic={TOPIC}&id=KEY0": [
-            f"Stored in {TOPIC}",
-            "Sent by checkout",
-            "an exception",
-            "given it up after 1 failed attempt",
+            f"Stored in {TOPIC}", "Sent by checkout", "an exception", "given it up after 1 failed attempt"
         ],
         f"/dead-letters?group={LAGGING}": [TOPIC, "order-"],
         "/waiting": ["2\N{NARROW NO-BREAK SPACE}h", "payments", "timed"],
@@ -583,16 +572,12 @@ def walk_in_browser(checks, visitor, shots):
         is_soon = slowest[0] < max(PAINT_MAX, PAINT_FACTOR * empty)
         checks.speed(is_soon, f"painted after {slowest[0]:.0f} ms at most, an empty page after {empty:.0f}", slowest)
         page.open(address + "/topics")
-        page.run(
-            "const q = document.querySelector('[type=search]'); q.value = 'nobody'; "
-            "q.dispatchEvent(new Event('input', { bubbles: true }))"
-        )
+        page.run("const q = document.querySelector('[type=search]'); q.value = 'nobody'; "
+                 "q.dispatchEvent(new Event('input', { bubbles: true }))")
         e2e.await_that("the search", 10, lambda: "No name has" in page.run("document.body.innerText"))
         page.open(address + "/topics")
-        page.run(
-            "document.querySelector('details').open = true; "
-            "document.querySelector('details [name=name]').value = 'clicked'"
-        )
+        page.run("document.querySelector('details').open = true; "
+                 "document.querySelector('details [name=name]').value = 'clicked'")
         page.follow("document.querySelector('details button').click()")
         text = page.run("document.body.innerText")
         checks.check("The topic is saved" in text, "a browser creates a topic", text[:300])
@@ -651,14 +636,10 @@ def costs(checks, group, topics, groups, topics_of_group):
     memory.append(e2e.memory_bytes(pid))
     shown = ", ".join(f"{size / 2**20:.0f}" for size in memory)
     print(f"{topics} topics, {groups} groups, each with offsets in {topics_of_group} topics")
-    print(
-        f"memory of the broker before them, with them, and after {len(pages) * ROWS * PAGES_IN_A_ROW} pages: {shown} MiB"
-    )
+    print(f"memory of the broker before them, with them, and after {len(pages) * ROWS * PAGES_IN_A_ROW} pages: {shown} MiB")
     print(f"{'page':<26} {'processor ms':>12} {'median ms':>10} {'slowest ms':>10} {'kB':>6}")
     for path, processor, times, size in found:
-        print(
-            f"{path:<26} {processor:>12.1f} {statistics.median(times):>10.1f} {max(times):>10.1f} {size / 1000:>6.0f}"
-        )
+        print(f"{path:<26} {processor:>12.1f} {statistics.median(times):>10.1f} {max(times):>10.1f} {size / 1000:>6.0f}")
     dearest = max(found, key=lambda row: row[1])
     checks.check(dearest[1] < PAGE_COST_MAX, f"a page costs {dearest[1]:.0f} ms of processor time at most", dearest)
 

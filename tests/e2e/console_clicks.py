@@ -27,7 +27,7 @@ CHANGES = [
         "**Topics** › **Create a topic** › Name `clicked`, Queues to write `2`, Queues to read `2`, Type `NORMAL` › **Create**",
         "The topic is saved.",
     ),
-    ('**Send a test message** › Tag `new`, Keys `key-1`, Body `{"a": 1}` › **Send**', "The message is stored."),
+    ("**Send a test message** › Tag `new`, Keys `key-1`, Body `{\"a\": 1}` › **Send**", "The message is stored."),
     ("**Change the configuration** › Queues to write `4`, Queues to read `4` › **Save**", "The topic is saved."),
     ("**Browse messages**", "key-1"),
     ("**Messages** › Topic `orders`, Id or key `order-7` › **Find**", "order-7"),
@@ -47,10 +47,7 @@ CHANGES = [
     ("**Metrics**", "For Prometheus"),
     ("**Cluster**", "Busiest topics"),
 ]
-LAST = (
-    "**Topics** › **clicked** › **Delete the topic** › Type the name `clicked` › **Delete**",
-    "The topic is deleted",
-)
+LAST = ("**Topics** › **clicked** › **Delete the topic** › Type the name `clicked` › **Delete**", "The topic is deleted")
 
 
 def run(checks):

@@ -65,9 +65,7 @@ def crash(checks, cluster, prober, number):
     for name in names:
         if name != leader:
             cluster.await_caught_up(name)
-    print(
-        f"round {number + 1}: all killed after {acknowledged} probes, first acknowledgement after {first - begin:.2f} s"
-    )
+    print(f"round {number + 1}: all killed after {acknowledged} probes, first acknowledgement after {first - begin:.2f} s")
     checks.check(True, f"round {number + 1}: the cluster is back, {leader} leads")
     return first - begin
 

@@ -213,9 +213,7 @@ def timeseries(panel, found, size, span):
         color = COLORS[number % len(COLORS)]
         for part in unbroken(samples, step):
             points = " ".join(f"{across(at):.1f},{down(value):.1f}" for at, value in part)
-            shape = (
-                f'<polyline points="{points}" fill="none" stroke="{color}" stroke-width="1.5" stroke-linecap="round"/>'
-            )
+            shape = f'<polyline points="{points}" fill="none" stroke="{color}" stroke-width="1.5" stroke-linecap="round"/>'
             # A line with a single point would be invisible.
             parts.append(shape if len(part) > 1 else shape.replace(points, f"{points} {points}"))
         names.append(f'<i style="background: {color}"></i>{html.escape(name)}')
@@ -264,9 +262,7 @@ def state_timeline(panel, found, size, span):
 
 def picture(size, parts):
     """Returns an SVG image that covers a panel."""
-    return (
-        f'<svg style="position: absolute; left: 0; top: 0" width="{size[0]}" height="{size[1]}">{"".join(parts)}</svg>'
-    )
+    return f'<svg style="position: absolute; left: 0; top: 0" width="{size[0]}" height="{size[1]}">{"".join(parts)}</svg>'
 
 
 def times(span, across, bottom):

@@ -43,9 +43,7 @@ def run(checks):
             waited = struct.unpack_from(">Q", body, STORED_AT)[0] - sent
             # If the broker had been down until after the due time, a delivery at startup would look punctual.
             name = "a message of a level that is gone is delivered when due"
-            checks.check(
-                ready < 1000 * DELAY <= waited, name, f"after {waited} ms; the broker was ready after {ready} ms"
-            )
+            checks.check(ready < 1000 * DELAY <= waited, name, f"after {waited} ms; the broker was ready after {ready} ms")
             connection.close()
         finally:
             brokers.stop()

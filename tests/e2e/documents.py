@@ -73,9 +73,7 @@ def try_it(checks):
             outputs[command.split(" ")[1]] = cluster.must(command)
         checks.check(outputs["consume"] == "hello\n", "README: the message that was sent is read", outputs)
         cluster.await_caught_up(killed)
-        checks.check(
-            cluster.must("raftmq consume Orders") == "hello\n", "README: and is there after kill -9 of the leader"
-        )
+        checks.check(cluster.must("raftmq consume Orders") == "hello\n", "README: and is there after kill -9 of the leader")
 
     home(act)
 
@@ -136,9 +134,7 @@ def move(checks, folder, brokers, name_server):
         output = shell.must(command)
         if command.startswith("raftmq config convert"):
             files = sorted(path.name for path in (folder / "new").iterdir())
-            checks.check(
-                files == [f"broker-n{number}.conf" for number in range(3)], "migration: files are converted", files
-            )
+            checks.check(files == [f"broker-n{number}.conf" for number in range(3)], "migration: files are converted", files)
         elif command.startswith("raftmq cluster copy"):
             copied(checks, shell, output)
         else:

@@ -68,9 +68,7 @@ def run(checks):
 def permission(cluster):
     """Returns the permission of the topic at the name server, or None while it does not know the topic."""
     try:
-        _, body = remoting.ask(
-            cluster.name_server(), remoting.GET_ROUTE, {"topic": TOPIC, "acceptStandardJsonOnly": "true"}
-        )
+        _, body = remoting.ask(cluster.name_server(), remoting.GET_ROUTE, {"topic": TOPIC, "acceptStandardJsonOnly": "true"})
     except (OSError, remoting.Failed, ValueError):
         return None
     queues = json.loads(body)["queueDatas"]

@@ -53,7 +53,9 @@ class Task:
 def read_tasks():
     """Reads the tasks from the page, in order."""
     found = re.findall(r"^## (\d+)\. (.+)$", pages.read(PAGE), re.MULTILINE)
-    tasks = [Task(int(number), name, pages.section(PAGE, f"## {number}. {name}")) for number, name in found]
+    tasks = [
+        Task(int(number), name, pages.section(PAGE, f"## {number}. {name}")) for number, name in found
+    ]
     if [task.number for task in tasks] != list(range(1, TASKS + 1)):
         raise e2e.Broken(f"{PAGE} has the tasks {found}")
     return tasks

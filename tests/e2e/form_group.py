@@ -70,7 +70,8 @@ def members_of(voters):
     """Returns the voters as members for FormGroup, and their incarnations."""
     incarnations = [broker.status()["incarnation"] for broker in voters]
     members = [
-        grpc.member(broker.node_id, broker.raft, incarnation) for broker, incarnation in zip(voters, incarnations)
+        grpc.member(broker.node_id, broker.raft, incarnation)
+        for broker, incarnation in zip(voters, incarnations)
     ]
     return members, incarnations
 
@@ -165,16 +166,8 @@ def leader_is_registered(checks, group, voters):
     header, _ = client.call(
         remoting.SEND_MESSAGE,
         {
-            "producerGroup": "e2e",
-            "topic": "probe",
-            "defaultTopic": "TBW102",
-            "defaultTopicQueueNums": 4,
-            "queueId": 0,
-            "sysFlag": 0,
-            "bornTimestamp": 1,
-            "flag": 0,
-            "properties": "",
-            "reconsumeTimes": 0,
+            "producerGroup": "e2e", "topic": "probe", "defaultTopic": "TBW102", "defaultTopicQueueNums": 4,
+            "queueId": 0, "sysFlag": 0, "bornTimestamp": 1, "flag": 0, "properties": "", "reconsumeTimes": 0,
         },
         b"x",
     )
@@ -201,7 +194,9 @@ def expect_route(checks, group, leader, voters, when):
 
 def command(*arguments):
     """Runs the program; returns its exit code and output."""
-    done = subprocess.run([e2e.binary(), *arguments], capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(
+        [e2e.binary(), *arguments], capture_output=True, text=True, timeout=60, check=False
+    )
     return done.returncode, done.stdout + done.stderr
 
 
@@ -336,13 +331,7 @@ def replaced(checks, group, lost, good, fresh, acks):
     checks.check(code == grpc.FAILED_PRECONDITION, "the old id cannot be given to another disk", f"status {code}")
     for _ in range(2):
         grpc.add_learner(leader.http, fresh.node_id, fresh.raft, incarnation)
-    by_hand(
-        checks,
-        leader,
-        [broker.node_id for broker in [*good, lost]],
-        [broker.node_id for broker in [*good, fresh]],
-        fresh,
-    )
+    by_hand(checks, leader, [broker.node_id for broker in [*good, lost]], [broker.node_id for broker in [*good, fresh]], fresh)
     lost.end(signal.SIGKILL)
     ids = [member["id"] for member in leader.status()["voters"]]
     wanted = sorted(broker.node_id for broker in [*good, fresh])
@@ -368,17 +357,11 @@ def by_hand(checks, leader, old, new, fresh):
     code, output = admin("remove", str(fresh.node_id))
     checks.check(code == 0 and "learners []" in output, "admin remove: a learner leaves", (code, output))
     code, output = admin("add-learner", fresh.http)
-    checks.check(
-        code == 0 and f"learners [{fresh.node_id}=" in output, "admin add-learner: it comes again", (code, output)
-    )
+    checks.check(code == 0 and f"learners [{fresh.node_id}=" in output, "admin add-learner: it comes again", (code, output))
     e2e.await_that("the learner to be ready", e2e.CATCH_UP_TIMEOUT, lambda: fresh.status()["ready"])
     voters, others = (",".join(str(node) for node in nodes) for nodes in (new, new + [99]))
     code, output = admin("change-voters", voters, "--expect", others)
-    checks.check(
-        code == 1 and "the voters are" in output,
-        "admin change-voters: refused when others are expected",
-        (code, output),
-    )
+    checks.check(code == 1 and "the voters are" in output, "admin change-voters: refused when others are expected", (code, output))
     expected = ",".join(str(node) for node in old)
     code, output = admin("change-voters", voters, "--expect", expected)
     checks.check(code == 0, "admin change-voters: one takes the place of another", (code, output))

@@ -349,7 +349,9 @@ def repeated_commits(address, numbers, stack):
     topic, group, queues = "repeated_commits", "greedy", 64
     remoting.create_topic(address, topic, queues)
     remoting.create_group(address, group)
-    fields = [{"consumerGroup": group, "topic": topic, "queueId": queue, "commitOffset": 0} for queue in range(queues)]
+    fields = [
+        {"consumerGroup": group, "topic": topic, "queueId": queue, "commitOffset": 0} for queue in range(queues)
+    ]
     for queue in fields:
         remoting.ask(address, remoting.UPDATE_CONSUMER_OFFSET, queue)
     # The requests are one-way.

@@ -101,16 +101,7 @@ class Nemesis:
             self.group.restart(name)
 
 
-LASTING = (
-    None,
-    faults.paused,
-    faults.stalled,
-    faults.silent,
-    faults.deaf,
-    faults.cut_off,
-    faults.full,
-    faults.all_full,
-)
+LASTING = (None, faults.paused, faults.stalled, faults.silent, faults.deaf, faults.cut_off, faults.full, faults.all_full)
 ENDS = (Nemesis.kill, Nemesis.kill_leader, Nemesis.kill_all, Nemesis.power, Nemesis.power_of_all)
 
 

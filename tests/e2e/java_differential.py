@@ -38,12 +38,7 @@ POLL = 0.03
 # when each of its differences is listed.
 EXPECTED = [
     (".*", ".*", r"answer\.0\.code: Java 1, ours (0|20)", "Java fails with an exception where we go on"),
-    (
-        ".*",
-        ".*",
-        r"answer\.0\.code: Java 1, ours (13|17|22|29)",
-        "Java fails with an exception where we name the cause",
-    ),
+    (".*", ".*", r"answer\.0\.code: Java 1, ours (13|17|22|29)", "Java fails with an exception where we name the cause"),
     (".*", ".*", r'answer\.0\.code: Java "absent".*', "Java gives no answer"),
     (
         "send.*",
@@ -71,12 +66,7 @@ EXPECTED = [
     ("pop polling info", "consumerGroup empty", ".*", "nobody waits there"),
     ("pop ack batch", "body a list", ".*", "both refuse it"),
     ("pop( peek)?", "maxMsgNums -1", ".*", "Java fails with an exception where there is nothing to give"),
-    (
-        "pop mode",
-        "(mode|consumerGroup) .*",
-        r"answer\.0\.code: Java [01], ours (26|29)",
-        "a mode is PULL or POP, of a group",
-    ),
+    ("pop mode", "(mode|consumerGroup) .*", r"answer\.0\.code: Java [01], ours (26|29)", "a mode is PULL or POP, of a group"),
     ("pop assignment", "clientId .*", r'.*Java \[\], ours "absent"', "who is not known yet keeps its queues"),
     ("pop assignment", "strategyName .*", ".*", "a strategy is AVG or AVG_BY_CIRCLE"),
     ("send a batch", "m .*", ".*", "Java stores a batch without its flag as one message"),
@@ -98,12 +88,7 @@ EXPECTED = [
     (".*", "body (none|null)", ".*", "a body is needed"),
     ("(check|heartbeat|create).*", ".*(codeSet|tagsSet).*", ".*", "a set of numbers or tags is a list of them"),
     ("create groups?", ".*groupRetryPolicy.*", ".*", "a group without a retry policy has the default"),
-    (
-        "heartbeat.*",
-        ".*",
-        r'.*IS_SUPPORT_HEART_BEAT_V2: Java "true", ours "false"',
-        "see broker/docs/internals/limits.md",
-    ),
+    ("heartbeat.*", ".*", r'.*IS_SUPPORT_HEART_BEAT_V2: Java "true", ours "false"', "see broker/docs/internals/limits.md"),
     (
         "query offset.*",
         ".*",
@@ -121,12 +106,7 @@ EXPECTED = [
     ("broker statistics", "statsKey (a word|-1)", ".*", "other cases send to these topics"),
     ("query by key.*", ".*", r"answer\.0\.fields\.indexLastUpdatePhyoffset: Java .\d+., ours .\d+.", "the logs differ"),
     ("query by key.*", "topic (a word|-1)", r"answer\.0\.body.*", "other cases send to these topics"),
-    (
-        "cluster|members of a broker name",
-        ".*",
-        r"answer\.0\.body\.bare keys.*",
-        "Java's clients read both, others need quotes",
-    ),
+    ("cluster|members of a broker name", ".*", r"answer\.0\.body\.bare keys.*", "Java's clients read both, others need quotes"),
     (
         "close the broker.*",
         ".*",
@@ -142,18 +122,8 @@ EXPECTED = [
         r"answer\.0\.body\.(commitLogDiskRatio_\S+|putLatency999|putMessageDistributeTime): .*",
         "the ratio is told once, and `/metrics` has all latencies",
     ),
-    (
-        "runtime info",
-        ".*",
-        r'\S*Tps: Java "[N ]*", ours "N N N"',
-        "RocketMQ leaves out an average that it does not have yet",
-    ),
-    (
-        "where a master replicates",
-        ".*",
-        r"answer\.0\.fields\.(masterFlushOffset|masterHaAddress).*",
-        "logs and ports differ",
-    ),
+    ("runtime info", ".*", r'\S*Tps: Java "[N ]*", ours "N N N"', "RocketMQ leaves out an average that it does not have yet"),
+    ("where a master replicates", ".*", r"answer\.0\.fields\.(masterFlushOffset|masterHaAddress).*", "logs and ports differ"),
     ("where a master replicates", ".*", r"answer\.0\.fields\.newestMessageMs.*", "only our brokers read it"),
     (
         "(take writing away|give writing back|forget a topic)",
@@ -165,12 +135,7 @@ EXPECTED = [
     ("change a key to a word", ".*", r"answer\.0\.code: Java 0, ours 29", "what is no number is refused"),
     ("(send )?half.*|send a half.*", ".*", r"answer\.0\.fields\.queueOffset.*", "all cases have one half queue"),
     ("a timer.*", ".*", r"answer\.0\.fields\.queueOffset.*", "all cases have one timer queue"),
-    (
-        "(a timer|recall).*",
-        ".*",
-        r'answer\.0\.fields\.(MSG_REGION|TRACE_ON): Java .*, ours "absent"',
-        "clients read these fields from successes only",
-    ),
+    ("(a timer|recall).*", ".*", r'answer\.0\.fields\.(MSG_REGION|TRACE_ON): Java .*, ours "absent"', "clients read these fields from successes only"),
     (
         "send a half.*|half.*its flag only",
         ".*",
@@ -192,20 +157,10 @@ EXPECTED = [
         "the answer names the queue that the message is in",
     ),
     ("put value", "value missing", ".*", "a value that is missing is empty"),
-    (
-        "(get value|list of values|delete value)",
-        ".*",
-        r".*code: Java 22, ours 0|.*body.*",
-        "other cases used that name",
-    ),
+    ("(get value|list of values|delete value)", ".*", r".*code: Java 22, ours 0|.*body.*", "other cases used that name"),
     ("route.*", "topic (a word|-1)", ".*", "other cases registered that topic"),
     ("register a broker", "brokerId -1", ".*", "a broker id is 0 or more"),
-    (
-        "register a .*",
-        "(topic|brokerName|clusterName|brokerAddr) missing|.* header|body none",
-        ".*",
-        "a name is needed",
-    ),
+    ("register a .*", "(topic|brokerName|clusterName|brokerAddr) missing|.* header|body none", ".*", "a name is needed"),
 ]
 
 
@@ -300,24 +255,11 @@ class Side:
 
 
 # Matches values that differ between any two runs.
-VOLATILE = re.compile(
-    r"127\.0\.0\.1:\d+|(?<!\d\.)\b1[6-9]\d{11}\b|\b[0-9A-F]{32}(?:[0-9A-F]{24})?(?:,[0-9A-F]{32})*\b|\bd\d+[TGPC]\b"
-)
+VOLATILE = re.compile(r"127\.0\.0\.1:\d+|(?<!\d\.)\b1[6-9]\d{11}\b|\b[0-9A-F]{32}(?:[0-9A-F]{24})?(?:,[0-9A-F]{32})*\b|\bd\d+[TGPC]\b")
 
 
 # Fields of bodies whose values are log offsets or rates.
-FLEETING = {
-    "consumeStatsList",
-    "delayTime",
-    "totalDiff",
-    "totalInflightDiff",
-    "physicOffset",
-    "physicSize",
-    "topicPutTps",
-    "statsDay",
-    "statsHour",
-    "statsMinute",
-}
+FLEETING = {"consumeStatsList", "delayTime", "totalDiff", "totalInflightDiff", "physicOffset", "physicSize", "topicPutTps", "statsDay", "statsHour", "statsMinute"}
 
 
 def plain(value):

@@ -39,9 +39,7 @@ CONSUMER_TIMEOUT = 75
 QUIET = 4
 
 SENT = re.compile(r"sendStatus=SEND_OK|\bOK [0-9A-F]{32}|send success|message OK|replyMessage: ")
-RECEIVED = re.compile(
-    r"Receive New Messages|Receive message\[|Msg topic is|MessageExt \[|pullStatus=FOUND|Topic is:|Received one"
-)
+RECEIVED = re.compile(r"Receive New Messages|Receive message\[|Msg topic is|MessageExt \[|pullStatus=FOUND|Topic is:|Received one")
 EXCEPTION = re.compile(r"^(?:Exception in thread .* |Caused by: )?[\w.]+\.(\w+(?:Exception|Error))\b", re.MULTILINE)
 NOT_STARTED = re.compile("ClassNotFoundException|NoClassDefFoundError")
 
@@ -92,9 +90,7 @@ EXAMPLES = [
         ("InstanceTest%NAMESPACE_TOPIC",),
         at_fixed_port=True,
     ),
-    Example(
-        "openmessaging.SimpleProducer", "openmessaging.SimplePushConsumer", ("OMS_HELLO_TOPIC",), at_fixed_port=True
-    ),
+    Example("openmessaging.SimpleProducer", "openmessaging.SimplePushConsumer", ("OMS_HELLO_TOPIC",), at_fixed_port=True),
 ]
 
 

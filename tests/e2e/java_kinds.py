@@ -1,17 +1,6 @@
 """Topic types, message types and obsolete requests, for `java_differential.py`."""
 
-from java_requests import (
-    GROUP,
-    PROPERTIES,
-    SHOW_TOPIC,
-    TOPIC,
-    Case,
-    Request,
-    heartbeat,
-    pull_fields,
-    short_fields,
-    topic_fields,
-)
+from java_requests import GROUP, PROPERTIES, SHOW_TOPIC, TOPIC, Case, Request, heartbeat, pull_fields, short_fields, topic_fields
 
 # Request codes that RocketMQ still defines but no longer handles.
 DEAD_CODES = (13, 22, 23, 27, 47, 209, 210, 211, 212, 213, 214, 301, 302)
@@ -34,13 +23,7 @@ def in_unit_mode():
 CASES = [
     *(Case(f"request {code} of the past", Request(code), vary=False) for code in DEAD_CODES),
     *(
-        Case(
-            f"a topic with {attribute}",
-            Request(17, topic_fields(attributes=f"+{attribute}")),
-            [],
-            [SHOW_TOPIC],
-            vary=False,
-        )
+        Case(f"a topic with {attribute}", Request(17, topic_fields(attributes=f"+{attribute}")), [], [SHOW_TOPIC], vary=False)
         for attribute in ("queue.type=BatchCQ", "message.type=PRIORITY", "message.type=FIFO", "message.type=nothing")
     ),
     *(

@@ -79,9 +79,7 @@ class Producer(java_failover.JavaLoad):
         self.await_more(f"to go on: {what}")
         failed = self.failures[before:]
         gap = self.gap(begin, time.time())
-        print(
-            f"{what}: {took:.1f} s, longest time without an acknowledgement {1000 * gap:.0f} ms, {len(failed)} sends failed"
-        )
+        print(f"{what}: {took:.1f} s, longest time without an acknowledgement {1000 * gap:.0f} ms, {len(failed)} sends failed")
         if may_fail:
             java_failover.print_reasons(failed)
         else:
@@ -150,9 +148,7 @@ def sync_master(checks, folder):
         ids = ",".join(str(broker.status()["nodeId"]) for broker in promote.all_of(trio))
         producer.step("all three vote", lambda: admin("change-voters", "--address", first.http, ids))
         producer.step("one is the master again", lambda: hand_over(checks, trio, master))
-        new = producer.step(
-            "a slave takes the place of the dead master by its file", lambda: by_file(trio), may_fail=True
-        )
+        new = producer.step("a slave takes the place of the dead master by its file", lambda: by_file(trio), may_fail=True)
         producer.step("the old master returns", lambda: master_returns(checks, trio, new))
         shown(checks, trio, new, "in the end")
         producer.stop()
@@ -273,9 +269,7 @@ def async_master(checks, folder):
         said = re.search(r"may be lost: .* at physical offset (\d+) or behind it", text)
         if not checks.check(not ok and said, "it is said what may be lost before anything happens", text):
             return
-        producer.step(
-            "a slave takes the place of the dead master", lambda: admin("promote", "--yes", new.http), may_fail=True
-        )
+        producer.step("a slave takes the place of the dead master", lambda: admin("promote", "--yes", new.http), may_fail=True)
         producer.step("the old master returns", lambda: master_returns(checks, trio, new))
         producer.stop()
         lost = master_slave.missing(trio, [ack.place for ack in producer.acks], new)

@@ -325,9 +325,7 @@ CASES = [
     Case("send v2", Request(310, short_fields(), b"one"), [TOPIC, GROUP], [SHOW_MESSAGES]),
     Case(
         "send with the receipt of another message",
-        Request(
-            310, short_fields(properties=PROPERTIES + "POP_CK\x015 1700000000000 60000 0 0 broker-a 0 5\x02"), b"one"
-        ),
+        Request(310, short_fields(properties=PROPERTIES + "POP_CK\x015 1700000000000 60000 0 0 broker-a 0 5\x02"), b"one"),
         [TOPIC, GROUP],
         [SHOW_MESSAGES],
         vary=False,
@@ -737,7 +735,9 @@ CASES = [
     # Must be the last case: after it the Java broker no longer delivers timer messages.
     Case(
         "send a batch with TIMER_DELAY_SEC",
-        Request(320, short_fields(batch="true", properties=PROPERTIES + "TIMER_DELAY_SEC\x011\x02"), batch_body()),
+        Request(
+            320, short_fields(batch="true", properties=PROPERTIES + "TIMER_DELAY_SEC\x011\x02"), batch_body()
+        ),
         [TOPIC, GROUP],
         [SHOW_MESSAGES],
         vary=False,
@@ -774,13 +774,7 @@ def bare(value):
 def others(value):
     """Returns (name, value) for the values that replace a field of a body."""
     if isinstance(value, bool):
-        return [
-            ("null", None),
-            ("text", str(value).lower()),
-            ("number", int(value)),
-            ("word", "word"),
-            ("other", not value),
-        ]
+        return [("null", None), ("text", str(value).lower()), ("number", int(value)), ("word", "word"), ("other", not value)]
     if isinstance(value, int):
         return [
             ("null", None),

@@ -224,18 +224,16 @@ def of_member(expression):
     """Returns a heartbeat that subscribes with an expression."""
     consumer = {
         **heartbeat()["consumerDataSet"][0],
-        "subscriptionDataSet": [subscription(expressionType="SQL92", subString=expression, codeSet=[], tagsSet=[])],
+        "subscriptionDataSet": [
+            subscription(expressionType="SQL92", subString=expression, codeSet=[], tagsSet=[])
+        ],
     }
     return Request(34, {}, heartbeat(consumerDataSet=[consumer]))
 
 
 def asked(expression):
     """Returns a request that checks whether a subscription is valid."""
-    body = {
-        "clientId": "$C",
-        "group": "$G",
-        "subscriptionData": subscription(expressionType="SQL92", subString=expression),
-    }
+    body = {"clientId": "$C", "group": "$G", "subscriptionData": subscription(expressionType="SQL92", subString=expression)}
     return Request(46, {}, body)
 
 

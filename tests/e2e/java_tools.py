@@ -147,11 +147,7 @@ EXPECTED = [
         r"\S*(commitLogDiskRatio_\S+|putLatency999|putMessageDistributeTime): .*",
         "the ratio is told once, and `/metrics` has all latencies",
     ),
-    (
-        "fetchBrokerRuntimeStats",
-        r'\S*Tps: Java "[N ]*", ours "N N N"',
-        "RocketMQ leaves out an average that it does not have yet",
-    ),
+    ("fetchBrokerRuntimeStats", r'\S*Tps: Java "[N ]*", ours "N N N"', "RocketMQ leaves out an average that it does not have yet"),
     ("(getUser|listUser|listAcl).*", ".*", "this Java broker has no store of users; see `java_users.py`"),
 ]
 
@@ -287,9 +283,7 @@ def compare_commands(checks, outputs, verbose):
         there, here = outcome(their_text), outcome(our_text)
         is_excused = there != "works" or name in reasons
         good = here == "works" or there == here or is_excused
-        checks.check(
-            good and "wrong arguments" not in (there, here), f"mqadmin {name}: {there}, {here}", our_text[-1500:]
-        )
+        checks.check(good and "wrong arguments" not in (there, here), f"mqadmin {name}: {there}, {here}", our_text[-1500:])
         same = lines_of(their_text) == lines_of(our_text)
         note = reasons.get(name, "") if here != "works" else "" if same else "other words or values"
         rows.append(f"| `{name}` | {there} | {here} | {note} |")

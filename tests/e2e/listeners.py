@@ -114,9 +114,7 @@ def judge_changes(checks, brokers):
     e2e.await_that("the ports to close", KNOWN_SOON, lambda: not any(map(is_open, brokers.outside.values())))
     is_same = pids == {name: node["pid"] for name, node in brokers.nodes().items()}
     checks.check(is_same, "addresses change and ports close without a restart")
-    header, _ = remoting.ask(
-        brokers.all_nodes[leader]["address"], remoting.GET_MAX_OFFSET, {"topic": TOPIC, "queueId": 0}
-    )
+    header, _ = remoting.ask(brokers.all_nodes[leader]["address"], remoting.GET_MAX_OFFSET, {"topic": TOPIC, "queueId": 0})
     checks.check(int(header["extFields"]["offset"]) >= 3, "clients inside go on", header)
 
 

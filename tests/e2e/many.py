@@ -68,10 +68,7 @@ def growth(group, before):
     """Returns a text about the brokers' memory, and the largest growth of a single broker. Unit: MiB."""
     now = memory(group)
     most = max(now[name] - before[name] for name in now)
-    return (
-        f"memory of a broker {min(now.values()):.0f} to {max(now.values()):.0f} MiB, {most:.0f} more than before",
-        most,
-    )
+    return f"memory of a broker {min(now.values()):.0f} to {max(now.values()):.0f} MiB, {most:.0f} more than before", most
 
 
 def restart(group):
@@ -128,7 +125,9 @@ def timed(checks, group, count):
     remoting.create_topic(address, "timed", QUEUES)
     before = memory(group)
     delay = count // RATE + SPARE
-    report = produce(group, "timed", count, "--rate", RATE, "-c", 16, "--property", f"TIMER_DELAY_MS={delay * 1000}")
+    report = produce(
+        group, "timed", count, "--rate", RATE, "-c", 16, "--property", f"TIMER_DELAY_MS={delay * 1000}"
+    )
     sent = report["messages"]
     e2e.await_that("all to wait", 30, lambda: all_show(group, "raftmq_timers_waiting", sent))
     print(f"{sent} timer messages wait: taken {report['messagesPerSecond']:.0f}/s, {growth(group, before)[0]}")

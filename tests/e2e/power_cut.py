@@ -102,9 +102,7 @@ def judge_loss(checks, group, prober, cuts):
     if ages:
         print(f"ASYNC_FLUSH: the oldest was acknowledged {1000 * max(ages):.0f} ms before the power went")
     checks.check(
-        max(ages, default=0) < LOSS_MAX,
-        f"ASYNC_FLUSH: nothing older than {LOSS_MAX} s was lost",
-        f"{max(ages, default=0):.2f} s",
+        max(ages, default=0) < LOSS_MAX, f"ASYNC_FLUSH: nothing older than {LOSS_MAX} s was lost", f"{max(ages, default=0):.2f} s"
     )
 
 

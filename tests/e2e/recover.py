@@ -272,7 +272,9 @@ def interrupted(checks, brokers, kills):
     for number in range(kills):
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(brokers.data(survivor), copy)
-        process = subprocess.Popen(command, cwd=brokers.folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        process = subprocess.Popen(
+            command, cwd=brokers.folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        )
         if number % 2:
             # Kill it as soon as it has begun, so that some recoveries are half way however fast the disk is.
             while process.poll() is None and not (copy / "recovery").exists():

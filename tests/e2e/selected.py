@@ -172,9 +172,7 @@ def run(checks):
         for thread in [producer, puller, *ordered]:
             thread.start()
         missing = under_kills(group, producer, kills)
-        checks.check(
-            not missing, f"{kills * SEARCHES} messages are found by their keys at the next leader", missing[:5]
-        )
+        checks.check(not missing, f"{kills * SEARCHES} messages are found by their keys at the next leader", missing[:5])
         producer.stopping.set()
         producer.join(20)
         sent = set(producer.sent)

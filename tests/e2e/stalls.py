@@ -90,9 +90,7 @@ def one_round(checks, group, probers, fault, name, gaps):
     finally:
         mend()
     group.await_caught_up(leader)
-    e2e.await_that(
-        "all senders to go on", 30, lambda: all(sent_since(one, time.monotonic() - 1) for one in probers.values())
-    )
+    e2e.await_that("all senders to go on", 30, lambda: all(sent_since(one, time.monotonic() - 1) for one in probers.values()))
     after = group.status(group.await_leader())["term"]
     print(f"{name}: {leader} to {new}, senders at the others paused for {1000 * gap:.0f} ms, {after - term} terms")
     gaps.append(gap)

@@ -282,17 +282,8 @@ def test_a_route_needs_exactly_its_rights(group, put_user, route):
 def test_no_page_names_what_its_user_may_not_see(group, put_user):
     user = put_user(VIEW, READ, READ_DEAD, "Get Group:billing", "Get Topic:SCHEDULE_TOPIC_XXXX")
     revealing = [
-        "/",
-        "/topics",
-        "/topics?kind=dead",
-        "/groups",
-        "/waiting",
-        "/messages",
-        "/dead-letters",
-        "/topic?name=orders",
-        "/group?name=billing",
-        "/messages?topic=SCHEDULE_TOPIC_XXXX",
-        "/trace?topic=orders&id=orders",
+        "/", "/topics", "/topics?kind=dead", "/groups", "/waiting", "/messages", "/dead-letters", "/topic?name=orders",
+        "/group?name=billing", "/messages?topic=SCHEDULE_TOPIC_XXXX", "/trace?topic=orders&id=orders",
         f"/message?at={group.offsets['at']}",
     ]
     for node, path in itertools.product(roles(group), revealing + LISTS):

@@ -53,9 +53,7 @@ class RouteWatcher(threading.Thread):
         while not self.stopping.is_set():
             begin = time.monotonic()
             try:
-                header, body = self.connection.call(
-                    remoting.GET_ROUTE, {"topic": self.topic, "acceptStandardJsonOnly": "true"}
-                )
+                header, body = self.connection.call(remoting.GET_ROUTE, {"topic": self.topic, "acceptStandardJsonOnly": "true"})
             except (OSError, remoting.Failed) as error:
                 # The name server must run until the script is done.
                 self.ended = error
@@ -162,9 +160,7 @@ def routes_at_once(checks, cluster):
         missing += header["code"] != remoting.SUCCESS
     names.close()
     # On a busy machine the name server may answer later than a broker waits for it.
-    checks.check(
-        missing <= 1, "a topic has a route when its creation is answered", f"{missing} of {ROUTES_AT_ONCE} had none"
-    )
+    checks.check(missing <= 1, "a topic has a route when its creation is answered", f"{missing} of {ROUTES_AT_ONCE} had none")
 
 
 def created(client, fields, failed):
@@ -209,9 +205,7 @@ def report(checks, watcher, name):
     checks.check(count == 0, f"{name}: never without a master", f"{count} answers, up to {1000 * longest:.0f} ms")
     at = [times[int(share * (len(times) - 1))] for share in (0.5, 0.99, 1)]
     shown = " ".join(f"{1000 * seconds:.1f}" for seconds in at)
-    print(
-        f"{name}: {len(times)} routes; median, 99 %, longest: {shown} ms; {count} without a master, {1000 * longest:.0f} ms"
-    )
+    print(f"{name}: {len(times)} routes; median, 99 %, longest: {shown} ms; {count} without a master, {1000 * longest:.0f} ms")
 
 
 def change_attributes(checks, cluster):
@@ -223,10 +217,7 @@ def change_attributes(checks, cluster):
         topic = f"attributes-{number}"
         remoting.create_topic(leader, topic, 1)
         gate = threading.Barrier(len(changes))
-        threads = [
-            threading.Thread(target=change, args=(leader, topic, gate, f"+{key}={value}"))
-            for key, value in changes.items()
-        ]
+        threads = [threading.Thread(target=change, args=(leader, topic, gate, f"+{key}={value}")) for key, value in changes.items()]
         for thread in threads:
             thread.start()
         for thread in threads:

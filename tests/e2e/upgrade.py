@@ -107,9 +107,7 @@ def rolls(checks, group, load, rounds):
     """Rolls forward and back while the level is held, then forward to the new level."""
     for number in range(rounds):
         roll(group, load, set())
-        checks.check(
-            group.levels() == {group.old_level}, f"roll {number + 1}: all are new, the level is held", group.levels()
-        )
+        checks.check(group.levels() == {group.old_level}, f"roll {number + 1}: all are new, the level is held", group.levels())
         if group.old_level == OLD_LEVEL:
             check_refused(checks, group)
         roll(group, load, set(group.all_nodes))
@@ -178,7 +176,9 @@ def check_transaction(checks, group):
     leader = group.await_leader()
     producer = transactions.Producer(group.nodes()[leader]["address"])
     place = producer.send_half(7, TRANSACTIONS)
-    header = producer.call(transactions.END_TRANSACTION, producer.end_fields(place, 7, transactions.COMMIT))
+    header = producer.call(
+        transactions.END_TRANSACTION, producer.end_fields(place, 7, transactions.COMMIT)
+    )
     producer.close()
     found = transactions.keys_at(group, leader, TRANSACTIONS, 2)
     checks.check(header["code"] == 0 and found == [7], "a transaction is committed", (header, found))

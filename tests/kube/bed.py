@@ -59,9 +59,7 @@ def register_node(client):
     """Registers the node that runs all pods."""
     path = f"/api/v1/nodes/{control_plane.NODE_NAME}"
     labels = {"kubernetes.io/hostname": control_plane.NODE_NAME}
-    client.apply(
-        path, {"apiVersion": "v1", "kind": "Node", "metadata": {"name": control_plane.NODE_NAME, "labels": labels}}
-    )
+    client.apply(path, {"apiVersion": "v1", "kind": "Node", "metadata": {"name": control_plane.NODE_NAME, "labels": labels}})
     addresses = [{"type": "InternalIP", "address": control_plane.NODE_IP}]
     conditions = [{"type": "Ready", "status": "True", "reason": "ProcessKubelet", "message": ""}]
     # The API server checks these when the resources of a pod are changed.
@@ -80,9 +78,7 @@ class Kubelet(threading.Thread):
         self.client = client
         # The first 256 addresses are reserved for the node.
         self.numbers = itertools.count(1)
-        self.addresses = (
-            str(address) for address in network.hosts() if address.packed[2] > 0 and address.packed[3] > 0
-        )
+        self.addresses = (str(address) for address in network.hosts() if address.packed[2] > 0 and address.packed[3] > 0)
         self.pods = {}
 
     def run(self):
@@ -95,7 +91,5 @@ class Kubelet(threading.Thread):
             if runner is not None:
                 runner.see(pod, kind == "DELETED")
             elif kind != "DELETED" and pod["status"]["phase"] in ("Pending", "Running"):
-                self.pods[uid] = ProcessPod(
-                    api.Api(os.environ["KUBECONFIG"]), pod, next(self.numbers), next(self.addresses)
-                )
+                self.pods[uid] = ProcessPod(api.Api(os.environ["KUBECONFIG"]), pod, next(self.numbers), next(self.addresses))
                 self.pods[uid].start()

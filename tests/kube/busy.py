@@ -74,10 +74,7 @@ def one_round(checks, cluster, traffic, given, number):
     group.await_caught_up()
     after = term_of(group)
     gap = traffic.gap(begin, end)
-    print(
-        f"round {number}: {after - before} elections, {fewest} brokers ready at least, gap {1000 * gap:.0f} ms",
-        flush=True,
-    )
+    print(f"round {number}: {after - before} elections, {fewest} brokers ready at least, gap {1000 * gap:.0f} ms", flush=True)
     checks.check(after == before, f"round {number}: the leader stays", (before, after))
     checks.check(fewest >= 2, f"round {number}: a drain would find two brokers ready", fewest)
 

@@ -150,9 +150,7 @@ def other_image(cluster):
         return other if mq.IS_BED else None
     # A name without a slash is one of Docker's official images.
     names = [name if "/" in name else f"docker.io/library/{name}" for name in (image, other)]
-    subprocess.run(
-        ["ctr", "--namespace=k8s.io", "images", "tag", "--force", *names], check=True, stdout=subprocess.DEVNULL
-    )
+    subprocess.run(["ctr", "--namespace=k8s.io", "images", "tag", "--force", *names], check=True, stdout=subprocess.DEVNULL)
     return other
 
 

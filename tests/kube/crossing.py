@@ -60,12 +60,7 @@ def judge_endpoint(checks, group):
     address = group.pods()[leader]["status"]["podIP"]
     found, _ = endpoint(group)
     checks.check(found == [address], f"{title(group)}: its own leader is published", f"{found}, not {address}")
-    member_pods = [
-        member["pod"]
-        for entry in group.cluster.status()["groups"]
-        if entry["name"] == group.name
-        for member in entry["members"]
-    ]
+    member_pods = [member["pod"] for entry in group.cluster.status()["groups"] if entry["name"] == group.name for member in entry["members"]]
     checks.check(sorted(member_pods) == sorted(group.pods()), f"{title(group)}: its members are its pods", member_pods)
 
 
@@ -118,11 +113,7 @@ def judge_failover(checks, groups):
     time.sleep(1)  # a wrong write would come late
     for group in others:
         now = endpoint(group)
-        checks.check(
-            now == before[title(group)],
-            f"{title(group)}: untouched by another group's failover",
-            f"{before[title(group)]} became {now}",
-        )
+        checks.check(now == before[title(group)], f"{title(group)}: untouched by another group's failover", f"{before[title(group)]} became {now}")
 
 
 def judge_deletion(checks, clusters):
@@ -134,9 +125,7 @@ def judge_deletion(checks, clusters):
     e2e.await_that("its pods to be gone", mq.GONE_TIMEOUT, lambda: not first.client.get(pods)["items"])
     for cluster in others:
         now = uids(cluster)
-        checks.check(
-            now == before[cluster.path], f"{cluster.namespace}/{cluster.name}: whole after another was deleted", now
-        )
+        checks.check(now == before[cluster.path], f"{cluster.namespace}/{cluster.name}: whole after another was deleted", now)
 
 
 def uids(cluster):

@@ -105,9 +105,7 @@ class Rounds:
         if self.delays:
             print(e2e.gap_line(f"{self.kind}: longest time from an acknowledgement to the consumer", self.delays))
         print(f"{self.kind}: {len(self.failures)} sends failed after all retries {e2e.summary(self.failures)}")
-        print(
-            f"{self.kind}: {len(self.unnoticed)} more that began within {1000 * UNNOTICED:.0f} ms {e2e.summary(self.unnoticed)}"
-        )
+        print(f"{self.kind}: {len(self.unnoticed)} more that began within {1000 * UNNOTICED:.0f} ms {e2e.summary(self.unnoticed)}")
 
 
 def run(checks):

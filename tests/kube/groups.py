@@ -58,9 +58,7 @@ def run(checks):
             thread.start()
         drained(checks, cluster, producer)
         producer.stop()
-        e2e.await_that(
-            "all acknowledged messages to be consumed", CHANGE_TIMEOUT, lambda: producer.sent <= consumer.seen
-        )
+        e2e.await_that("all acknowledged messages to be consumed", CHANGE_TIMEOUT, lambda: producer.sent <= consumer.seen)
         consumer.stop()
         print(f"{len(producer.sent)} messages acknowledged and consumed")
         checks.check(not producer.failed, "no send was refused", producer.failed[:3])
@@ -82,8 +80,7 @@ def starts(cluster):
     """Returns uid and number of broker starts of each pod."""
     pods = [pod for group in cluster.groups().values() for pod in group.pods().values()]
     return {
-        pod["metadata"]["name"]: (pod["metadata"]["uid"], pod["status"]["containerStatuses"][0]["restartCount"])
-        for pod in pods
+        pod["metadata"]["name"]: (pod["metadata"]["uid"], pod["status"]["containerStatuses"][0]["restartCount"]) for pod in pods
     }
 
 
@@ -127,11 +124,7 @@ def live_keys(checks, cluster):
     checks.check(answer() == MESSAGE_ILLEGAL, "it holds for a broker that starts again", answer())
 
     patch(cluster, {"config": {"maxMessageSize": "large"}})
-    e2e.await_that(
-        "a refusal to be said",
-        CHANGE_TIMEOUT,
-        lambda: cluster.condition("ConfigApplied").get("reason") == "ConfigRefused",
-    )
+    e2e.await_that("a refusal to be said", CHANGE_TIMEOUT, lambda: cluster.condition("ConfigApplied").get("reason") == "ConfigRefused")
     print(f"  {cluster.condition('ConfigApplied')['message'][:160]}")
     checks.check(answer() == MESSAGE_ILLEGAL, "brokers keep the former value", answer())
     patch(cluster, {"config": {"maxMessageSize": None}})
@@ -177,21 +170,13 @@ def drained(checks, cluster, producer):
 
     begin = time.monotonic()
     patch(cluster, {"groups": [{"name": FIRST}, {"name": SECOND, "drain": True}]})
-    e2e.await_that(
-        "the wait to be said", CHANGE_TIMEOUT, lambda: cluster.condition("Progressing").get("reason") == "Draining"
-    )
-    checks.check(
-        cluster.condition("Ready")["status"] == "True", "the cluster stays ready meanwhile", cluster.condition("Ready")
-    )
+    e2e.await_that("the wait to be said", CHANGE_TIMEOUT, lambda: cluster.condition("Progressing").get("reason") == "Draining")
+    checks.check(cluster.condition("Ready")["status"] == "True", "the cluster stays ready meanwhile", cluster.condition("Ready"))
     e2e.await_that("the group to be drained", CHANGE_TIMEOUT, lambda: phase(cluster, SECOND) == "Drained")
     print(f"drained after {time.monotonic() - begin:.0f} s")
 
     patch(cluster, {"groups": [{"name": FIRST}]})
-    e2e.await_that(
-        "nothing to be left of it",
-        CHANGE_TIMEOUT,
-        lambda: all(one["name"] != SECOND for one in cluster.status()["groups"]),
-    )
+    e2e.await_that("nothing to be left of it", CHANGE_TIMEOUT, lambda: all(one["name"] != SECOND for one in cluster.status()["groups"]))
     checks.check(not leftovers(group), "its objects are gone", leftovers(group))
     claims = cluster.client.get(f"{group.core('persistentvolumeclaims')}?labelSelector={group.selector}")["items"]
     checks.check(len(claims) == 3, "its volumes are kept", [claim["metadata"]["name"] for claim in claims])

@@ -113,13 +113,7 @@ def judge_lost_disk(checks, group):
     def returned():
         found = group.client.get(group.core("persistentvolumeclaims", f"data-{pod}"))
         now = group.pods().get(pod)
-        return (
-            found
-            and found["metadata"]["uid"] != old_claim
-            and now
-            and now["metadata"]["uid"] != uid
-            and now["status"].get("podIP")
-        )
+        return found and found["metadata"]["uid"] != old_claim and now and now["metadata"]["uid"] != uid and now["status"].get("podIP")
 
     e2e.await_that(f"{pod} to come with an empty volume", mq.READY_TIMEOUT, returned)
     condition = e2e.await_that("condition Degraded to tell", mq.READY_TIMEOUT, lambda: degraded(group, pod))
@@ -139,9 +133,7 @@ def judge_lost_disk(checks, group):
 def degraded(group, pod):
     """Returns condition Degraded once it mentions this pod's disk."""
     condition = group.cluster.condition("Degraded")
-    is_about = pod in condition.get("message", "") and "isk" in condition.get("reason", "") + condition.get(
-        "message", ""
-    )
+    is_about = pod in condition.get("message", "") and "isk" in condition.get("reason", "") + condition.get("message", "")
     return condition if condition.get("status") == "True" and is_about else None
 
 

@@ -115,9 +115,7 @@ def check_values(checks):
         refusal = helm("template", RELEASE, CHART, "--set=replicas=3")
     except e2e.Broken as error:
         refusal = str(error)
-    checks.check(
-        "replicas" in refusal and "kind:" not in refusal, "a value that nobody knows is refused", refusal[:300]
-    )
+    checks.check("replicas" in refusal and "kind:" not in refusal, "a value that nobody knows is refused", refusal[:300])
 
 
 def options():
@@ -207,9 +205,7 @@ def next_chart(folder):
     chart = shutil.copytree(CHART, pathlib.Path(folder, CHART.name))
     definition = chart / "files/raftclusters.raftmq.io.yaml"
     text = definition.read_text()
-    definition.write_text(
-        re.sub(r"^( +description: )(?=[A-Z])", rf"\1{NEXT_WORDS} ", text, count=1, flags=re.MULTILINE)
-    )
+    definition.write_text(re.sub(r"^( +description: )(?=[A-Z])", rf"\1{NEXT_WORDS} ", text, count=1, flags=re.MULTILINE))
     return chart
 
 
@@ -225,9 +221,7 @@ def upgrade(checks, name, namespace, folder):
         helm("upgrade", RELEASE, chart, *options(), "--set", setting)
         operators.Installed().await_working()
         is_next = NEXT_WORDS in mq.kubectl("get", "crd", "raftclusters.raftmq.io", "--output=json")
-        checks.check(
-            is_next == (chart != CHART), f"helm upgrade installs the definitions of its chart: {what}", is_next
-        )
+        checks.check(is_next == (chart != CHART), f"helm upgrade installs the definitions of its chart: {what}", is_next)
         tested(checks, what)
         cluster.client.patch(cluster.path, {"spec": {"config": {"fileReservedTime": str(60 + len(what))}}})
         cluster.await_ready()

@@ -35,11 +35,7 @@ BAD = [
     ("a name that is too long", {"metadata.name": "o" * 31}, ["metadata.name", "30 characters"]),
     ("a group name in upper case", {"spec.groups": [{"name": "BrokerA"}]}, ["spec.groups[0].name", "lower case"]),
     ("a group twice", {"spec.groups": [{"name": "broker-a"}, {"name": "broker-a"}]}, ["spec.groups[1]", "Duplicate"]),
-    (
-        "a key that the operator sets",
-        {"spec.config": {"listenPort": "1"}},
-        ["spec.config", "listenPort", "operator sets it"],
-    ),
+    ("a key that the operator sets", {"spec.config": {"listenPort": "1"}}, ["spec.config", "listenPort", "operator sets it"]),
     ("a value with a line break", {"spec.config": {"deleteWhen": "04\nx=1"}}, ["spec.config", "line break"]),
     (
         "an election timeout near the heartbeat",
@@ -52,20 +48,12 @@ BAD = [
         ["spec.raft", "electionTimeoutMaxMs"],
     ),
     ("a bucket without its scheme", {"spec.backup.url": "https://s3.example/b"}, ["spec.backup.url", "s3://BUCKET"]),
-    (
-        "a secret in a URL",
-        {"spec.backup.url": "s3://b?aws_secret_access_key=x"},
-        ["spec.backup.url", "credentialsSecretName"],
-    ),
+    ("a secret in a URL", {"spec.backup.url": "s3://b?aws_secret_access_key=x"}, ["spec.backup.url", "credentialsSecretName"]),
     ("a password in a URL", {"spec.restoreFrom.url": "s3://me:x@b"}, ["spec.restoreFrom.url", "credentialsSecretName"]),
     ("an import from a bucket", {"spec.restoreFrom": {"import": True, "url": "s3://b"}}, ["no other field"]),
     ("two name servers in one", {"spec.existingNameServers.addresses": ["a:1;b:1"]}, ["existingNameServers.addresses"]),
     ("a restore from nowhere", {"spec.restoreFrom": {}}, ["spec.restoreFrom", "needs a url"]),
-    (
-        "a time that is none",
-        {"spec.restoreFrom": {"url": "s3://b", "time": "noon"}},
-        ["spec.restoreFrom.time", "date-time"],
-    ),
+    ("a time that is none", {"spec.restoreFrom": {"url": "s3://b", "time": "noon"}}, ["spec.restoreFrom.time", "date-time"]),
     (
         "two moments to restore",
         {"spec.restoreFrom": {"url": "s3://b", "time": "2026-01-31T12:00:00Z", "backupName": "b"}},
@@ -87,11 +75,7 @@ BAD = [
         {"spec.listeners": [{**LISTENER, "name": "leader"}]},
         ["listeners[0].name", "names of Services"],
     ),
-    (
-        "a listener at a port that is taken",
-        {"spec.listeners": [{**LISTENER, "port": 10911}]},
-        ["listeners[0].port", "10911"],
-    ),
+    ("a listener at a port that is taken", {"spec.listeners": [{**LISTENER, "port": 10911}]}, ["listeners[0].port", "10911"]),
     (
         "two listeners at one port",
         {"spec.listeners": [LISTENER, {**LISTENER, "name": "partner"}]},
@@ -213,11 +197,7 @@ GOOD_BACKUP = {**GOOD, "kind": "RaftBackup", "spec": {"clusterRef": {"name": "go
 
 BAD_BACKUPS = [
     ("a name without room for a time", {"metadata.name": "b" * 101}, ["metadata.name", "100 characters"]),
-    (
-        "a backup that expires before it is made",
-        {"spec.keepHours": -1},
-        ["spec.keepHours", "greater than or equal to 0"],
-    ),
+    ("a backup that expires before it is made", {"spec.keepHours": -1}, ["spec.keepHours", "greater than or equal to 0"]),
 ]
 
 

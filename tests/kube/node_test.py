@@ -123,17 +123,12 @@ def machine():
         return sorted(done.stdout.splitlines())
 
     return {
-        "mounts": sorted(
-            line.split(" ", 3)[3] for line in pathlib.Path("/proc/self/mountinfo").read_text().splitlines()
-        ),
+        "mounts": sorted(line.split(" ", 3)[3] for line in pathlib.Path("/proc/self/mountinfo").read_text().splitlines()),
         "interfaces": [line.split(":")[1] for line in lines("ip", "-oneline", "link")],
         "addresses": [" ".join(line.split()[1:4]) for line in lines("ip", "-oneline", "address")],
         "nft tables": lines("nft", "list", "tables"),
         "namespaces": lines("ip", "netns", "list"),
-        "kernel": [
-            pathlib.Path(f"/proc/sys/{name}").read_text()
-            for name in ("kernel/panic", "vm/overcommit_memory", "net/ipv4/ip_forward")
-        ],
+        "kernel": [pathlib.Path(f"/proc/sys/{name}").read_text() for name in ("kernel/panic", "vm/overcommit_memory", "net/ipv4/ip_forward")],
         "run": sorted(os.listdir("/run")),
     }
 

@@ -121,11 +121,7 @@ class InBed:
     def await_working(self, seconds=mq.READY_TIMEOUT):
         """Waits until all operators are ready."""
         for name, port in self.ports.items():
-            e2e.await_that(
-                f"{name} to be ready",
-                seconds,
-                lambda port=port: control_plane.answers(f"http://127.0.0.1:{port}/readyz"),
-            )
+            e2e.await_that(f"{name} to be ready", seconds, lambda port=port: control_plane.answers(f"http://127.0.0.1:{port}/readyz"))
 
     def processes(self):
         """Returns the process ids by name."""

@@ -71,9 +71,7 @@ def enter():
 def outside(command, **environment):
     """Runs a command in the outside network until it ends."""
     environment = {**os.environ, **environment}
-    return subprocess.run(
-        [*enter(), *command], capture_output=True, text=True, timeout=120, env=environment, check=False
-    )
+    return subprocess.run([*enter(), *command], capture_output=True, text=True, timeout=120, env=environment, check=False)
 
 
 def judge(checks, cluster, kills):
@@ -124,10 +122,7 @@ def roll(cluster, traffic):
     cluster.await_ready()
     traffic.await_acks(10, since=time.time())
     end = time.time()
-    print(
-        f"roll: {end - begin:.1f} s, longest time without an acknowledgement {traffic.gap(begin, end):.2f} s",
-        flush=True,
-    )
+    print(f"roll: {end - begin:.1f} s, longest time without an acknowledgement {traffic.gap(begin, end):.2f} s", flush=True)
 
 
 def judge_failures(checks, traffic, kills):

@@ -143,12 +143,7 @@ class ProcessPod(threading.Thread):
         if "nodeName" in self.pod["spec"]:
             return
         target = {"apiVersion": "v1", "kind": "Node", "name": control_plane.NODE_NAME}
-        body = {
-            "apiVersion": "v1",
-            "kind": "Binding",
-            "metadata": {"name": self.pod["metadata"]["name"]},
-            "target": target,
-        }
+        body = {"apiVersion": "v1", "kind": "Binding", "metadata": {"name": self.pod["metadata"]["name"]}, "target": target}
         patiently(self.take_news, self.client.call, "POST", f"{self.path}/binding", body)
 
     def live(self):
@@ -336,12 +331,7 @@ class ProcessPod(threading.Thread):
         """Returns the status of the pod as a kubelet reports it."""
         conditions = [
             {"type": kind, "status": "True" if holds else "False", "lastTransitionTime": now()}
-            for kind, holds in (
-                ("PodScheduled", True),
-                ("Initialized", True),
-                ("ContainersReady", ready),
-                ("Ready", ready),
-            )
+            for kind, holds in (("PodScheduled", True), ("Initialized", True), ("ContainersReady", ready), ("Ready", ready))
         ]
         return {
             "phase": "Running",
@@ -351,9 +341,7 @@ class ProcessPod(threading.Thread):
             "startTime": self.started,
             "conditions": conditions,
             "initContainerStatuses": [self.status_of(container, running, ready) for container in self.sidecars],
-            "containerStatuses": [
-                self.status_of(container, running, ready) for container in self.pod["spec"]["containers"]
-            ],
+            "containerStatuses": [self.status_of(container, running, ready) for container in self.pod["spec"]["containers"]],
         }
 
     def status_of(self, container, running, ready):

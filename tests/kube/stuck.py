@@ -99,9 +99,7 @@ def stranded(checks, cluster):
     e2e.await_that("a new member", TIMEOUT, lambda: set(changes.voters_of(cluster)) - before)
     cluster.await_ready()
     after = set(changes.voters_of(cluster))
-    checks.check(
-        len(after) == 3 and len(after - before) == 1, "its member is replaced without a person", (before, after)
-    )
+    checks.check(len(after) == 3 and len(after - before) == 1, "its member is replaced without a person", (before, after))
 
 
 if __name__ == "__main__":

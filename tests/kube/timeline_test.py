@@ -45,9 +45,7 @@ def run(checks):
     checks.check(near(verdict.dark, [0.42]), "a dead address that stays is noticed", verdict.dark)
 
     verdict = Verdict([*GOOD[:4], Leads(1.4, "c", 2), Stopped(1.7, "c"), Leads(2.0, "b", 3)])
-    checks.check(
-        near(verdict.unpublished, [0.0, 0.3, 0.0]), "a leader that never was published is noticed", verdict.unpublished
-    )
+    checks.check(near(verdict.unpublished, [0.0, 0.3, 0.0]), "a leader that never was published is noticed", verdict.unpublished)
 
     verdict = Verdict([*GOOD[:4], Leads(1.4, "c", 2), Leads(1.41, "a", 1), published(1.42, "c")])
     checks.check(near(verdict.unpublished, [0.0, 0.02]), "a leader of the past does not count", verdict.unpublished)

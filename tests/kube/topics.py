@@ -221,9 +221,7 @@ def repaired(checks, cluster, events, billing):
     remoting.ask(address, DELETE_TOPIC, {"topic": "events"})
     e2e.await_that("the topic to be back", SOON, lambda: queues(topic_at(address, "events")) == (16, 16))
     checks.check(True, "what others change or delete is changed back")
-    e2e.await_that(
-        "three repairs to be counted", SOON, lambda: metric("raftmq_operator_drift_repaired_total") >= before + 3
-    )
+    e2e.await_that("three repairs to be counted", SOON, lambda: metric("raftmq_operator_drift_repaired_total") >= before + 3)
     e2e.await_that("Events of them", SOON, lambda: len(notes("DriftRepaired")) >= 3)
     print(*notes("DriftRepaired"), sep="\n")
     checks.check(events.ready()[0] == billing.ready()[0] == "True", "and the resources stay ready")
@@ -288,9 +286,7 @@ def await_applied(prefix, count):
     """Waits until this many RaftTopics with a name prefix exist at both broker names."""
 
     def applied():
-        found = [
-            item.get("status", {}).get("applied") for item in listed() if item["metadata"]["name"].startswith(prefix)
-        ]
+        found = [item.get("status", {}).get("applied") for item in listed() if item["metadata"]["name"].startswith(prefix)]
         return found == ["2/2"] * count
 
     e2e.await_that(f"{count} topics {prefix}", 3 * SOON, applied)

@@ -96,10 +96,7 @@ def forbidden(client, group, resource, name):
             "matchResources": {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": NAMESPACE}}},
         },
     }
-    paths = [
-        f"{POLICIES}/validatingadmissionpolicies/raftmq-truth",
-        f"{POLICIES}/validatingadmissionpolicybindings/raftmq-truth",
-    ]
+    paths = [f"{POLICIES}/validatingadmissionpolicies/raftmq-truth", f"{POLICIES}/validatingadmissionpolicybindings/raftmq-truth"]
     try:
         client.apply(paths[0], policy)
         client.apply(paths[1], binding)
@@ -124,12 +121,7 @@ def await_refusal(write):
 
 def refused(checks, client):
     """Forbids one of the Services."""
-    service = {
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": {"name": "orders-namesrv"},
-        "spec": {"ports": [{"port": 1}]},
-    }
+    service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "orders-namesrv"}, "spec": {"ports": [{"port": 1}]}}
     with forbidden(client, "", "services", "orders-namesrv"):
         await_refusal(lambda: client.call("POST", f"/api/v1/namespaces/{NAMESPACE}/services?dryRun=All", service))
         cluster = mq.RaftCluster(NAMESPACE, "orders").make()

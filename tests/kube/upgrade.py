@@ -113,9 +113,7 @@ def images(cluster):
 def new_ones(cluster):
     """Returns the pods that run this release and are ready."""
     pods = cluster.group().pods()
-    return [
-        name for name, image in images(cluster).items() if image != EARLIER and name in pods and mq.is_ready(pods[name])
-    ]
+    return [name for name, image in images(cluster).items() if image != EARLIER and name in pods and mq.is_ready(pods[name])]
 
 
 def levels(cluster, field="featureLevel"):

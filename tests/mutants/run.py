@@ -386,9 +386,7 @@ def main():
     parser.add_argument("--markdown", action="store_true", help="prints the table for the documentation")
     only = parser.add_mutually_exclusive_group()
     only.add_argument("--check", choices=CHECKS, help="only mutants that name this check, and only by it")
-    only.add_argument(
-        "--lives", action="store_true", help="only mutants that name faults, and only by lives with these"
-    )
+    only.add_argument("--lives", action="store_true", help="only mutants that name faults, and only by lives with these")
     size, seed = (os.environ.get(f"RAFTMQ_MUTANTS_{name}") or None for name in ("SAMPLE", "SEED"))
     parser.add_argument("--sample", type=int, default=size, help="only this many mutants, unless some are named")
     parser.add_argument("--seed", type=int, default=seed or int(time.time() // DAY), help="chooses the sample")
@@ -401,10 +399,7 @@ def main():
         shares.setdefault("parts" if mutant.first_check() in PARTS else "whole", []).append(mutant)
         UNJUDGED.add(mutant.name)
     try:
-        with (
-            tempfile.TemporaryDirectory(prefix="raftmq-mutants.") as folder,
-            concurrent.futures.ThreadPoolExecutor() as pool,
-        ):
+        with tempfile.TemporaryDirectory(prefix="raftmq-mutants.") as folder, concurrent.futures.ThreadPoolExecutor() as pool:
             judged = pool.map(lambda name: judge_all(pathlib.Path(folder, name), shares[name]), shares)
             rows = [row for share in judged for row in share]
     finally:

@@ -1,9 +1,9 @@
 """A proxy in front of an S3 server of `s3.py` that fails, throttles and hangs on demand.
 
-with s3_faults.proxy(server) as bucket:
-    settings = {"archiveUrl": bucket.url("shop"), ...}
-    with bucket.failing(s3_faults.Fault.HANG):
-        ...
+    with s3_faults.proxy(server) as bucket:
+        settings = {"archiveUrl": bucket.url("shop"), ...}
+        with bucket.failing(s3_faults.Fault.HANG):
+            ...
 """
 
 import collections

@@ -6,7 +6,6 @@
 
 A .hex file has '#' comment lines and, for each frame, one line of hex: the request, then its answer.
 """
-
 import json
 import socket
 import struct
@@ -97,9 +96,7 @@ class Recorder:
                 continue
             self.connections += 1
             for source, sink, direction in ((client, server, ">"), (server, client, "<")):
-                threading.Thread(
-                    target=self.pump, args=(source, sink, self.connections, direction), daemon=True
-                ).start()
+                threading.Thread(target=self.pump, args=(source, sink, self.connections, direction), daemon=True).start()
 
 
 def address(text):
@@ -121,7 +118,7 @@ def record(path, pairs):
 
 def header(frame):
     length = struct.unpack(">I", frame[4:8])[0]
-    return json.loads(frame[8 : 8 + (length & 0xFFFFFF)]) if length >> 24 == 0 else None
+    return json.loads(frame[8:8 + (length & 0xFFFFFF)]) if length >> 24 == 0 else None
 
 
 def pick(path, folder):
