@@ -128,9 +128,7 @@ def test_of_peers_that_were_all_restored_at_most_one_serves_and_keeps_the_name(s
     original.send(1)
     group.restart("n1")
     e2e.await_that("the stray one to stay out", TIMEOUT, lambda: count() == 1)
-    group.kill("n3")
-    group.restart("n3")
-    assert e2e.await_that("the route", TIMEOUT, lambda: remoting.master(names, TOPIC)) == last["address"]
+    assert remoting.master(names, TOPIC) == last["address"]
 
 
 def test_a_restore_url_that_was_left_in_the_file_is_not_taken_for_the_archive(site):

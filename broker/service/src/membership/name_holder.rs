@@ -100,7 +100,7 @@ impl MembershipService {
         }
     }
 
-    /// Returns the Raft address of a peer that was restored or recovered beside this broker, unless this one has served. If
+    /// Returns the Raft address of a peer that was restored or recovered beside this broker, unless others have joined it. If
     /// they start together, neither finds the other at a name server.
     pub async fn rival_peer(&self) -> Option<String> {
         let (node, config) = (&self.node, Arc::clone(&self.node.config()));
@@ -119,11 +119,9 @@ impl MembershipService {
             if other.is_some_and(|other| {
                 other != own && is_recovered(&other) && !descends_from(&own, &other)
             }) {
-                // The end of its log is applied only once it leads.
+                // Its members are certain only once it leads.
                 let _ = timeout(ELECTION_TIMEOUT, node.until_serving()).await;
-                let has_served = node.machine.last_store_timestamp_ms() > branch.until_ms
-                    || !node.other_members().is_empty();
-                return (!has_served).then_some(peer.address);
+                return node.other_members().is_empty().then_some(peer.address);
             }
         }
         None
