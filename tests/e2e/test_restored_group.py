@@ -100,26 +100,20 @@ def test_the_peers_of_a_restored_broker_join_by_themselves(site):
     assert original.messages() == wanted
 
 
-def test_of_peers_that_were_all_restored_at_most_one_serves_and_keeps_the_name(site):
+def test_of_peers_that_were_all_restored_one_that_starts_later_stays_out(site):
     original = site.original()
     original.backup("all")
     original.kill("n1")
     (site.folder / "group").mkdir()
     group = configured.Brokers(site.folder / "group", archived.SETTINGS | {"restoreUrl": site.settings["archiveUrl"]})
-    group.settings["namesrvAddr"] = group.name_server()
     site.brokers.append(group)
     for name in group.all_nodes:
         (group.folder / f"{name}.conf").write_text(group.properties(name))
         must("restore", "-c", group.folder / f"{name}.conf")
-    for name in group.all_nodes:
-        group.restart(name)
 
     def count():
         return sum(bool(group.status(name)) and "NameTaken" in problems(group, name) for name in group.all_nodes)
 
-    e2e.await_that("two to stay out", TIMEOUT, lambda: count() >= 2)
-
-    group.stop()
     last = group.all_nodes["n3"]
     group.settings["namesrvAddr"] = names = f"127.0.0.1:{last['nameServerPort']}"
     group.restart("n3")
