@@ -15,7 +15,7 @@ use super::{present::Present, say};
 const GROUP: &str = "raftmq_restore";
 /// Brokers let this group read without creating it.
 const READER_GROUP: &str = "TOOLS_CONSUMER";
-/// Size of a batch: far below the default of `maxMessageSize`. It is also the most that an interruption repeats.
+/// Size of a batch: far below the default of `maxMessageSize`. It is also the most that a change of the leader repeats.
 const BATCH_BYTES: usize = 128 << 10;
 
 /// The topic that gets the copies.
