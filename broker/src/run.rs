@@ -13,6 +13,7 @@ mod ports;
 mod registration;
 mod repair_at_start;
 mod restore;
+mod rival;
 mod role;
 mod send_only;
 mod stop;
@@ -188,6 +189,7 @@ async fn start_and_serve(
         http.iter()
             .for_each(|http| http.report(StartupServer::FIRST_STEP));
     }
+    rival::recall(&config, &disk).await?;
     let settled = role::begin(&mut config, &disk, &net, tls.outgoing(&net), clock.now_ms());
     let settled = Box::pin(settled);
     let Some(part) = waiting.unless_stopped(settled).await.transpose()? else {
@@ -247,6 +249,7 @@ async fn start_and_serve(
         return Ok(());
     };
     report("checking that no other broker is the master");
+    Box::pin(rival::check(&config, (&disk, &net), &consensus)).await?;
     if !role::check(&mut config, &part, &consensus, &waiting).await? {
         return Ok(());
     }

@@ -63,9 +63,6 @@ pub async fn until_name_is_ours(broker: &Arc<Broker>) {
 
 /// Returns the registered broker of this name that stands most in the way, with its address.
 async fn look(broker: &Broker) -> Option<(Holder, String)> {
-    if let Some(address) = broker.services.membership.rival_peer().await {
-        return Some((Holder::OtherGroup, address));
-    }
     let config = Arc::clone(&broker.config());
     let request = RemotingCommand::request(RequestCode::GET_BROKER_CLUSTER_INFO);
     let answers = broker.routes.ask_all(&request).await.into_iter();

@@ -1,20 +1,13 @@
 //! Decides whether another living group holds this broker name. A restored, recovered, imported or copied group has a
 //! later term, and would take the name's routes and traffic from it.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::sync::atomic::Ordering;
 
-use raftmq_replica::raft::{descends_from, is_recovered, is_restored};
+use raftmq_replica::raft::is_restored;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
 
 use super::{GetMaster, MembershipService};
 use crate::access::Authorized;
-
-/// How long a restored broker that has found a rival waits to lead its own group.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a broker whose group has a leader tells about that group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,33 +91,6 @@ impl MembershipService {
             _ if formation.is_some_and(|own| is_restored(&own)) => Holder::OtherGroup,
             _ => Holder::Harmless,
         }
-    }
-
-    /// Returns the Raft address of a peer that was restored or recovered beside this broker, unless others have joined it. If
-    /// they start together, neither finds the other at a name server.
-    pub async fn rival_peer(&self) -> Option<String> {
-        let (node, config) = (&self.node, Arc::clone(&self.node.config()));
-        let branch = node.branch().await.ok()??;
-        let own = branch.formation;
-        for peer in node.missing_peers() {
-            let seen = self
-                .part
-                .discovery
-                .look_at(&config, &peer.address)
-                .await
-                .ok();
-            let other = seen
-                .filter(|seen| seen.refusal.is_none())
-                .and_then(|seen| seen.formation);
-            if other.is_some_and(|other| {
-                other != own && is_recovered(&other) && !descends_from(&own, &other)
-            }) {
-                // Its members are certain only once it leads.
-                let _ = timeout(ELECTION_TIMEOUT, node.until_serving()).await;
-                return node.other_members().is_empty().then_some(peer.address);
-            }
-        }
-        None
     }
 
     /// Shows among the problems whether this broker stays out of the name servers.

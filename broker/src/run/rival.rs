@@ -1,0 +1,95 @@
+//! Ends the start of a restored or recovered broker if one of its `dLegerPeers` was restored or recovered too. Each would
+//! lead a group of its own, and clients that still know its address would store messages there.
+//!
+//! A broker looks after it has begun to answer, and before it lets clients in. So of two that start together, at least one
+//! finds the other. It then stays down, even when the other one is away: that may have acknowledged messages since.
+
+use std::{io, path::Path, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use raftmq_config::{BrokerConfig, GroupFormation};
+use raftmq_frontend::peer::discovery::look_at;
+use raftmq_host::process::blocking;
+use raftmq_replica::raft::{Consensus, descends_from, is_recovered};
+use raftmq_store::{Disk, StoreError, note_rival, noted_rival};
+use tokio::time::timeout;
+
+use super::RunError;
+use crate::net::Net;
+
+/// How long a broker that has found such a peer waits to lead its own group. One that is alone does so at once.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn refusal(peer: &str, file: &Path) -> RunError {
+    RunError::Raft(io::Error::other(format!(
+        "{peer} was restored or recovered too, and only one of a group may be. If another one serves, move this data folder \
+         away and start empty. To keep this log instead, stop the others, move their data folders away, and delete {}",
+        file.display()
+    )))
+}
+
+async fn in_folder<T: Send + 'static>(
+    config: &BrokerConfig,
+    disk: &Arc<dyn Disk>,
+    work: impl FnOnce(&dyn Disk, &Path) -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, RunError> {
+    let (disk, root, path) = (
+        Arc::clone(disk),
+        config.store_root.clone(),
+        config.store_root.clone(),
+    );
+    let done = blocking(move || work(&*disk, &root))
+        .await
+        .map_err(io::Error::other)?;
+    done.map_err(|source| RunError::Store { path, source })
+}
+
+/// Fails if an earlier start has found a rival. No port may be open yet, or the rival would give way in turn.
+pub(super) async fn recall(config: &BrokerConfig, disk: &Arc<dyn Disk>) -> Result<(), RunError> {
+    let file = in_folder(config, disk, noted_rival).await?;
+    file.map_or(Ok(()), |file| Err(refusal("a peer", &file)))
+}
+
+/// Fails, and stops Raft, if there is a rival.
+pub(super) async fn check(
+    config: &BrokerConfig,
+    (disk, net): (&Arc<dyn Disk>, &Arc<dyn Net>),
+    consensus: &Consensus,
+) -> Result<(), RunError> {
+    let is_listed =
+        config.enable_dledger_commit_log && config.raft.formation == GroupFormation::Peers;
+    let Some(own) = consensus
+        .formation()
+        .filter(|own| is_listed && is_recovered(own))
+    else {
+        return Ok(());
+    };
+    let Some(peer) = find(config, net, &own).await else {
+        return Ok(());
+    };
+    // Its members are certain only once it leads.
+    let mut role = consensus.role();
+    let _ = timeout(ELECTION_TIMEOUT, role.wait_for(|role| role.serving)).await;
+    if !matches!(&consensus.members().0[..], [only] if only.id == config.raft.self_id) {
+        return Ok(());
+    }
+    let noted = in_folder(config, disk, move |disk, root| note_rival(disk, root, &own)).await;
+    consensus.stop().await;
+    Err(refusal(&format!("peer {peer}"), &noted?))
+}
+
+/// Returns the name of a peer whose log went on from a single broker, and is neither `own` nor one that this replaces.
+async fn find<'a>(config: &'a BrokerConfig, net: &Arc<dyn Net>, own: &str) -> Option<&'a str> {
+    let others = config
+        .raft
+        .peers
+        .iter()
+        .filter(|peer| peer.id != config.raft.self_id);
+    let looks = others.map(|peer| async move {
+        let seen = look_at(config, net, &peer.address).await.ok()?;
+        let other = seen.formation.filter(|_| seen.refusal.is_none())?;
+        let is_rival = other != own && is_recovered(&other) && !descends_from(own, &other);
+        is_rival.then_some(peer.name.as_str())
+    });
+    join_all(looks).await.into_iter().flatten().next()
+}
