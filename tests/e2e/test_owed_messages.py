@@ -18,6 +18,7 @@ from delivery import SOON, Client, bodies, gather
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("owed_messages")]
 
 LOCK = 41
+CLONE_OFFSETS = 314
 SEGMENT_BYTES = 2 << 20
 SETTINGS = {"mappedFileSizeCommitLog": SEGMENT_BYTES, "maxMessageSize": 1 << 19, "messageDelayLevel": "1s 1s 1s 1s"}
 NUMBERS = itertools.count()
@@ -199,6 +200,34 @@ def test_a_group_goes_back_when_a_name_that_was_down_tells_where_it_had_begun(wa
                 again.commit("late", "late", 2)
                 e2e.await_that("the move", 2 * SOON, lambda: again.offset("late", "late") == 0)
                 assert bodies(gather(2, lambda: again.pull("late", "late"))) == [b"a", b"b"]
+
+
+def test_a_clone_goes_back_with_its_original_and_both_again_for_an_earlier_start():
+    def begin(brokers):
+        with Client(brokers) as old:
+            old.topic("late")
+            old.group("late")
+            consume_one(old, "late")
+        brokers.kill("n1")
+
+    with broker_name("added") as added, Client(added) as new:
+        new.topic("late")
+        with broker_name("early") as early, broker_name("later") as later:
+            begin(early)
+            new.send("late", b"a")
+            # Starts that are closer together count as one.
+            time.sleep(11)
+            begin(later)
+            new.send("late", b"b", b"c")
+            age(new)
+            assert b"b" not in bodies(new.pop("late", "late"))
+            new.ok(CLONE_OFFSETS, {"srcGroup": "late", "destGroup": "clone", "topic": "late", "offline": "true"})
+            for down, offset in ((later, 1), (early, 0)):
+                down.settings["namesrvAddr"] = added.name_server()
+                down.start()
+                moved = {"late": offset, "clone": offset}
+                e2e.await_that("the move", 2 * SOON, lambda to=moved: {one: new.offset(one, "late") for one in to} == to)
+            assert bodies(new.pop("clone", "late")) == [b"a", b"b", b"c"]
 
 
 def test_commands_tell_of_a_broker_name_that_is_down():

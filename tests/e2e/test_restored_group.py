@@ -55,6 +55,34 @@ def test_a_consumer_that_kept_running_skips_no_message(site, stale):
         e2e.await_that("the commit", TIMEOUT, lambda: client.offset("billing", TOPIC) == 25)
 
 
+def test_a_member_that_was_paused_until_another_had_taken_over_skips_no_message(site):
+    original = site.original()
+    remoting.create_group(original.address, "billing")
+    original.send(10, queueId=0)
+    remoting.commit_offset(original.address, "billing", TOPIC, 0, 8)
+    original.backup("before")
+    original.kill("n1")
+    restored = site.broker("restored")
+    must("restore", "-c", restored.conf)
+    restored.start()
+    restored.send(5, queueId=0)
+    queue = delivery.queue("billing", TOPIC, 0)
+    with delivery.Client(restored) as awake, delivery.Client(restored) as paused, delivery.Client(restored) as vip:
+        awake.heartbeat("billing", [TOPIC])
+        assert len(awake.pull("billing", TOPIC, 8)) == 7
+        assert not awake.pull("billing", TOPIC, 15)
+        vip.commit("billing", TOPIC, 15)
+        e2e.await_that("the commit", TIMEOUT, lambda: awake.offset("billing", TOPIC) == 15)
+        restored.send(10, queueId=0)
+
+        paused.call(remoting.UPDATE_CONSUMER_OFFSET, queue | {"commitOffset": 20})
+        fields = {"queueOffset": 20, "commitOffset": 20, "maxMsgNums": 32, "sysFlag": 5, "subscription": "*"}
+        header, _ = paused.call(remoting.PULL_MESSAGE, queue | fields)
+        assert (header["code"], header["extFields"]["nextBeginOffset"]) == (PULL_OFFSET_MOVED, "15")
+        assert len(paused.pull("billing", TOPIC, 15)) == 10
+        assert len(awake.pull("billing", TOPIC, 22)) == 3
+
+
 @pytest.mark.parametrize("way", ["restored", "copied", "recovered"])
 def test_a_drill_with_the_file_of_production_takes_no_route(site, way):
     production = site.original()
@@ -100,7 +128,9 @@ def test_the_peers_of_a_restored_broker_join_by_themselves(site):
     assert original.messages() == wanted
 
 
-def test_of_peers_that_were_all_restored_one_that_starts_later_stays_out(site):
+@pytest.fixture
+def all_restored(site):
+    """A group of which each broker was restored, and a client for it."""
     original = site.original()
     original.backup("all")
     original.kill("n1")
@@ -110,19 +140,50 @@ def test_of_peers_that_were_all_restored_one_that_starts_later_stays_out(site):
     for name in group.all_nodes:
         (group.folder / f"{name}.conf").write_text(group.properties(name))
         must("restore", "-c", group.folder / f"{name}.conf")
+    return group, original
 
-    def count():
-        return sum(bool(group.status(name)) and "NameTaken" in problems(group, name) for name in group.all_nodes)
 
-    last = group.all_nodes["n3"]
-    group.settings["namesrvAddr"] = names = f"127.0.0.1:{last['nameServerPort']}"
+def gives_way(group, name):
+    """Waits until a broker that has just started serves, or has ended because of its rival."""
+    process = group.processes[name]
+    e2e.await_that(name, TIMEOUT, lambda: process.poll() is not None or (group.status(name) or {}).get("ready"))
+    if process.poll() is None:
+        return False
+    assert process.returncode == 1
+    assert "was restored or recovered too" in group.log_of(name).read_text().splitlines()[-1]
+    group.processes.pop(name, None)
+    return True
+
+
+def test_of_peers_that_were_all_restored_and_start_together_at_most_one_serves(all_restored):
+    group, _ = all_restored
+    for name in group.all_nodes:
+        group.restart(name)
+    assert sum(gives_way(group, name) for name in group.all_nodes) >= 2
+
+
+def test_a_restored_peer_that_has_found_another_stays_down_until_it_is_chosen(all_restored):
+    group, client = all_restored
     group.restart("n3")
-    e2e.await_that("the route", TIMEOUT, lambda: remoting.master(names, TOPIC))
-    original.address = last["address"]
-    original.send(1)
+    assert not gives_way(group, "n3")
+    client.address = group.all_nodes["n3"]["address"]
+    client.send(1)
+    wanted = client.messages()
     group.restart("n1")
-    e2e.await_that("the stray one to stay out", TIMEOUT, lambda: count() == 1)
-    assert remoting.master(names, TOPIC) == last["address"]
+    assert gives_way(group, "n1")
+
+    # After a power cut, the one without the message is back first.
+    group.kill("n3")
+    group.restart("n1")
+    assert gives_way(group, "n1")
+    group.restart("n3")
+    assert not gives_way(group, "n3")
+    assert client.messages() == wanted
+
+    group.kill("n3")
+    os.remove(group.log_of("n1").read_text().split()[-1])
+    group.restart("n1")
+    assert not gives_way(group, "n1")
 
 
 def test_a_restore_url_that_was_left_in_the_file_is_not_taken_for_the_archive(site):

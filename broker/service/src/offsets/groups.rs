@@ -11,7 +11,7 @@ use super::{
     stale,
 };
 use crate::{
-    access::{Action, Authorized, Operation, Permission},
+    access::{Action, Authorized, Caller, Operation, Permission},
     catalog,
     error::{Cause, Error},
     lookup,
@@ -140,9 +140,8 @@ impl OffsetService {
         self.stats.readers.note_tended(group, topic, queue_id);
         if committed.is_none() {
             // A consumer that asks has no offset of its own.
-            self.commits
-                .stale
-                .clear(&self.node, (group, topic, queue_id));
+            let (position, client) = (((group, topic, queue_id), 0), request.caller().address);
+            self.commits.stale.clear(&self.node, position, client);
         }
         if committed.is_some() || !request.zero_if_young {
             return Ok(committed);
@@ -184,11 +183,11 @@ impl OffsetService {
         }
         let queue = (commit.group, commit.topic, commit.queue_id);
         let is_of_tool = || self.sessions.begins_at_end(commit.group).is_none();
-        if self.is_in_doubt(&commit)
+        if let Some(doubt) = self.doubt(&commit, request.caller())
             && Box::pin(stale::instead_of(
                 &self.node,
-                queue,
-                commit.offset,
+                (queue, commit.offset),
+                doubt,
                 is_of_tool(),
             ))
             .await?
@@ -218,7 +217,10 @@ impl OffsetService {
     pub fn commit_later(&self, request: Authorized<'_, CommitOffset<'_>>) -> Result<(), Error> {
         let (commit, has_queue) = self.check(&request)?;
         // A commit for a missing queue would be rejected when applied, and take memory until then.
-        if has_queue && !self.commits.is_reset(&self.node, &commit) && !self.is_in_doubt(&commit) {
+        if has_queue
+            && !self.commits.is_reset(&self.node, &commit)
+            && self.doubt(&commit, request.caller()).is_none()
+        {
             self.commits.add(&self.node, &commit);
         }
         Ok(())
@@ -268,7 +270,7 @@ impl OffsetService {
         }
         let topics = BTreeSet::from_iter(commits.iter().map(|commit| &commit.topic));
         for topic in topics {
-            self.starts.forget_beginning(to, topic).await?;
+            self.starts.copy_beginning(from, to, topic).await?;
         }
         // In batches, since an entry is applied as a whole.
         for some in commits.chunks(COMMITS_MAX) {
@@ -322,10 +324,11 @@ impl OffsetService {
     }
 
     /// See [`stale`]. A consumer ends the doubt with its next pull, and commits again.
-    fn is_in_doubt(&self, commit: &Commit<'_>) -> bool {
+    fn doubt(&self, commit: &Commit<'_>, caller: &Caller) -> Option<stale::Doubt> {
         let queue = (commit.group, commit.topic, commit.queue_id);
         let commits = || self.sessions.commits_offsets(commit.group);
-        self.commits.stale.is_in_doubt(&self.node, queue, commits)
+        let stale = &self.commits.stale;
+        stale.doubt_of_commit(&self.node, (queue, commit.offset), caller.address, commits)
     }
 
     /// Whether a group is missing only because there is no master to create it.

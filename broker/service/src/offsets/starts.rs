@@ -112,6 +112,8 @@ fn version_of(state: &State) -> String {
 /// The other broker names, each with the client addresses of its members.
 type Names = Arc<BTreeMap<String, Vec<String>>>;
 type Answer = Arc<OnceCell<Told>>;
+/// A term, queue ids, and the start that the group goes back to.
+type Move = (u64, Vec<u32>, u64);
 
 /// What the other names say about one group and topic.
 #[derive(Clone, Debug, Default)]
@@ -140,8 +142,8 @@ struct Known {
     heard: BTreeMap<String, u64>,
     /// The names that have asked or answered.
     met: BTreeMap<String, roster::Met>,
-    /// By group and topic: the term and the queues of a move back, of which a consumer has yet to be told.
-    moved: BTreeMap<(String, String), (u64, Vec<u32>)>,
+    /// By group and topic: a move back, of which a consumer has yet to be told.
+    moved: BTreeMap<(String, String), Move>,
     /// The names that have refused to answer in the last round.
     refusing: Vec<String>,
     /// Since when a drain finds nothing left here.

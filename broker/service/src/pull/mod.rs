@@ -185,8 +185,8 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         if let Some(answer) = self.tell_of_reset(target).await {
             return Ok(answer);
         }
-        if self.is_in_doubt()
-            && let Some(answer) = Box::pin(self.end_doubt(target)).await?
+        if let Some(doubt) = self.doubt()
+            && let Some(answer) = Box::pin(self.end_doubt(target, doubt)).await?
         {
             return Ok(answer);
         }

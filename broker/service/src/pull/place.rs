@@ -7,7 +7,11 @@
 use tokio::time::sleep;
 
 use super::{Call, Found, NO_LEADER_PAUSE, Pull, PullForwarder, Pulled, Status, Target};
-use crate::{error::Error, node::purged, offsets::stale};
+use crate::{
+    error::Error,
+    node::purged,
+    offsets::stale::{self, Doubt, GroupQueue},
+};
 
 impl<F: PullForwarder> Call<'_, F> {
     /// Returns where a group that commits its offsets here continues after an invalid offset; `None` for the default.
@@ -72,33 +76,36 @@ impl<F: PullForwarder> Call<'_, F> {
         Some(answer)
     }
 
-    /// Whether the consumer's offset may be from before a restore, see [`stale`].
-    pub(super) fn is_in_doubt(&self) -> bool {
+    /// The queue and the offset that the consumer asks for.
+    fn position(&self) -> (GroupQueue<'_>, u64) {
         let queue = (self.pull.group, self.pull.topic, self.queue_id());
-        self.parts
-            .commits
-            .stale
-            .is_in_doubt(&self.parts.node, queue, || self.commits_offsets())
+        (queue, u64::try_from(self.pull.offset).unwrap_or(0))
+    }
+
+    /// Returns why the consumer's offset may be from before a restore, see [`stale`].
+    pub(super) fn doubt(&self) -> Option<Doubt> {
+        let (node, stale) = (&self.parts.node, &self.parts.commits.stale);
+        stale.doubt_of_pull(node, self.position(), self.caller.address, || {
+            self.commits_offsets()
+        })
     }
 
     /// Returns the answer for such a consumer, unless its pull can go on here.
     pub(super) async fn end_doubt(
         &self,
         target: &Target,
+        doubt: Doubt,
     ) -> Result<Option<Pulled<F::Answer>>, Error> {
-        let (node, queue) = (
-            &self.parts.node,
-            (self.pull.group, self.pull.topic, self.queue_id()),
-        );
+        let (node, stale) = (&self.parts.node, &self.parts.commits.stale);
+        let ((queue, offset), client) = (self.position(), self.caller.address);
         // The leader must see a pull, or it goes on refusing the commits.
         if let Some(answer) = self.ask_leader().await {
-            self.parts.commits.stale.clear(node, queue);
+            stale.clear(node, (queue, 0), client);
             return Ok(Some(answer));
         }
-        let offset = u64::try_from(self.pull.offset).unwrap_or(0);
-        let place = stale::instead_of(node, queue, offset, false).await?;
+        let place = stale::instead_of(node, (queue, offset), doubt, false).await?;
         if node.is_serving() {
-            self.parts.commits.stale.clear(node, queue);
+            stale.clear(node, (queue, place.unwrap_or(offset)), client);
         } else if place.is_some() {
             sleep(NO_LEADER_PAUSE).await;
             return Err(node.why_no_leader());

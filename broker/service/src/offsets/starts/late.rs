@@ -4,7 +4,7 @@
 //! So each such beginning is in the key-value table, with the names that did answer, for as long as the messages that it
 //! has passed last.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use raftmq_state::{Command, CommitMode, OffsetCommit, State, level::LEVEL_LATE_STARTS};
 
@@ -14,10 +14,14 @@ use crate::{
     offsets::{OffsetService, ResetOffsets},
 };
 
-/// A key is a group and a topic. A value is a time, broker names, and [`PULLS`] if so. Spaces separate them.
+/// A key is a group and a topic. A value is a time, broker names, and the words below if they apply. Spaces separate them.
 const NAMESPACE: &str = "begun-at-end";
 /// The consumer has an offset of its own, and would undo a move that it is not told of.
 const PULLS: &str = "*pulls";
+/// The time is that of a start under another name, to which the group was moved back.
+const MOVED: &str = "*moved";
+/// Precedes the name of the group whose offsets this one was cloned from, and whose starts count for it.
+const CLONE_OF: &str = "*clone:";
 /// Leaves most of the table to others. The oldest beginning makes room.
 const KEYS_MAX: usize = 4_096;
 
@@ -36,13 +40,25 @@ fn time_of(value: &str) -> u64 {
     first.and_then(|time| time.parse().ok()).unwrap_or(0)
 }
 
-/// Returns when a group began at the end of a topic, and whether that was recorded with this word.
-fn beginning(state: &State, word: &str, group: &str, topic: &str) -> Option<(u64, bool)> {
-    let value = state.key_values.get(NAMESPACE, &key_of(group, topic))?;
-    Some((
-        time_of(value),
-        value.split(' ').skip(1).any(|other| other == word),
-    ))
+fn words_of(value: &str) -> impl Iterator<Item = &str> {
+    value.split(' ').skip(1)
+}
+
+fn original_of(value: &str) -> Option<&str> {
+    words_of(value).find_map(|word| word.strip_prefix(CLONE_OF))
+}
+
+/// Returns the groups that have a beginning, by the key of the group that they were cloned from.
+fn clones(state: &State) -> BTreeMap<String, Vec<String>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for (key, value) in state.key_values.iter(NAMESPACE) {
+        if let Some(((group, topic), original)) = key.split_once(' ').zip(original_of(value)) {
+            all.entry(key_of(original, topic))
+                .or_default()
+                .push(group.to_owned());
+        }
+    }
+    all
 }
 
 impl Starts {
@@ -62,24 +78,65 @@ impl Starts {
         let mut words = vec![node.clock.now_ms().to_string()];
         words.extend(self.ask_all(group, topic).await.answered);
         words.extend(pulls.then(|| PULLS.to_owned()));
-        let put = Command::PutKv {
-            namespace: NAMESPACE.to_owned(),
-            key,
-            value: words.join(" "),
-        };
+        if let Err(error) = self.put_beginning(key, words.join(" ")).await {
+            tracing::warn!(group, topic, %error, "failed to record that a group begins at the end");
+        }
+    }
+
+    fn beginning(&self, group: &str, topic: &str) -> Option<String> {
+        let state = self.node.machine.state();
+        state
+            .key_values
+            .get(NAMESPACE, &key_of(group, topic))
+            .map(str::to_owned)
+    }
+
+    async fn put_beginning(&self, key: String, value: String) -> Result<(), Error> {
         let oldest = {
-            let table = &node.machine.state().key_values;
-            let is_full = table.count(NAMESPACE) >= KEYS_MAX;
+            let table = &self.node.machine.state().key_values;
+            let is_full =
+                table.count(NAMESPACE) >= KEYS_MAX && table.get(NAMESPACE, &key).is_none();
             let all = table.iter(NAMESPACE).take_while(|_| is_full);
             all.min_by_key(|(_, value)| time_of(value))
                 .map(|(key, _)| forget(key.to_owned()))
         };
-        if let Err(error) = node
+        let namespace = NAMESPACE.to_owned();
+        let put = Command::PutKv {
+            namespace,
+            key,
+            value,
+        };
+        self.node
             .propose_all(oldest.into_iter().chain([put]).collect())
             .await
-        {
-            tracing::warn!(group, topic, %error, "failed to record that a group begins at the end");
+    }
+
+    /// A clone has passed what its original has passed.
+    pub(in crate::offsets) async fn copy_beginning(
+        &self,
+        from: &str,
+        to: &str,
+        topic: &str,
+    ) -> Result<(), Error> {
+        let Some(mut value) = self.beginning(from, topic) else {
+            return self.forget_beginning(to, topic).await;
+        };
+        if original_of(&value).is_none() {
+            value = format!("{value} {CLONE_OF}{from}");
         }
+        self.put_beginning(key_of(to, topic), value).await
+    }
+
+    /// Records that a group was moved back to a start. Another name may tell a still earlier one.
+    async fn note_moved(&self, group: &str, topic: &str, start_ms: u64) -> Result<(), Error> {
+        let Some(value) = self.beginning(group, topic) else {
+            return Ok(());
+        };
+        let kept = words_of(&value).filter(|word| *word == PULLS || word.starts_with(CLONE_OF));
+        let moved = kept.fold(format!("{start_ms} {MOVED}"), |text, word| {
+            text + " " + word
+        });
+        self.put_beginning(key_of(group, topic), moved).await
     }
 
     /// For a group whose position was set on purpose.
@@ -88,15 +145,8 @@ impl Starts {
         group: &str,
         topic: &str,
     ) -> Result<(), Error> {
-        let (node, key) = (&self.node, key_of(group, topic));
-        let is_there = node
-            .machine
-            .state()
-            .key_values
-            .get(NAMESPACE, &key)
-            .is_some();
-        if is_there {
-            node.propose(forget(key)).await?;
+        if self.beginning(group, topic).is_some() {
+            self.node.propose(forget(key_of(group, topic))).await?;
         }
         Ok(())
     }
@@ -120,10 +170,10 @@ impl Starts {
 }
 
 impl OffsetService {
-    /// Forgets the beginnings of the groups that have been told of their move. Until then, a new leader repeats it.
-    pub(super) async fn forget_told_moves(&self) -> Result<(), Error> {
+    /// Records the moves of which the groups have been told. Until then, a new leader repeats them.
+    pub(super) async fn note_told_moves(&self) -> Result<(), Error> {
         let moved = self.starts.known().moved.clone();
-        for (pair, (term, queues)) in moved {
+        for (pair, (term, queues, start_ms)) in moved {
             let (group, topic) = &pair;
             let is_waiting = |id: &u32| {
                 self.commits
@@ -134,7 +184,7 @@ impl OffsetService {
                 if queues.iter().any(is_waiting) {
                     continue;
                 }
-                self.starts.forget_beginning(group, topic).await?;
+                self.starts.note_moved(group, topic, start_ms).await?;
             }
             self.starts.known().moved.remove(&pair);
         }
@@ -149,58 +199,82 @@ impl OffsetService {
         list: &StartList,
         asked_ms: u64,
     ) -> Result<(), Error> {
+        let clones = clones(&self.node.machine.state());
         for (group, topic, age_ms) in &list.starts {
-            let begun = beginning(&self.node.machine.state(), name, group, topic);
-            let start_ms = age_ms.map(|age_ms| asked_ms.saturating_sub(age_ms));
-            let Some((start_ms, (begun_ms, had_answered))) = start_ms.zip(begun) else {
+            let Some(start_ms) = age_ms.map(|age_ms| asked_ms.saturating_sub(age_ms)) else {
                 continue;
             };
-            // There the group may have begun just after the answer, which is no reason for repeats.
-            if start_ms + if had_answered { SLACK_MS } else { 0 } >= begun_ms {
-                continue;
+            let clones = clones.get(&key_of(group, topic)).into_iter().flatten();
+            for group in clones.chain([group]) {
+                self.honour_start(name, (group, topic), start_ms).await?;
             }
-            let pair = (group.clone(), topic.clone());
-            if self.starts.known().moved.contains_key(&pair) {
-                continue;
-            }
-            let commits = self.passed(group, topic, (start_ms, begun_ms)).await?;
-            if !commits.is_empty() {
-                tracing::warn!(
-                    group,
-                    topic,
-                    name,
-                    "the group began at the end here while that broker name could not be asked, where it had begun \
-                     before; it goes back to the messages that it has passed"
-                );
-                let reset = ResetOffsets {
-                    group,
-                    topic,
-                    queue_id: None,
-                    offset: None,
-                    timestamp_ms: i64::try_from(start_ms).ok(),
-                    is_force: true,
-                };
-                let pulls = beginning(&self.node.machine.state(), PULLS, group, topic)
-                    .is_some_and(|(_, pulls)| pulls);
-                let offsets = Vec::from_iter(
-                    commits
-                        .iter()
-                        .map(|commit| (commit.queue_id, commit.offset)),
-                );
-                // Also if no member is known now: one may be cut off.
-                let term = self.node.serving_term().filter(|_| pulls);
-                if let Some(term) = term {
-                    self.commits.resets().put(group, topic, &offsets, term);
-                }
-                self.move_group(&reset, commits).await?;
-                if let Some(term) = term {
-                    let queues = offsets.into_iter().map(|(id, _)| id).collect();
-                    self.starts.known().moved.insert(pair, (term, queues));
-                    continue;
-                }
-            }
-            self.starts.forget_beginning(group, topic).await?;
         }
+        Ok(())
+    }
+
+    async fn honour_start(
+        &self,
+        name: &str,
+        (group, topic): (&str, &str),
+        start_ms: u64,
+    ) -> Result<(), Error> {
+        let Some(value) = self.starts.beginning(group, topic) else {
+            return Ok(());
+        };
+        let (begun_ms, pair) = (time_of(&value), (group.to_owned(), topic.to_owned()));
+        // There the group may have begun just after the answer, or this is the start that it was moved to. Neither is a
+        // reason for repeats.
+        let is_known = words_of(&value).any(|word| word == name || word == MOVED);
+        let is_earlier =
+            |time_ms: u64, is_known: bool| start_ms + if is_known { SLACK_MS } else { 0 } < time_ms;
+        let pending_ms = self
+            .starts
+            .known()
+            .moved
+            .get(&pair)
+            .map(|(.., time_ms)| *time_ms);
+        if !is_earlier(begun_ms, is_known)
+            || pending_ms.is_some_and(|time_ms| !is_earlier(time_ms, true))
+        {
+            return Ok(());
+        }
+        let commits = self.passed(group, topic, (start_ms, begun_ms)).await?;
+        if commits.is_empty() {
+            return self.starts.note_moved(group, topic, start_ms).await;
+        }
+        tracing::warn!(
+            group,
+            topic,
+            name,
+            "the group began at the end here while that broker name could not be asked, where it had begun before; it \
+             goes back to the messages that it has passed"
+        );
+        let reset = ResetOffsets {
+            group,
+            topic,
+            queue_id: None,
+            offset: None,
+            timestamp_ms: i64::try_from(start_ms).ok(),
+            is_force: true,
+        };
+        let pulls = words_of(&value).any(|word| word == PULLS);
+        let Some(term) = self.node.serving_term().filter(|_| pulls) else {
+            self.move_group(&reset, commits).await?;
+            return self.starts.note_moved(group, topic, start_ms).await;
+        };
+        // Also if no member is known now: one may be cut off.
+        let offsets = Vec::from_iter(
+            commits
+                .iter()
+                .map(|commit| (commit.queue_id, commit.offset)),
+        );
+        self.commits.resets().put(group, topic, &offsets, term);
+        self.move_group(&reset, commits).await?;
+        let queues = offsets.into_iter().map(|(id, _)| id).collect();
+        self.starts
+            .known()
+            .moved
+            .insert(pair, (term, queues, start_ms));
         Ok(())
     }
 
