@@ -268,9 +268,12 @@ fn failed(error: object_store::Error) -> io::Error {
         .join(" ");
     let line: String = line.chars().take(ERROR_CHARS_MAX).collect();
     // The library has no other way to tell the status of a failed listing.
-    match text.contains("status code: ") {
-        true => refusal(line),
-        false => io::Error::other(line),
+    match text.split_once("status code: ") {
+        Some((_, status)) if status.starts_with('5') || status.starts_with("429") => {
+            io::Error::new(io::ErrorKind::ResourceBusy, line)
+        }
+        Some(_) => refusal(line),
+        None => io::Error::other(line),
     }
 }
 

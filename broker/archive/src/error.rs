@@ -88,7 +88,14 @@ impl ArchiveError {
     /// Whether the bucket may be gone: no server has answered.
     #[must_use]
     pub fn is_unreachable(&self) -> bool {
-        matches!(self, Self::Bucket { source, .. } if source.kind() != io::ErrorKind::PermissionDenied)
+        let answers = [io::ErrorKind::PermissionDenied, io::ErrorKind::ResourceBusy];
+        matches!(self, Self::Bucket { source, .. } if !answers.contains(&source.kind()))
+    }
+
+    /// Whether the bucket has refused the call itself, as it does for keys that lack a right.
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        matches!(self, Self::Bucket { source, .. } if source.kind() == io::ErrorKind::PermissionDenied)
     }
 
     /// Whether the same call may succeed later.

@@ -190,7 +190,11 @@ impl ArchiveService {
     ) -> Result<Vec<String>, Error> {
         let config = Arc::clone(&self.node.config());
         match Source::of(&config)?.broker_names(&config).await {
-            Err(error) if !error.is_unreachable() => Ok(Vec::new()),
+            // Keys may be limited to the folder of one broker name.
+            Err(error) if error.is_refused() => {
+                tracing::warn!(%error, "the bucket does not list the other broker names, so it is unknown whether the restore leaves one out");
+                Ok(Vec::new())
+            }
             names => Ok(names?),
         }
     }

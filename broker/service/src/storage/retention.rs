@@ -40,6 +40,7 @@ use tokio::{
 use super::ages::Ages;
 use crate::{
     archive::ArchiveService,
+    error::Error,
     membership::MembershipService,
     node::Node,
     timers::{Upcoming, schedule},
@@ -192,8 +193,12 @@ async fn clean(
     let mut rolls = consensus.checkpoints().rolls();
     let purged = log.purged_id().map(|id| id.index);
     let times = (situation.expired_ms, situation.now_ms);
-    if situation.is_due() && !situation.is_asked {
-        leave_out_time_in_archive(node, &mut rolls).await;
+    if situation.is_due()
+        && !situation.is_asked
+        && let Err(error) = leave_out_time_in_archive(node, &mut rolls).await
+    {
+        tracing::warn!(%error, "failed to read when this log was restored, so no message expires for now");
+        situation.expired_ms = 0;
     }
     ages.date(node, &mut rolls, times, situation.is_due()).await;
     if let Some(archived) = archived.filter(|_| situation.gone_until.is_none()) {
@@ -258,13 +263,12 @@ async fn clean(
 }
 
 /// Makes the messages of a restored log younger by the time from its last message to the restore, for each restore.
-async fn leave_out_time_in_archive(node: &Node, rolls: &mut [RollPoint]) {
-    if !matches!(node.branch().await, Ok(Some(_))) {
-        return;
+async fn leave_out_time_in_archive(node: &Node, rolls: &mut [RollPoint]) -> Result<(), Error> {
+    if node.branch().await?.is_none() {
+        return Ok(());
     }
     let log = Arc::clone(node.machine.log());
-    let all = node.cold_reads.run(move || branches(&log)).await;
-    let mut restores = all.ok().and_then(Result::ok).unwrap_or_default();
+    let mut restores = node.cold_reads.run(move || branches(&log)).await??;
     restores.retain(|one| is_restored(&one.formation) && has_ancestor(&one.formation));
     let now_ms = node.clock.now_ms();
     for roll in rolls {
@@ -277,6 +281,7 @@ async fn leave_out_time_in_archive(node: &Node, rolls: &mut [RollPoint]) {
             .sum();
         roll.last_store_timestamp_ms += archived_ms;
     }
+    Ok(())
 }
 
 /// Transfers the leadership if this node's consume queue is damaged, so that consumers cannot get some
