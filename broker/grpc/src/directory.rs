@@ -16,7 +16,7 @@ use raftmq_config::name_servers;
 use raftmq_frontend::broker::Broker;
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
-    body::{self, ClusterInfo, QueueData, TopicRouteData},
+    body::{self, ClusterInfo, PERM_WRITE, QueueData, TopicRouteData},
     request,
 };
 use tokio::{
@@ -122,10 +122,18 @@ impl<T: Send + 'static> Cache<T> {
     }
 }
 
+/// The queues of a topic on one broker name.
+#[derive(Clone, Debug, Default)]
+struct Listed {
+    queues: QueueData,
+    /// Whether `orderTopicConf` has set the writable ones.
+    is_fixed: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Directory {
     broker: Arc<Broker>,
-    topics: Mutex<BTreeMap<String, Arc<Cache<QueueData>>>>,
+    topics: Mutex<BTreeMap<String, Arc<Cache<Listed>>>>,
     addresses: Arc<Cache<Vec<String>>>,
     lookups: Semaphore,
     /// As routes show them.
@@ -155,14 +163,15 @@ impl Directory {
                 Arc::clone(self).look_up_topic(topic.to_owned())
             })
             .await;
-        let mut route: Vec<_> = cache
+        let (mut route, fixed): (Vec<_>, Vec<_>) = cache
             .known()
             .names
             .values()
-            .map(|(_, queues)| queues.clone())
-            .collect();
+            .map(|(_, listed)| (listed.queues.clone(), listed.is_fixed))
+            .unzip();
         if let Some(own) = self.own_queues(topic) {
             match route.binary_search_by(|queues| queues.broker_name.cmp(&own.broker_name)) {
+                Ok(at) if fixed[at] => route[at].read_queue_nums = own.read_queue_nums,
                 // `mqadmin wipeWritePerm` tells only the name servers to send producers elsewhere.
                 Ok(at) if route.len() > 1 => {
                     route[at] = QueueData {
@@ -225,7 +234,7 @@ impl Directory {
         })
     }
 
-    fn cache_of(&self, topic: &str) -> Arc<Cache<QueueData>> {
+    fn cache_of(&self, topic: &str) -> Arc<Cache<Listed>> {
         let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(cache) = topics.get(topic) {
             return Arc::clone(cache);
@@ -236,11 +245,14 @@ impl Directory {
         Arc::clone(topics.entry(topic.to_owned()).or_default())
     }
 
-    async fn look_up_topic(self: Arc<Self>, topic: String) -> Option<Vec<(String, QueueData)>> {
+    async fn look_up_topic(self: Arc<Self>, topic: String) -> Option<Vec<(String, Listed)>> {
         let request = request::route(&topic);
-        let mut found = Vec::new();
+        let (mut found, mut layout) = (BTreeMap::new(), BTreeMap::new());
         for answer in self.ask(request).await? {
             let route: TopicRouteData = body::decode(&answer).unwrap_or_default();
+            layout.extend(layout_in(
+                route.order_topic_conf.as_deref().unwrap_or_default(),
+            ));
             for queues in route.queue_datas {
                 let broker = route
                     .broker_datas
@@ -257,11 +269,14 @@ impl Directory {
                         .known()
                         .names
                         .insert(broker.broker_name.clone(), addresses);
-                    found.push((queues.broker_name.clone(), queues));
+                    found.insert(queues.broker_name.clone(), queues);
                 }
             }
         }
-        Some(found)
+        for name in layout.keys().filter(|name| !found.contains_key(*name)) {
+            self.outages.note(name, false);
+        }
+        Some(with_layout(found, &layout))
     }
 
     async fn look_up_brokers(self: Arc<Self>) -> Option<Vec<(String, Vec<String>)>> {
@@ -297,6 +312,33 @@ impl Directory {
         }
         is_answered.then_some(bodies)
     }
+}
+
+/// Parses `orderTopicConf`, such as `a:8;b:8`: the writable queues of an ordered topic, whichever names are up.
+fn layout_in(text: &str) -> impl Iterator<Item = (String, u32)> {
+    text.split(';').filter_map(|part| {
+        let (name, count) = part.split_once(':')?;
+        let count = count.parse().ok().filter(|count| *count <= QUEUES_MAX)?;
+        Some((name.to_owned(), count))
+    })
+}
+
+fn with_layout(
+    mut found: BTreeMap<String, QueueData>,
+    layout: &BTreeMap<String, u32>,
+) -> Vec<(String, Listed)> {
+    let is_fixed = !layout.is_empty();
+    for queues in found.values_mut().filter(|_| is_fixed) {
+        queues.perm &= !PERM_WRITE;
+    }
+    for (name, count) in layout {
+        let queues = found.entry(name.clone()).or_default();
+        queues.broker_name.clone_from(name);
+        queues.perm |= PERM_WRITE;
+        queues.write_queue_nums = *count;
+    }
+    let listed = |(name, queues)| (name, Listed { queues, is_fixed });
+    found.into_iter().map(listed).collect()
 }
 
 /// Removes the entry before `topic`, or else the last one. The oldest would be the next that is needed, if a client

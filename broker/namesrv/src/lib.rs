@@ -13,6 +13,7 @@ mod contact;
 #[doc(hidden)]
 pub mod fuzzing;
 mod kv_config;
+mod layout_file;
 mod link;
 mod pool;
 mod reconnect;

@@ -10,7 +10,7 @@ use raftmq_remoting::body::{self, DataVersion};
 use raftmq_remoting::{RemotingCommand, ResponseCode};
 
 use super::requests::Reject;
-use super::route_table::{ConnectionId, Queues, Registration};
+use super::route_table::{ConnectionId, Queues, Registration, is_ordered};
 use raftmq_host::limits::{
     NAMESRV_EXTERNAL_ADDRESSES_MAX, NAMESRV_NAME_BYTES_MAX, NAMESRV_REGISTER_INFLATED_BYTES_MAX,
     NAMESRV_TOPICS_PER_BROKER_MAX,
@@ -23,6 +23,15 @@ type Topics = Vec<(String, Queues)>;
 const EXTERNAL_ADDRESSES: &str = "externalAddrs";
 /// Another such field: `true` if every leader of the group registers this same address.
 pub(super) const SHARED_ADDRESS: &str = "sharedAddr";
+
+/// Another such field, of the registration of one topic: `true` if it is ordered.
+pub(super) const ORDERED: &str = "ordered";
+/// What the attributes of an ordered topic have in a compressed body, from our brokers and from RocketMQ's.
+const OF_ORDERED: [&str; 3] = [
+    r#""ordered":"true""#,
+    r#""message.type":"FIFO""#,
+    r#""message.type":"LITE""#,
+];
 
 /// Longest part of a compressed body: a topic with its attributes, or the version. Unit: bytes.
 const PART_BYTES_MAX: usize = 64 << 10;
@@ -139,6 +148,7 @@ fn parse(body: &[u8]) -> Result<(DataVersion, Topics), Reject> {
                 write_queue_nums: config.write_queue_nums,
                 perm: config.perm,
                 topic_sys_flag: config.topic_sys_flag,
+                is_ordered: is_ordered(&config),
             };
             (topic, queues)
         });
@@ -205,7 +215,12 @@ pub(super) fn deflate(body: &body::RegisterBrokerBody) -> io::Result<Vec<u8>> {
     for (topic, config) in &wrapper.topic_config_table {
         let (read, write, perm) = (config.read_queue_nums, config.write_queue_nums, config.perm);
         // A name server does not use the filter type; every topic has the default one.
-        let line = format!("{topic} {read} {write} {perm} SINGLE_TAG {{}}");
+        let attributes = if is_ordered(config) {
+            r#"{"ordered":"true"}"#
+        } else {
+            "{}"
+        };
+        let line = format!("{topic} {read} {write} {perm} SINGLE_TAG {attributes}");
         write_part(&mut encoder, line.as_bytes())?;
     }
     write_part(&mut encoder, b"[]")?;
@@ -232,6 +247,9 @@ fn topic_line(line: &str) -> Option<(String, Queues)> {
         write_queue_nums: words.next()?.parse().ok()?,
         perm: words.next()?.parse().ok()?,
         topic_sys_flag: 0,
+        is_ordered: words
+            .nth(1)
+            .is_some_and(|attributes| OF_ORDERED.iter().any(|mark| attributes.contains(mark))),
     };
     Some((topic.to_owned(), queues))
 }
@@ -280,6 +298,7 @@ mod tests {
             write_queue_nums,
             perm,
             topic_sys_flag: 0,
+            is_ordered: false,
         };
         let expected = [
             ("T".to_owned(), queues(4, 8, 6)),

@@ -107,6 +107,8 @@ pub(super) enum Request {
         standard_json: bool,
         /// Whether the client connects to a new leader only if its address looks new.
         respells: bool,
+        /// Whether the client ignores `orderTopicConf`.
+        needs_masters: bool,
     },
     ClusterInfo,
     MemberGroup {
@@ -144,6 +146,7 @@ impl Request {
             RequestCode::GET_ROUTEINFO_BY_TOPIC => Self::Route {
                 topic: command.ext_fields.text("topic").to_owned(),
                 respells: keeps_dead_connections(command),
+                needs_masters: command.language == raftmq_remoting::LanguageCode::GO,
                 standard_json: command.version >= version::V4_9_4
                     || command
                         .ext_fields
@@ -162,7 +165,10 @@ impl Request {
             RequestCode::BROKER_HEARTBEAT => Self::Heartbeat(place()?),
             RequestCode::REGISTER_TOPIC_IN_NAMESRV => Self::RegisterTopic {
                 topic: text("topic")?,
-                on: queues_of(small_body(command)?),
+                on: queues_of(
+                    small_body(command)?,
+                    command.ext_fields.text(register_body::ORDERED) == "true",
+                ),
                 connection,
             },
             RequestCode::GET_BROKER_MEMBER_GROUP => Self::MemberGroup {
@@ -241,13 +247,14 @@ fn small_body<T: DeserializeOwned>(command: &RemotingCommand) -> Result<T, Rejec
     body::decode(&command.body).map_err(Reject::system)
 }
 
-fn queues_of(route: TopicRouteData) -> Vec<(String, Queues)> {
+fn queues_of(route: TopicRouteData, is_ordered: bool) -> Vec<(String, Queues)> {
     let queues = |data: QueueData| {
         let queues = Queues {
             read_queue_nums: data.read_queue_nums,
             write_queue_nums: data.write_queue_nums,
             perm: data.perm,
             topic_sys_flag: data.topic_sys_flag,
+            is_ordered,
         };
         (data.broker_name, queues)
     };

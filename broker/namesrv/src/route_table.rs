@@ -5,17 +5,19 @@
 //! B1: a broker name has at most one address per broker id, and an address has one broker id in a cluster.
 //! B2: an address is in `brokers` exactly when it is in `live`, under the same broker name and cluster.
 
+mod layouts;
 mod parts;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftmq_remoting::body::{DataVersion, PERM_READ, PERM_WRITE};
+use raftmq_remoting::body::{DataVersion, PERM_READ, PERM_WRITE, SEND_ONLY_SUFFIX, TopicRouteData};
 
 use raftmq_host::limits::{
     NAMESRV_ADDRESSES_PER_BROKER_MAX, NAMESRV_BROKER_NAMES_MAX, NAMESRV_NAME_BYTES_MAX,
 };
 
+pub(crate) use self::layouts::{Asker, Layouts, is_ordered};
 pub(crate) use self::parts::{
     Broker, Place, Queues, RegisterError, Registered, Registration, Route,
 };
@@ -51,9 +53,34 @@ pub(super) struct RouteTable {
     brokers: BTreeMap<String, Broker>,
     live: BTreeMap<Place, Live>,
     topics: Topics,
+    layouts: Layouts,
 }
 
 impl RouteTable {
+    /// Creates the table of a name server that had these layouts before its restart.
+    pub(super) fn after(layouts: Layouts) -> Self {
+        Self {
+            layouts,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the layouts that the table would have if all brokers were dropped now.
+    pub(super) fn layouts(&self) -> Layouts {
+        let mut all = self.layouts.clone();
+        all.keep(&self.topics.by_name, |_| true);
+        all.trim(|_| false);
+        all
+    }
+
+    /// Completes the route of a topic if it is ordered, so that no key moves.
+    pub(super) fn steady(&mut self, topic: &str, route: &mut TopicRouteData, asker: Asker<'_>) {
+        let on = self.topics.by_name.get(topic);
+        if on.is_some_and(|on| on.values().any(|queues| queues.is_ordered)) {
+            self.layouts.steady(topic, route, asker);
+        }
+    }
+
     /// Applies a registration. An address that held the same broker id is dropped until it
     /// registers again, and the same address under another id is moved: a role change never shows
     /// two leaders, nor an address in two roles.
@@ -74,6 +101,8 @@ impl RouteTable {
         self.move_to_cluster(broker_name, cluster_name);
         let moved = self.displace(&registration, &place);
         let known = self.version(&place);
+        self.layouts
+            .register(&registration, !self.brokers.contains_key(broker_name));
         let broker = self.brokers.entry(broker_name.clone()).or_default();
         broker.cluster_name.clone_from(cluster_name);
         broker.enable_acting_master = registration.enable_acting_master;
@@ -222,7 +251,8 @@ impl RouteTable {
         for name in self.send_only_names(broker_name) {
             self.change_perm(&name, |perm| perm & !PERM_WRITE);
         }
-        self.change_perm(broker_name, |perm| perm & !PERM_WRITE)
+        let absent = self.layouts.drop_where(|_, name| name == broker_name);
+        absent + self.change_perm(broker_name, |perm| perm & !PERM_WRITE)
     }
 
     /// Makes every topic of a broker name readable and writable; returns how many topics it has.
@@ -247,6 +277,7 @@ impl RouteTable {
         let names = cluster_name.map(|cluster_name| self.names_of_cluster(cluster_name));
         let goes = |name: &String| names.as_ref().is_none_or(|names| names.contains(name));
         self.topics.drop_rows_of(topic, goes);
+        self.layouts.delete_topic(topic, cluster_name);
     }
 
     /// Registers one topic for each broker name whose leader, or lowest id while there is none, is
@@ -260,8 +291,9 @@ impl RouteTable {
         if topic.len() > NAMESRV_NAME_BYTES_MAX {
             return Err(RegisterError::Full("bytes of a topic's name"));
         }
-        for (name, queues) in on {
+        for (name, mut queues) in on {
             if self.speaks_for(connection, &name) {
+                queues.is_ordered &= !self.brokers[&name].cluster_name.ends_with(SEND_ONLY_SUFFIX);
                 self.topics.check_room([topic].into_iter(), &name)?;
                 self.topics.set(topic, &name, queues, true);
             }
@@ -393,6 +425,8 @@ impl RouteTable {
             if acting {
                 queues.perm &= !PERM_WRITE;
             }
+            // Such a name comes and goes with every election, and is not for topics that need an order.
+            queues.is_ordered &= !registration.cluster_name.ends_with(SEND_ONLY_SUFFIX);
             self.topics.set(topic, name, queues, changed);
         }
     }
@@ -465,6 +499,11 @@ impl RouteTable {
                 self.brokers.remove(broker_name);
                 gone.insert(broker_name);
             }
+        }
+        if !gone.is_empty() {
+            self.layouts
+                .keep(&self.topics.by_name, |name| gone.contains(name));
+            self.layouts.trim(|name| self.brokers.contains_key(name));
         }
         self.topics.drop_brokers(&gone);
     }

@@ -5,6 +5,7 @@ use raftmq_host::limits::NAMESRV_TOPIC_ROWS_MAX;
 use super::*;
 
 const QUEUES: Queues = Queues {
+    is_ordered: false,
     read_queue_nums: 4,
     write_queue_nums: 4,
     perm: 6,

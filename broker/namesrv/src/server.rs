@@ -20,6 +20,7 @@ use bytes::BytesMut;
 
 use super::access::{Access, Attempt, Gate};
 use super::kv_config::{KvConfig, KvFile};
+use super::layout_file::LayoutFile;
 use super::reconnect::{RouteRefresh, Witness};
 use super::requests::{OF_CLIENTS, Reject, Request};
 use super::route_table::{ConnectionId, RouteTable};
@@ -198,6 +199,7 @@ async fn serve_on(
         () = shared.access.follow_files() => Ok(()),
         () = shared.tls.follow_files(), if shared.owns_tls => Ok(()),
         () = expire_silent(shared) => Ok(()),
+        () = keep_layouts(shared) => Ok(()),
         () = drained_too_slowly => Ok(()),
     }
 }
@@ -213,6 +215,7 @@ struct Shared {
     state: Mutex<State>,
     /// Locked while the file is written, by the thread that writes it.
     kv_file: Arc<tokio::sync::Mutex<KvFile>>,
+    layout_file: tokio::sync::Mutex<LayoutFile>,
     /// The memory that clients may hold.
     budget: Arc<Budget>,
     access: Arc<Access>,
@@ -240,8 +243,9 @@ impl Shared {
             source,
         })?;
         let bytes = budget::bytes_of(config.memory_budget_bytes);
+        let layout_file = LayoutFile::load(&config);
         let state = State {
-            table: RouteTable::default(),
+            table: RouteTable::after(layout_file.layouts().clone()),
             kv,
             kv_changes: 0,
             witness: None,
@@ -250,6 +254,7 @@ impl Shared {
         Ok(Self {
             state: Mutex::new(state),
             kv_file: Arc::new(tokio::sync::Mutex::new(KvFile::new(path))),
+            layout_file: tokio::sync::Mutex::new(layout_file),
             // A name server has no port for metrics.
             budget: Budget::unseen(bytes),
             access: Arc::clone(&access),
@@ -328,6 +333,10 @@ impl Shared {
         listener: Option<&str>,
     ) -> Result<Answer, Reject> {
         let request = Request::decode(command, connection)?;
+        let may_forget = matches!(
+            request,
+            Request::WipeWritePerm { .. } | Request::DeleteTopic { .. }
+        );
         let now_ms = self.now_ms();
         let (answer, number) = {
             let mut state = self.state();
@@ -344,7 +353,18 @@ impl Shared {
         if answer.kv_changed {
             self.persist(number).await?;
         }
+        if may_forget {
+            self.save_layouts().await;
+        }
         Ok(answer)
+    }
+
+    async fn save_layouts(&self) {
+        let mut file = self.layout_file.lock().await;
+        let layouts = self.state().table.layouts();
+        if let Err(error) = file.save(layouts).await {
+            tracing::warn!(%error, "failed to write the queues of ordered topics; their keys may move after a restart");
+        }
     }
 
     /// Waits until the key-value configuration is on disk, as of change `number` or later. Changes that come while it
@@ -379,6 +399,15 @@ impl Shared {
         for address in dropped {
             tracing::info!(%address, "broker dropped: its connection closed");
         }
+    }
+}
+
+/// Keeps the file of the layouts up to date, forever. A slow disk must not hold up [`expire_silent`].
+async fn keep_layouts(shared: &Shared) {
+    loop {
+        let interval_ms = shared.state().config.scan_not_active_broker_interval_ms;
+        sleep(Duration::from_millis(interval_ms)).await;
+        shared.save_layouts().await;
     }
 }
 

@@ -11,7 +11,9 @@ use serde::Serialize;
 use super::kv_config::{KvConfig, ORDER_TOPIC_NAMESPACE};
 use super::reconnect::{Witness, respell};
 use super::requests::{KvRequest, Reject, Request, TopicListRequest};
-use super::route_table::{Broker, LEADER_BROKER_ID, Place, Queues, Registration, RouteTable};
+use super::route_table::{
+    Asker, Broker, LEADER_BROKER_ID, Place, Queues, Registration, RouteTable,
+};
 use raftmq_config::{NamesrvConfig, Properties};
 
 /// Topic flag: created for a unit of a geo-distributed installation. Source: `TopicSysFlag`.
@@ -100,9 +102,15 @@ impl State {
                 topic,
                 standard_json,
                 respells,
+                needs_masters,
             } => {
                 self.check_ready(now_ms)?;
-                self.route(&topic, standard_json, respells, listener)
+                let asker = Asker {
+                    listener,
+                    needs_masters,
+                    now_ms,
+                };
+                self.route(&topic, standard_json, respells, asker)
             }
             Request::ClusterInfo => Ok(Answer::json(&self.cluster_info(listener))),
             Request::MemberGroup { broker_name } => Ok(self.member_group(&broker_name, listener)),
@@ -211,12 +219,13 @@ impl State {
     }
 
     fn route(
-        &self,
+        &mut self,
         topic: &str,
         standard_json: bool,
         respells: bool,
-        listener: Option<&str>,
+        asker: Asker<'_>,
     ) -> Result<Answer, Reject> {
+        let listener = asker.listener;
         let nowhere = |why: &str| {
             let remark = format!("No topic route info in name server for the topic: {topic}{why}");
             Reject(ResponseCode::TOPIC_NOT_EXIST, remark)
@@ -246,7 +255,7 @@ impl State {
         let told: BTreeSet<&str> = told.collect();
         let order = self.kv.get(ORDER_TOPIC_NAMESPACE, topic);
         let order = order.filter(|_| self.config.order_message_enable);
-        let route = body::TopicRouteData {
+        let mut route = body::TopicRouteData {
             order_topic_conf: order.map(str::to_owned),
             queue_datas: route
                 .queues
@@ -257,6 +266,7 @@ impl State {
             broker_datas,
             ..Default::default()
         };
+        self.table.steady(topic, &mut route, asker);
         let encoded = if standard_json {
             body::encode(&route)
         } else {

@@ -29,6 +29,8 @@ pub(crate) struct Queues {
     pub(crate) write_queue_nums: u32,
     pub(crate) perm: i32,
     pub(crate) topic_sys_flag: i32,
+    /// Whether producers choose its queues by key.
+    pub(crate) is_ordered: bool,
 }
 
 /// Registration of a broker.
