@@ -249,7 +249,7 @@ async fn start_and_serve(
         return Ok(());
     };
     report("checking that no other broker is the master");
-    Box::pin(rival::check(&config, (&disk, &net), &consensus)).await?;
+    Box::pin(rival::check(&config, (&disk, &net), (&consensus, &machine))).await?;
     if !role::check(&mut config, &part, &consensus, &waiting).await? {
         return Ok(());
     }

@@ -182,3 +182,10 @@ def test_a_killed_restore_adds_what_its_topic_lacks(broker, tmp_path, is_deleted
     keys = [message.properties["KEYS"] for message in broker.messages("Again")]
     assert list(dict.fromkeys(keys)) == [message.properties["KEYS"] for message in broker.messages()]
     assert len(keys) <= 502
+
+
+def test_messages_in_a_hidden_queue_count_as_being_there(broker):
+    broker.send(3, queueId=QUEUES - 1)
+    broker.backup("all")
+    remoting.create_topic(broker.address, TOPIC, 1)
+    assert "add to it with --append" in refusal(*restore(broker, TOPIC))

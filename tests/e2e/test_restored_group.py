@@ -67,11 +67,11 @@ def test_a_member_that_was_paused_until_another_had_taken_over_skips_no_message(
     restored.start()
     restored.send(5, queueId=0)
     queue = delivery.queue("billing", TOPIC, 0)
-    with delivery.Client(restored) as awake, delivery.Client(restored) as paused, delivery.Client(restored) as vip:
+    with delivery.Client(restored) as awake, delivery.Client(restored) as paused:
         awake.heartbeat("billing", [TOPIC])
         assert len(awake.pull("billing", TOPIC, 8)) == 7
         assert not awake.pull("billing", TOPIC, 15)
-        vip.commit("billing", TOPIC, 15)
+        awake.commit("billing", TOPIC, 15)
         e2e.await_that("the commit", TIMEOUT, lambda: awake.offset("billing", TOPIC) == 15)
         restored.send(10, queueId=0)
 
@@ -79,7 +79,14 @@ def test_a_member_that_was_paused_until_another_had_taken_over_skips_no_message(
         fields = {"queueOffset": 20, "commitOffset": 20, "maxMsgNums": 32, "sysFlag": 5, "subscription": "*"}
         header, _ = paused.call(remoting.PULL_MESSAGE, queue | fields)
         assert (header["code"], header["extFields"]["nextBeginOffset"]) == (PULL_OFFSET_MOVED, "15")
+        assert paused.call(remoting.PULL_MESSAGE, queue | fields)[0]["code"] == PULL_OFFSET_MOVED
         assert len(paused.pull("billing", TOPIC, 15)) == 10
+        assert not paused.pull("billing", TOPIC, 25)
+        # It has fetched ahead, and its timer still has the old offset.
+        for _ in range(2):
+            assert paused.call(remoting.UPDATE_CONSUMER_OFFSET, queue | {"commitOffset": 20})[0]["code"] != 0
+        paused.commit("billing", TOPIC, 17)
+        assert awake.offset("billing", TOPIC) == 17
         assert len(awake.pull("billing", TOPIC, 22)) == 3
 
 
@@ -101,6 +108,8 @@ def test_a_drill_with_the_file_of_production_takes_no_route(site, way):
     drill.restart("n1")
     e2e.await_that("the problem", TIMEOUT, lambda: drill.status("n1") and "NameTaken" in problems(drill))
     assert remoting.master(production.name_server(), TOPIC) == production.address
+    with delivery.Client(drill) as client:
+        assert "another group" in client.try_send(TOPIC, b"astray")["remark"]
     assert problems(production) == []
 
 
@@ -123,6 +132,14 @@ def test_the_peers_of_a_restored_broker_join_by_themselves(site):
     e2e.await_that("three voters", TIMEOUT, lambda: len(group.status("n2")["voters"]) == 3 and group.await_leader())
     e2e.await_that("no problem", TIMEOUT, lambda: not problems(group, "n2"))
     group.await_ready()
+    with delivery.Client(group) as leader, remoting.Connection(group.all_nodes["n1"]["address"]) as follower:
+        leader.heartbeat("billing", [TOPIC])
+        leader.commit("billing", TOPIC, 0)
+        group.await_caught_up("n1")
+        fields = {"queueOffset": 0, "maxMsgNums": 32, "sysFlag": 4, "subscription": "*"}
+        header, _ = follower.call(remoting.PULL_MESSAGE, delivery.queue("billing", TOPIC, 0) | fields)
+        assert header["code"] == remoting.SUCCESS
+        leader.commit("billing", TOPIC, int(header["extFields"]["nextBeginOffset"]))
     group.kill("n2")
     original.address = group.all_nodes[group.await_leader()]["address"]
     assert original.messages() == wanted
@@ -180,10 +197,15 @@ def test_a_restored_peer_that_has_found_another_stays_down_until_it_is_chosen(al
     assert not gives_way(group, "n3")
     assert client.messages() == wanted
 
+    assert "has stored no message since" in group.log_of("n1").read_text()
+
     group.kill("n3")
     os.remove(group.log_of("n1").read_text().split()[-1])
     group.restart("n1")
     assert not gives_way(group, "n1")
+    group.restart("n3")
+    assert gives_way(group, "n3")
+    assert "has stored 1 messages since" in group.log_of("n3").read_text()
 
 
 def test_a_restore_url_that_was_left_in_the_file_is_not_taken_for_the_archive(site):

@@ -5,6 +5,8 @@ use raftmq_state::store_timestamp_of;
 use raftmq_store::{CommitLog, EntryKind, StoreError, StoredEntry};
 
 use crate::{
+    lag::first_from,
+    machine::Machine,
     raft::is_recovered,
     survivor::{TERMS_LEFT_OUT, formation_in},
 };
@@ -29,6 +31,33 @@ pub struct Branch {
 fn time_of(entry: &StoredEntry) -> Option<u64> {
     let payload = (entry.kind == EntryKind::Normal).then_some(&entry.payload)?;
     store_timestamp_of(payload).ok()
+}
+
+/// Returns how many messages the queues have got since the newest branch point; `None` if that is purged. Reads the disk.
+///
+/// # Errors
+/// When the log or the index cannot be read.
+pub fn messages_since_branch(machine: &Machine) -> Result<Option<u64>, StoreError> {
+    let Some(branch) = branches(machine.log())?.pop() else {
+        return Ok(None);
+    };
+    let queues: Vec<u32> = {
+        let state = machine.state();
+        let all = state.topics.after("").flat_map(|topic| &topic.queues);
+        all.map(|queue| queue.number).collect()
+    };
+    let since = |queue| {
+        Ok(machine.index().bounds(queue).1.saturating_sub(first_from(
+            machine,
+            queue,
+            branch.physical,
+        )?))
+    };
+    queues
+        .into_iter()
+        .map(since)
+        .sum::<Result<u64, _>>()
+        .map(Some)
 }
 
 /// Returns the branch points that are not purged, oldest first. Reads the disk.

@@ -10,7 +10,11 @@ use futures::future::join_all;
 use raftmq_config::{BrokerConfig, GroupFormation};
 use raftmq_frontend::peer::discovery::look_at;
 use raftmq_host::process::blocking;
-use raftmq_replica::raft::{Consensus, descends_from, is_recovered};
+use raftmq_replica::{
+    branch::messages_since_branch,
+    machine::Machine,
+    raft::{Consensus, descends_from, is_recovered},
+};
 use raftmq_store::{Disk, StoreError, note_rival, noted_rival};
 use tokio::time::timeout;
 
@@ -20,12 +24,24 @@ use crate::net::Net;
 /// How long a broker that has found such a peer waits to lead its own group. One that is alone does so at once.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn refusal(peer: &str, file: &Path) -> RunError {
+fn refusal(finding: &str, file: &Path) -> RunError {
     RunError::Raft(io::Error::other(format!(
-        "{peer} was restored or recovered too, and only one of a group may be. If another one serves, move this data folder \
-         away and start empty. To keep this log instead, stop the others, move their data folders away, and delete {}",
+        "{finding}. Keep the log that has the newer messages, and move the data folders of the others away, so that they \
+         start empty. If it is this one, stop the others first, and delete {}",
         file.display()
     )))
+}
+
+async fn describe(peer: &str, machine: &Arc<Machine>) -> String {
+    let machine = Arc::clone(machine);
+    let since = match blocking(move || messages_since_branch(&machine)).await {
+        Ok(Ok(Some(0))) => "has stored no message since".to_owned(),
+        Ok(Ok(Some(count))) => format!("has stored {count} messages since, which the peer lacks"),
+        _ => "may have stored messages since, which the peer lacks".to_owned(),
+    };
+    format!(
+        "peer {peer} was restored or recovered too, and only one of a group may be. This broker {since}"
+    )
 }
 
 async fn in_folder<T: Send + 'static>(
@@ -47,14 +63,14 @@ async fn in_folder<T: Send + 'static>(
 /// Fails if an earlier start has found a rival. No port may be open yet, or the rival would give way in turn.
 pub(super) async fn recall(config: &BrokerConfig, disk: &Arc<dyn Disk>) -> Result<(), RunError> {
     let file = in_folder(config, disk, noted_rival).await?;
-    file.map_or(Ok(()), |file| Err(refusal("a peer", &file)))
+    file.map_or(Ok(()), |(file, finding)| Err(refusal(&finding, &file)))
 }
 
 /// Fails, and stops Raft, if there is a rival.
 pub(super) async fn check(
     config: &BrokerConfig,
     (disk, net): (&Arc<dyn Disk>, &Arc<dyn Net>),
-    consensus: &Consensus,
+    (consensus, machine): (&Consensus, &Arc<Machine>),
 ) -> Result<(), RunError> {
     let is_listed =
         config.enable_dledger_commit_log && config.raft.formation == GroupFormation::Peers;
@@ -73,9 +89,14 @@ pub(super) async fn check(
     if !matches!(&consensus.members().0[..], [only] if only.id == config.raft.self_id) {
         return Ok(());
     }
-    let noted = in_folder(config, disk, move |disk, root| note_rival(disk, root, &own)).await;
+    let finding = describe(peer, machine).await;
+    let text = finding.clone();
+    let noted = in_folder(config, disk, move |disk, root| {
+        note_rival(disk, root, &own, &text)
+    })
+    .await;
     consensus.stop().await;
-    Err(refusal(&format!("peer {peer}"), &noted?))
+    Err(refusal(&finding, &noted?))
 }
 
 /// Returns the name of a peer whose log went on from a single broker, and is neither `own` nor one that this replaces.

@@ -9,17 +9,24 @@ use crate::identity::{read_formation, read_small_file, replace_file};
 
 const NAME: &str = "rival";
 
-/// Notes a rival of the log with this formation id, and returns the file. Durable on return.
-pub fn note_rival(disk: &dyn Disk, root: &Path, formation: &str) -> Result<PathBuf, StoreError> {
-    replace_file(disk, root, NAME, formation.as_bytes())?;
+/// Notes a rival of the log with this formation id, with a text for the person, and returns the file. Durable on return.
+pub fn note_rival(
+    disk: &dyn Disk,
+    root: &Path,
+    formation: &str,
+    text: &str,
+) -> Result<PathBuf, StoreError> {
+    replace_file(disk, root, NAME, format!("{formation}\n{text}").as_bytes())?;
     Ok(root.join(NAME))
 }
 
-/// Returns the file, if it is there and was written for the folder's present log.
-pub fn noted_rival(disk: &dyn Disk, root: &Path) -> Result<Option<PathBuf>, StoreError> {
+/// Returns the file and its text, if it is there and was written for the folder's present log.
+pub fn noted_rival(disk: &dyn Disk, root: &Path) -> Result<Option<(PathBuf, String)>, StoreError> {
     let Some(noted) = read_small_file(disk, root, NAME)? else {
         return Ok(None);
     };
-    let is_current = read_formation(disk, root)?.is_some_and(|own| own.as_bytes() == noted);
-    Ok(is_current.then(|| root.join(NAME)))
+    let noted = String::from_utf8_lossy(&noted);
+    let (formation, text) = noted.split_once('\n').unwrap_or_default();
+    let is_current = read_formation(disk, root)?.is_some_and(|own| own == formation);
+    Ok(is_current.then(|| (root.join(NAME), text.to_owned())))
 }

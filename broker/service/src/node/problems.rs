@@ -80,14 +80,14 @@ impl Node {
             (
                 self.name_is_taken.load(Ordering::Relaxed),
                 Reason::NameTaken,
-                "another group runs under this broker name, so clients are not told of this broker; give it name \
-                 servers of its own, or stop the other group and restart this broker",
+                "another group runs under this broker name, so clients are not told of this broker, and it refuses \
+                 sends; give it name servers of its own, or stop the other group and restart this broker",
             ),
             (
                 !self.missing_peers().is_empty(),
                 Reason::VotersMissing,
-                "the group has fewer voters than dLegerPeers lists; start the others with empty data folders and add \
-                 them, or take them off the list",
+                "the group has fewer voters than dLegerPeers lists; start the others with empty data folders, unless they \
+                 have newer messages than this one, or take them off the list",
             ),
         ]
     }

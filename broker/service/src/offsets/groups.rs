@@ -140,8 +140,14 @@ impl OffsetService {
         self.stats.readers.note_tended(group, topic, queue_id);
         if committed.is_none() {
             // A consumer that asks has no offset of its own.
-            let (position, client) = (((group, topic, queue_id), 0), request.caller().address);
-            self.commits.stale.clear(&self.node, position, client);
+            let asked = stale::Asked {
+                client: request.caller().address,
+                offset: 0,
+                is_forwarded: false,
+            };
+            self.commits
+                .stale
+                .judged(&self.node, (group, topic, queue_id), asked, None);
         }
         if committed.is_some() || !request.zero_if_young {
             return Ok(committed);

@@ -1,22 +1,23 @@
 //! Protects consumers that have outlived a restore, a recovery or a forced promotion. Their offsets may lie beyond the
 //! point where the log has branched, and new messages make those valid again: the consumer would skip them.
 //!
-//! A client's offsets in a queue are in doubt until a pull of its connection was seen there in this term. That pull is sent
-//! back to the committed offset if it asks for more, and until then such commits are refused. Nothing has to be logged for
+//! A client's offsets in a queue are in doubt until its connection has asked for no more than the committed offset in this
+//! term. Until then its pulls are sent back there, and such commits are refused. Nothing has to be logged for
 //! this: a failover or a new connection only renews the doubt, and costs duplicates.
 
+mod readers;
+
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use raftmq_replica::{lag, raft::has_ancestor};
 
+pub(crate) use self::readers::Asked;
+use self::readers::Readers;
 use crate::{error::Error, lookup, node::Node};
-
-/// Connections that are remembered for one queue of one group.
-const CONNECTIONS_MAX: usize = 8;
 
 /// A group, a topic and a queue id.
 pub(crate) type GroupQueue<'a> = (&'a str, &'a str, u32);
@@ -28,14 +29,6 @@ pub(crate) enum Doubt {
     First,
     /// Another connection has. This one may be of a member that was paused or cut off meanwhile.
     Latecomer,
-}
-
-/// Who follows the present history in one queue of one group.
-#[derive(Debug, Default)]
-struct Readers {
-    connections: VecDeque<SocketAddr>,
-    /// The offset of their last pull.
-    asked: u64,
 }
 
 /// A term, and what was seen in it.
@@ -76,59 +69,60 @@ impl StaleOffsets {
     pub(crate) fn doubt_of_pull(
         &self,
         node: &Node,
-        (queue, offset): (GroupQueue<'_>, u64),
-        client: SocketAddr,
+        queue: GroupQueue<'_>,
+        pull: Asked,
         commits: impl FnOnce() -> bool,
     ) -> Option<Doubt> {
         if !is_exposed(node, queue, commits) {
             return None;
         }
-        match self.seen(node).1.get_mut(&owned(queue)) {
-            Some(readers) if readers.connections.contains(&client) => {
-                readers.asked = offset;
-                None
-            }
-            Some(_) => Some(Doubt::Latecomer),
-            None => Some(Doubt::First),
-        }
+        self.doubt(node, queue, |readers| readers.pulls(pull))
     }
 
+    /// `commits`: whether the members of the group commit with their pulls.
     pub(crate) fn doubt_of_commit(
         &self,
         node: &Node,
         (queue, offset): (GroupQueue<'_>, u64),
         client: SocketAddr,
-        commits: impl FnOnce() -> bool,
+        commits: impl Fn() -> bool,
     ) -> Option<Doubt> {
-        if !is_exposed(node, queue, commits) {
+        if !is_exposed(node, queue, &commits) {
             return None;
         }
-        let seen = self.seen(node);
-        let Some(readers) = seen.1.get(&owned(queue)) else {
-            return Some(Doubt::First);
-        };
-        // With the VIP channel, a client commits on another connection than it pulls on.
-        let is_reader = |known: &SocketAddr| {
-            *known == client || known.ip() == client.ip() && offset <= readers.asked
-        };
-        (!readers.connections.iter().any(is_reader)).then_some(Doubt::Latecomer)
+        let commits = commits();
+        self.doubt(node, queue, |readers| {
+            readers.commits(client, offset, commits)
+        })
     }
 
-    /// Notes that a client follows the present history from this offset on.
-    pub(crate) fn clear(
+    fn doubt(
         &self,
         node: &Node,
-        (queue, offset): (GroupQueue<'_>, u64),
-        client: SocketAddr,
-    ) {
-        if !node.may_have_branch() || node.group(queue.0).is_none() {
-            return;
+        queue: GroupQueue<'_>,
+        is_believed: impl FnOnce(&mut Readers) -> bool,
+    ) -> Option<Doubt> {
+        match self.seen(node).1.get_mut(&owned(queue)) {
+            Some(readers) => (!is_believed(readers)).then_some(Doubt::Latecomer),
+            None => Some(Doubt::First),
         }
-        let mut seen = self.seen(node);
-        let readers = seen.1.entry(owned(queue)).or_default();
-        readers.connections.truncate(CONNECTIONS_MAX - 1);
-        readers.connections.push_front(client);
-        readers.asked = offset;
+    }
+
+    /// Notes a pull that was in doubt: it goes on, or is sent back to `place`.
+    pub(crate) fn judged(
+        &self,
+        node: &Node,
+        queue: GroupQueue<'_>,
+        pull: Asked,
+        place: Option<u64>,
+    ) {
+        if node.may_have_branch() && node.group(queue.0).is_some() {
+            self.seen(node)
+                .1
+                .entry(owned(queue))
+                .or_default()
+                .judged(pull, place);
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Whether the broker, the topic and the queue accept a message.
 
+use std::sync::atomic::Ordering;
+
 use std::net::SocketAddr;
 
 use raftmq_config::BrokerConfig;
@@ -41,6 +43,15 @@ pub(super) fn check_drain(
     // Clients that are forbidden to send try another broker name.
     let text = format!("{broker_name} is being drained, and sending message is forbidden");
     Err(Error::new(Cause::Forbidden, text))
+}
+
+/// Refuses the messages of clients that still know this address while another group has the routes: no consumer would find them.
+pub(super) fn check_name_is_ours(node: &Node) -> Result<(), Error> {
+    if node.name_is_taken.load(Ordering::Relaxed) {
+        let text = "another group runs under this broker name, so sending message is forbidden";
+        return Err(Error::new(Cause::Forbidden, text));
+    }
+    Ok(())
 }
 
 /// Checks that `brokerPermission` allows writing.

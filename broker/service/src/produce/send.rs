@@ -261,6 +261,7 @@ impl ProduceService {
         let (node, peer) = (&self.node, caller.address);
         let config = node.config();
         checks::check_disk(node, request.body.len())?;
+        checks::check_name_is_ours(node)?;
         checks::check_name(request.topic)?;
         let (queues, has_window, drained) = {
             let state = node.machine.state();

@@ -10,7 +10,7 @@ use super::{Call, Found, NO_LEADER_PAUSE, Pull, PullForwarder, Pulled, Status, T
 use crate::{
     error::Error,
     node::purged,
-    offsets::stale::{self, Doubt, GroupQueue},
+    offsets::stale::{self, Asked, Doubt, GroupQueue},
 };
 
 impl<F: PullForwarder> Call<'_, F> {
@@ -76,18 +76,21 @@ impl<F: PullForwarder> Call<'_, F> {
         Some(answer)
     }
 
-    /// The queue and the offset that the consumer asks for.
-    fn position(&self) -> (GroupQueue<'_>, u64) {
-        let queue = (self.pull.group, self.pull.topic, self.queue_id());
-        (queue, u64::try_from(self.pull.offset).unwrap_or(0))
+    fn asked(&self) -> (GroupQueue<'_>, Asked) {
+        let asked = Asked {
+            client: self.caller.address,
+            offset: u64::try_from(self.pull.offset).unwrap_or(0),
+            is_forwarded: self.context.channel.is_none(),
+        };
+        ((self.pull.group, self.pull.topic, self.queue_id()), asked)
     }
 
     /// Returns why the consumer's offset may be from before a restore, see [`stale`].
     pub(super) fn doubt(&self) -> Option<Doubt> {
-        let (node, stale) = (&self.parts.node, &self.parts.commits.stale);
-        stale.doubt_of_pull(node, self.position(), self.caller.address, || {
-            self.commits_offsets()
-        })
+        let ((queue, asked), stale) = (self.asked(), &self.parts.commits.stale);
+        let doubt = stale.doubt_of_pull(&self.parts.node, queue, asked, || self.commits_offsets());
+        // Members that broadcast commit nothing, so the group's offset says nothing about theirs.
+        doubt.filter(|_| !self.parts.sessions.is_broadcasting(self.pull.group))
     }
 
     /// Returns the answer for such a consumer, unless its pull can go on here.
@@ -96,16 +99,16 @@ impl<F: PullForwarder> Call<'_, F> {
         target: &Target,
         doubt: Doubt,
     ) -> Result<Option<Pulled<F::Answer>>, Error> {
-        let (node, stale) = (&self.parts.node, &self.parts.commits.stale);
-        let ((queue, offset), client) = (self.position(), self.caller.address);
+        let (node, stale, (queue, asked)) =
+            (&self.parts.node, &self.parts.commits.stale, self.asked());
+        let place = stale::instead_of(node, (queue, asked.offset), doubt, false).await?;
         // The leader must see a pull, or it goes on refusing the commits.
         if let Some(answer) = self.ask_leader().await {
-            stale.clear(node, (queue, 0), client);
+            stale.judged(node, queue, asked, place);
             return Ok(Some(answer));
         }
-        let place = stale::instead_of(node, (queue, offset), doubt, false).await?;
         if node.is_serving() {
-            stale.clear(node, (queue, place.unwrap_or(offset)), client);
+            stale.judged(node, queue, asked, place);
         } else if place.is_some() {
             sleep(NO_LEADER_PAUSE).await;
             return Err(node.why_no_leader());

@@ -13,7 +13,10 @@ pub(super) async fn tell_others(config: &BrokerConfig, source: &Source, advice: 
         .as_ref()
         .unwrap_or(&config.broker_name);
     // The credentials may be good for one broker name only.
-    let names = source.broker_names(config).await.unwrap_or_default();
+    let names = source.broker_names(config).await.unwrap_or_else(|error| {
+        say(format_args!("note: it is unknown whether the archive has other broker names of this cluster: {error}"));
+        Vec::new()
+    });
     let others = names.iter().filter(|name| *name != own);
     let others = Vec::from_iter(others.map(|name| name.escape_debug().to_string()));
     if !others.is_empty() {

@@ -1,5 +1,7 @@
 //! Sends copies of stored messages to a topic of one broker name, in the order of their queues.
 
+use std::collections::BTreeSet;
+
 use bytes::BytesMut;
 use raftmq_client::{ClientError, Cluster, Pull, Queue, SendHeader, Start, is_stored, put_topic};
 use raftmq_remoting::{
@@ -18,6 +20,9 @@ const READER_GROUP: &str = "TOOLS_CONSUMER";
 /// Size of a batch: far below the default of `maxMessageSize`. It is also the most that a change of the leader repeats.
 const BATCH_BYTES: usize = 128 << 10;
 
+/// No request tells how many queues a topic once had, so hidden ones are looked for until this many in a row are empty.
+const HIDDEN_GAP_MAX: u32 = 64;
+
 /// The topic that gets the copies.
 #[derive(Debug)]
 pub(super) struct Copies {
@@ -28,6 +33,8 @@ pub(super) struct Copies {
     queues: u32,
     /// Those that may have messages.
     read_queues: u32,
+    /// The others that have had messages, once [`Self::has_messages`] has looked.
+    hidden: BTreeSet<u32>,
 }
 
 impl Copies {
@@ -56,6 +63,7 @@ impl Copies {
             topic,
             queues,
             read_queues,
+            hidden: BTreeSet::new(),
         })
     }
 
@@ -63,9 +71,9 @@ impl Copies {
         self.queues
     }
 
-    /// Whether this is the original topic, and did not let one of its queues be read.
-    pub(super) fn hides(&self, original: &str, queue_id: u32) -> bool {
-        self.topic == original && queue_id >= self.read_queues
+    /// Whether a queue may have messages that could not be read.
+    pub(super) fn hides(&self, queue_id: u32) -> bool {
+        self.hidden.contains(&queue_id)
     }
 
     /// Returns the name of the cluster that its broker belongs to.
@@ -144,29 +152,30 @@ impl Copies {
         Ok(present)
     }
 
-    /// Whether the topic has ever had a message.
+    /// Whether the topic has ever had a message, also in a queue that is hidden now.
     pub(super) async fn has_messages(&mut self) -> Result<bool, ClientError> {
-        for queue_id in 0..self.read_queues {
-            let (topic, broker_name) = (&self.topic, &self.broker);
-            let request = Queue {
+        let (mut has_any, mut end) = (false, self.read_queues);
+        end += HIDDEN_GAP_MAX * u32::from(end > 0);
+        let mut queue_id = 0;
+        while queue_id < end {
+            let queue = Queue {
                 group: GROUP,
-                topic,
+                topic: &self.topic,
                 queue_id,
                 serialize: SerializeType::Json,
+            };
+            let request = queue.bound_request(Start::Last);
+            let answered = self.cluster.ask_leader(&self.broker, &request).await?;
+            if answered.success()?.number("offset")? > 0 {
+                has_any = true;
+                if queue_id >= self.read_queues {
+                    self.hidden.insert(queue_id);
+                    end = queue_id + 1 + HIDDEN_GAP_MAX;
+                }
             }
-            .bound_request(Start::Last);
-            if self
-                .cluster
-                .ask_leader(broker_name, &request)
-                .await?
-                .success()?
-                .number("offset")?
-                > 0
-            {
-                return Ok(true);
-            }
+            queue_id += 1;
         }
-        Ok(false)
+        Ok(has_any)
     }
 
     /// Creates the topic like the original, or adds queues to it, unless it has all of the original's and this one.

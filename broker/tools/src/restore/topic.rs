@@ -427,7 +427,7 @@ impl Work<'_> {
             self.found.already_there += u64::from(verdict == Verdict::IsThere);
             return;
         }
-        self.found.may_repeat |= self.copies.hides(self.topic, message.queue_id);
+        self.found.may_repeat |= self.copies.hides(message.queue_id);
         message.physical_offset = position;
         self.found.bytes += message.encoded_bytes();
         self.found.queues.entry(queue).or_default().push(message);
