@@ -230,6 +230,32 @@ def test_a_clone_goes_back_with_its_original_and_both_again_for_an_earlier_start
             assert bodies(new.pop("clone", "late")) == [b"a", b"b", b"c"]
 
 
+def test_offsets_that_were_set_on_purpose_are_not_moved_back():
+    with broker_name("added") as added, Client(added) as new, broker_name("down") as down:
+        new.topic("late", 2)
+        with Client(down) as old:
+            old.topic("late")
+            for group in ("earlier", "late"):
+                old.group(group)
+                old.commit(group, "late", 0)
+        down.kill("n1")
+        for queue_id in range(2):
+            new.send("late", b"a", b"b", b"c", queueId=queue_id)
+        age(new)
+        for group in ("late", "young"):
+            new.pop(group, "late")
+        new.ok(CLONE_OFFSETS, {"srcGroup": "young", "destGroup": "earlier", "topic": "late", "offline": "true"})
+        cloned = new.offset("earlier", "late")
+        new.await_route("late", 2)
+        reset = ("group", "reset", "late", "late", "--queue", "1", "--to", "latest", "--yes")
+        assert delivery.command(added, *reset).returncode == 0
+        down.settings["namesrvAddr"] = added.name_server()
+        down.start()
+        # Groups are looked at in the order of their names, so this one is last.
+        e2e.await_that("the move", 2 * SOON, lambda: new.offset("late", "late") == 0)
+        assert (new.offset("late", "late", 1), new.offset("earlier", "late")) == (3, cloned) and cloned > 0
+
+
 def test_commands_tell_of_a_broker_name_that_is_down():
     with broker_name("up") as up, Client(up) as here:
         here.topic("split")
@@ -275,6 +301,19 @@ def test_a_new_group_under_a_former_name_takes_nothing_back():
                 here.send("reused", group.encode())
                 age(here)
         assert bodies(here.pop("former", "reused")) == [b"former", b"witness"]
+
+
+def test_a_deleted_group_is_owed_nothing_under_a_name_that_it_never_reached():
+    with broker_name("began") as began, Client(began) as here:
+        here.topic("left")
+        here.group("left")
+        consume_one(here, "left")
+        with broker_name("unreached", began) as other, Client(other) as there:
+            there.topic("left")
+            there.send("left", b"owed")
+            e2e.await_that("the lag", 2 * SOON, lambda: there.progress("left"))
+            assert delivery.command(began, "group", "delete", "left", "--yes").returncode == 0
+            assert not there.progress("left")
 
 
 def test_the_lag_warns_of_a_name_that_refuses_another():

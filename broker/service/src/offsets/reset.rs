@@ -103,8 +103,9 @@ impl OffsetService {
             return self.reset_each_member(&request, self.shown(topic, &commits));
         }
         let offsets = self.move_group(&request, commits).await?;
-        if request.queue_id.is_none() {
-            self.starts.forget_beginning(group, topic).await?;
+        match request.queue_id {
+            Some(queue_id) => self.starts.spare_queue(group, topic, queue_id).await?,
+            None => self.starts.forget_beginning(group, topic).await?,
         }
         Ok(offsets)
     }

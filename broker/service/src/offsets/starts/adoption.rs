@@ -154,9 +154,10 @@ impl Starts {
         let (asked_ms, topics) = (node.clock.now_ms(), node.machine.state().topics.version());
         let known = before.filter(|before| before.versions.1 == topics.counter);
         let is_emptied = self.known().emptied.is_some();
-        let is_retiring = is_emptied && node.machine.state().drain() == Some(Drain::Closed);
+        let is_closed = node.machine.state().drain() == Some(Drain::Closed);
         let mut asked = ListStarts {
-            from: Some((node.config().broker_name.clone(), is_retiring)),
+            from: Some((node.config().broker_name.clone(), is_emptied && is_closed)),
+            is_closed,
             known: known.and_then(|known| known.versions.0.clone()),
             ..ListStarts::default()
         };
@@ -164,7 +165,7 @@ impl Starts {
         let booted_ms = asked_ms.saturating_sub(node.uptime_ms());
         let unknown_ms = before.map_or(booted_ms, |before| before.asked_ms);
         let mut list = self.ask(addresses, &asked).await?;
-        self.meet(name, list.is_retiring);
+        self.meet(name, list.is_retiring, list.is_closed);
         let formation = list
             .version
             .as_deref()

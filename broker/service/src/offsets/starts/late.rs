@@ -22,6 +22,8 @@ const PULLS: &str = "*pulls";
 const MOVED: &str = "*moved";
 /// Precedes the name of the group whose offsets this one was cloned from, and whose starts count for it.
 const CLONE_OF: &str = "*clone:";
+/// Precedes the id of a queue in which the group's position was set on purpose.
+const RESET: &str = "*reset:";
 /// Leaves most of the table to others. The oldest beginning makes room.
 const KEYS_MAX: usize = 4_096;
 
@@ -132,7 +134,7 @@ impl Starts {
         let Some(value) = self.beginning(group, topic) else {
             return Ok(());
         };
-        let kept = words_of(&value).filter(|word| *word == PULLS || word.starts_with(CLONE_OF));
+        let kept = words_of(&value).filter(|word| word.starts_with('*') && *word != MOVED);
         let moved = kept.fold(format!("{start_ms} {MOVED}"), |text, word| {
             text + " " + word
         });
@@ -149,6 +151,26 @@ impl Starts {
             self.node.propose(forget(key_of(group, topic))).await?;
         }
         Ok(())
+    }
+
+    /// The same for one queue.
+    pub(in crate::offsets) async fn spare_queue(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: u32,
+    ) -> Result<(), Error> {
+        let word = format!("{RESET}{queue_id}");
+        match self
+            .beginning(group, topic)
+            .filter(|value| words_of(value).all(|other| other != word))
+        {
+            Some(value) => {
+                self.put_beginning(key_of(group, topic), format!("{value} {word}"))
+                    .await
+            }
+            None => Ok(()),
+        }
     }
 
     /// Forgets the beginnings that can have passed no message that is still there.
@@ -205,7 +227,12 @@ impl OffsetService {
                 continue;
             };
             let clones = clones.get(&key_of(group, topic)).into_iter().flatten();
-            for group in clones.chain([group]) {
+            // A clone's offsets were set on purpose, so its own earlier starts no longer count.
+            let value = self.starts.beginning(group, topic);
+            let own = value
+                .filter(|value| original_of(value).is_none())
+                .map(|_| group);
+            for group in clones.chain(own) {
                 self.honour_start(name, (group, topic), start_ms).await?;
             }
         }
@@ -238,7 +265,10 @@ impl OffsetService {
         {
             return Ok(());
         }
-        let commits = self.passed(group, topic, (start_ms, begun_ms)).await?;
+        let mut commits = self.passed(group, topic, (start_ms, begun_ms)).await?;
+        let reset = words_of(&value).filter_map(|word| word.strip_prefix(RESET)?.parse().ok());
+        let reset: Vec<u32> = reset.collect();
+        commits.retain(|commit| !reset.contains(&commit.queue_id));
         if commits.is_empty() {
             return self.starts.note_moved(group, topic, start_ms).await;
         }
@@ -270,7 +300,12 @@ impl OffsetService {
         );
         self.commits.resets().put(group, topic, &offsets, term);
         self.move_group(&reset, commits).await?;
-        let queues = offsets.into_iter().map(|(id, _)| id).collect();
+        // Nobody pulls from a hidden queue.
+        let shown = self.node.topic(topic, |config| config.read_queue_nums);
+        let queues = offsets.into_iter().map(|(id, _)| id);
+        let queues = queues
+            .filter(|id| shown.is_some_and(|shown| *id < shown))
+            .collect();
         self.starts
             .known()
             .moved
