@@ -16,7 +16,7 @@ TOPIC, SECOND_TOPIC, GROUP, SECOND_GROUP = "Topic:topic*", "Topic:second*", "Gro
 CLUSTER = "Cluster:E2eCluster"
 
 # Broker names ask each other with this request which groups have consumed.
-LIST_STARTS = 0x5272
+LIST_STARTS, LIST_NAMES, FORGET_NAME = 0x5272, 0x5273, 0x5274
 
 PUBLISH = {TOPIC: "Pub"}
 CONSUME = {TOPIC: "Sub", GROUP: "Sub"}
@@ -137,9 +137,11 @@ INSPECTING = [
     Row(Request(45), VIEW),
     *stock_rows({CLUSTER: "List"}, 21, 43, 201, 305),
     Row(Request(LIST_STARTS, {}, {"after": ["", ""]}), {CLUSTER: "List"}),
+    Row(Request(LIST_NAMES), {}),
 ]
 
 MANAGING = [
+    Row(Request(FORGET_NAME, {"brokerName": "gone"}), {CLUSTER: "Update"}),
     *stock_rows({TOPIC: "Create"}, 17),
     Row(Request(513, stock.topic_fields("$T2"), stock.FIRST_MAPPING), {SECOND_TOPIC: "Create"}),
     *stock_rows({TOPIC: "Delete"}, 215),

@@ -58,6 +58,25 @@ impl Rule {
         "USER", "RESOURCE", "DECISION", "ACTIONS", "SOURCES", "POLICY", "BROKERS",
     ];
 
+    /// Returns all of it in one line.
+    pub(crate) fn text(&self) -> String {
+        let Self {
+            user,
+            resource,
+            decision,
+            policy,
+            ..
+        } = self;
+        let line = format!(
+            "{user} {decision} {} on {resource} ({policy})",
+            words(&self.actions)
+        );
+        match self.sources.is_empty() {
+            true => line,
+            false => format!("{line} from {}", words(&self.sources)),
+        }
+    }
+
     pub(crate) fn cells(found: &Spread<Self>) -> [String; 7] {
         let rule = found.row.clone();
         let sources = if rule.sources.is_empty() {

@@ -113,7 +113,7 @@ impl Configured for SubscriptionGroupConfig {
 }
 
 impl Context {
-    /// Returns the selected broker names, in order.
+    /// Returns the selected broker names, in order. If that means all, it warns of those that are down.
     pub(crate) async fn broker_names(
         &mut self,
         wanted: &BrokerArgs,
@@ -138,6 +138,9 @@ impl Context {
             return Err(CliError::Failed(format!(
                 "the name servers know no broker{of}"
             )));
+        }
+        if !wanted.names_brokers() {
+            self.find_down(&known).await?;
         }
         let is_meant = |name: &String| wanted.broker.is_empty() || wanted.broker.contains(name);
         Ok(known.into_iter().filter(is_meant).collect())

@@ -2,6 +2,8 @@
 
 mod config;
 mod copy;
+mod diff;
+mod forget;
 mod kv;
 mod list;
 mod producers;
@@ -14,6 +16,7 @@ use raftmq_remoting::{RemotingCommand, RequestCode};
 pub(crate) use self::config::properties_of;
 use self::config::{ConfigArgs, NamesrvConfigArgs};
 use self::copy::CopyArgs;
+use self::forget::ForgetArgs;
 use self::kv::KvCommand;
 pub(crate) use self::list::{Status, status_of};
 use crate::brokers::{BrokerArgs, names_for_producers};
@@ -22,6 +25,7 @@ use crate::context::ConnectArgs;
 use crate::error::CliError;
 use crate::listing::ListingArgs;
 use crate::output::note;
+use crate::user::ScopeArgs;
 
 /// `raftmq cluster`.
 #[derive(Debug, Subcommand)]
@@ -47,6 +51,10 @@ pub enum ClusterCommand {
     /// The key-value configuration of the name servers.
     #[command(subcommand)]
     Kv(KvCommand),
+    /// Show where the topics, groups, users and rules of broker names differ.
+    Diff(ScopeArgs),
+    /// Stop waiting for a broker name that is gone for good without a drain.
+    Forget(ForgetArgs),
 }
 
 /// `raftmq cluster list`.
@@ -128,6 +136,8 @@ pub(crate) async fn run(command: &ClusterCommand) -> Result<(), CliError> {
         ClusterCommand::Copy(args) => copy::run(args).await,
         ClusterCommand::Clean(args) => clean(args).await,
         ClusterCommand::Kv(command) => kv::run(command).await,
+        ClusterCommand::Diff(args) => diff::run(args).await,
+        ClusterCommand::Forget(args) => forget::run(args).await,
     }
 }
 
@@ -189,5 +199,9 @@ async fn clean(args: &CleanArgs) -> Result<(), CliError> {
     if !args.yes {
         note("Nothing was deleted. Repeat the command with --yes to delete.");
     }
-    CliError::of_all(errors)
+    CliError::of_all(errors)?;
+    match args.yes {
+        true => context.check_whole(&args.brokers),
+        false => Ok(()),
+    }
 }

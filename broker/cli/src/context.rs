@@ -11,6 +11,7 @@ use raftmq_host::clock::{Clock, SystemClock};
 use raftmq_host::net::{Net, TcpNet};
 
 use crate::contexts::{Contexts, Place};
+use crate::down::Down;
 use crate::error::CliError;
 use crate::output::{Output, Report};
 use crate::security::{self, Layers, SecurityArgs, Settings};
@@ -55,6 +56,7 @@ pub(crate) struct Context {
     pub(crate) cluster_name: Option<String>,
     pub(crate) output: Output,
     pub(crate) patience: Duration,
+    pub(crate) down: Down,
 }
 
 impl ConnectArgs {
@@ -143,6 +145,7 @@ impl ConnectArgs {
             net,
             output: self.output,
             patience,
+            down: Down::default(),
         })
     }
 

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::brokers::BrokerArgs;
 use crate::context::Context;
+use crate::down::advice;
 use crate::error::CliError;
 use crate::output::{Report, Table, note, words};
 
@@ -28,6 +29,18 @@ impl<T> FanOut<T> {
         mut ask: impl AsyncFnMut(&mut Context, &str) -> Result<T, CliError>,
     ) -> Result<Self, CliError> {
         let names = context.broker_names(wanted).await?;
+        let down = context
+            .down
+            .names()
+            .iter()
+            .filter(|_| !wanted.names_brokers());
+        let is_down = |name: &String| {
+            (
+                name.clone(),
+                CliError::Failed(format!("it {}", advice(name))),
+            )
+        };
+        let down = Vec::from_iter(down.map(is_down));
         let all = FanOut {
             done: names.into_iter().map(|name| (name, ())).collect(),
             failed: BTreeMap::new(),
@@ -41,6 +54,7 @@ impl<T> FanOut<T> {
             asked.note_failures();
             return Err(last);
         }
+        asked.failed.extend(down);
         Ok(asked)
     }
 

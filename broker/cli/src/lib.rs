@@ -25,6 +25,7 @@ mod completion;
 mod consume;
 mod context;
 mod contexts;
+mod down;
 mod error;
 mod fan_out;
 mod group;

@@ -184,6 +184,7 @@ pub(crate) async fn run(args: &ProduceArgs) -> Result<(), CliError> {
         return Err(CliError::Usage(text.to_owned()));
     }
     let mut context = args.connect.context()?;
+    context.down.is_ignored = true;
     let only = BrokerArgs::of(args.broker.as_deref());
     let brokers = context.brokers_of_topic(&args.topic, &only).await?;
     if args.queue.is_some() && brokers.len() > 1 {

@@ -84,6 +84,8 @@ async fn look(
 async fn live(args: &TopArgs) -> Result<(), CliError> {
     // A broker without a leader is shown as such instead of being waited for.
     let mut context = args.listing.connect.context_with(Duration::ZERO)?;
+    // A warning would land in the middle of the screen.
+    context.down.is_ignored = true;
     // If no server answers at all, fail like any other command.
     context.cluster.info().await?;
     let mut survey = Survey::default();

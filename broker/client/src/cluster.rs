@@ -137,6 +137,19 @@ impl Cluster {
         self.call(address, request, CALL_TIMEOUT).await
     }
 
+    /// Like [`Self::ask`], with another limit for the response.
+    ///
+    /// # Errors
+    /// When there was no response in time.
+    pub async fn ask_within(
+        &mut self,
+        address: &str,
+        request: &RemotingCommand,
+        limit: Duration,
+    ) -> Result<Answered, ClientError> {
+        self.call(address, request, limit).await
+    }
+
     /// Sends a request to several servers, one after the other. Returns the successful responses and the errors of
     /// the other servers, so that a server that is gone for good does not hide the rest.
     pub async fn ask_each(

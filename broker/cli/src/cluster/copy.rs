@@ -3,18 +3,20 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use raftmq_auth::wire::{AclInfo, user_of};
 use raftmq_client::{ClientError, put_topic};
 use raftmq_host::terminal::Progress;
 use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
-use raftmq_remoting::{RemotingCommand, name, request};
+use raftmq_remoting::{RemotingCommand, RequestCode, body, name, request};
 use serde::Serialize;
 
 use crate::brokers::BrokerArgs;
 use crate::completion;
 use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
-use crate::output::{Report, Table};
+use crate::output::{Report, Table, note};
 use crate::topic::{is_of_users, made_by_brokers};
+use crate::user::users_of;
 
 /// `raftmq cluster copy`.
 #[derive(Debug, Args)]
@@ -33,7 +35,7 @@ pub struct CopyArgs {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Copied {
-    /// `topic` or `group`.
+    /// `topic`, `group`, `user`, or `rules` of a user.
     kind: &'static str,
     name: String,
     /// False if it already existed and was left unchanged, or if there is a problem.
@@ -85,14 +87,63 @@ pub(super) async fn run(args: &CopyArgs) -> Result<(), CliError> {
         });
     }
     bar.clear();
+    match users(&mut context, args).await {
+        Ok(users) => copied.extend(users),
+        Err(error) => note(&format!(
+            "warning: {} may lack users or their rules, which could not be compared: {error}",
+            args.to
+        )),
+    }
+    let all = copied.len();
     context.print(&copied)?;
     match copied.iter().filter(|one| one.problem.is_some()).count() {
         0 => Ok(()),
         refused => Err(CliError::Failed(format!(
-            "{} refused {refused} of {all}",
+            "{} refused or lacks {refused} of {all}",
             args.to
         ))),
     }
+}
+
+/// Names the users that are missing, since secrets cannot be read, and copies the rules of those that have none yet.
+async fn users(context: &mut Context, args: &CopyArgs) -> Result<Vec<Copied>, CliError> {
+    let (from, to, mut rows) = (&args.from, &args.to, Vec::new());
+    let list = RemotingCommand::request(RequestCode::AUTH_LIST_ACL);
+    let wanted: Vec<AclInfo> = context.fetch(from, &list).await?.unwrap_or_default();
+    let present: Vec<AclInfo> = context.fetch(to, &list).await?.unwrap_or_default();
+    let there = users_of(context, to).await?;
+    for account in users_of(context, from).await? {
+        let name = account.user;
+        let is_its = |acl: &&AclInfo| user_of(&acl.subject).is_ok_and(|user| user == name);
+        let (kind, problem) = if there.iter().all(|other| other.user != name) {
+            let flag = if account.super_user { " --super" } else { "" };
+            let advice = format!(
+                "secrets cannot be copied; run `raftmq user create {name}{flag} --broker {to} --new-secret-file FILE`, and then \
+                 this command for its rules"
+            );
+            ("user", Some(advice))
+        } else if let Some(acl) = wanted
+            .iter()
+            .find(is_its)
+            .filter(|_| !present.iter().any(|acl| is_its(&acl)))
+        {
+            let create = RemotingCommand::request(RequestCode::AUTH_CREATE_ACL)
+                .with_ext("subject", &acl.subject);
+            (
+                "rules",
+                put(context, to, &create.with_body(body::encode(acl))).await?,
+            )
+        } else {
+            continue;
+        };
+        rows.push(Copied {
+            kind,
+            name,
+            created: problem.is_none(),
+            problem,
+        });
+    }
+    Ok(rows)
 }
 
 const TOPIC: &str = "topic";

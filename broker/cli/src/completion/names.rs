@@ -101,6 +101,7 @@ async fn look(kind: Kind, names: &mut BTreeSet<String>) -> Result<(), CliError> 
     let mut context = connect.context()?;
     // Complete every name, not only those in the cluster of the context.
     context.cluster_name = None;
+    context.down.is_ignored = true;
     match kind {
         // A name server of its own does not know the users of the brokers.
         Kind::Topic if context.connector.credentials().is_some() => {

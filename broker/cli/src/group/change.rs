@@ -5,6 +5,7 @@ use raftmq_remoting::body::{self, MessageRequestMode, SubscriptionGroupConfig};
 use raftmq_remoting::{RemotingCommand, RequestCode, name, request};
 use serde::Serialize;
 
+use super::lag::lag_of;
 use super::show::{GroupRow, find, find_at, online};
 use crate::brokers::BrokerArgs;
 use crate::completion;
@@ -158,7 +159,9 @@ pub(super) async fn create(args: &CreateArgs) -> Result<(), CliError> {
     for broker in &brokers {
         put(&mut context, broker, &config).await?;
     }
-    context.print(&vec![GroupRow::new(&config, brokers)])
+    context
+        .print(&vec![GroupRow::new(&config, brokers)])
+        .and(context.check_whole(&args.brokers))
 }
 
 pub(super) async fn update(args: &UpdateArgs) -> Result<(), CliError> {
@@ -173,7 +176,9 @@ pub(super) async fn update(args: &UpdateArgs) -> Result<(), CliError> {
         put(&mut context, &broker, &config).await?;
         rows.push(GroupRow::new(&config, vec![broker]));
     }
-    context.print(&rows)
+    context
+        .print(&rows)
+        .and(context.check_whole(&BrokerArgs::all()))
 }
 
 async fn put(
@@ -223,7 +228,12 @@ impl Report for GroupDeletion {
 pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
     let group = &args.group;
     let mut context = args.connect.context()?;
-    let found = find(&mut context, group).await?;
+    let all = context.broker_names(&BrokerArgs::all()).await?;
+    let found = find_at(&mut context, &all, group).await?;
+    // A group that only a drained name had is still owed messages under the others.
+    if found.is_empty() && lag_of(&mut context, &all, group, None).await?.lag == 0 {
+        return Err(CliError::no_group(group));
+    }
     let mut deletion = GroupDeletion {
         group: group.clone(),
         brokers: found.into_iter().map(|(broker, _)| broker).collect(),
@@ -253,7 +263,8 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
         return context.print(&deletion);
     }
     let request = request::delete_group(group, !args.keep_offsets);
-    for broker in &deletion.brokers {
+    // Also where it has never been: those names know when it began, and would hand that on to the next group of its name.
+    for broker in &all {
         context
             .cluster
             .ask_leader(broker, &request)
@@ -273,7 +284,9 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
         }
     }
     deletion.deleted = true;
-    context.print(&deletion)
+    context
+        .print(&deletion)
+        .and(context.check_whole(&BrokerArgs::all()))
 }
 
 /// How a group gets the messages of a topic.
@@ -329,7 +342,8 @@ pub(super) async fn mode(args: &ModeArgs) -> Result<(), CliError> {
         topic: args.topic.clone(),
         mode: mode.to_owned(),
         brokers,
-    })
+    })?;
+    context.check_whole(&BrokerArgs::all())
 }
 
 #[cfg(test)]

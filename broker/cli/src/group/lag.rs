@@ -37,7 +37,7 @@ pub(crate) struct GroupLag {
     /// Consumers connected now.
     members: usize,
     /// Messages not consumed yet, including retries.
-    lag: i64,
+    pub(crate) lag: i64,
     /// The part of the lag that is in no queue yet: retries that wait for their delay.
     delayed_retries: i64,
     /// Current consumption rate.
@@ -172,7 +172,6 @@ async fn queues_of(
     // A group may be owed messages under broker names that it has never reached.
     let brokers = context.broker_names(&BrokerArgs::all()).await?;
     let mut lag = lag_of(context, &brokers, group, topic).await?;
-    note_missing(&lag.missing_brokers);
     if lag.queues.is_empty() {
         find(context, group).await?;
     }
@@ -199,19 +198,7 @@ async fn all(context: &mut Context) -> Result<Vec<GroupLag>, CliError> {
         let lag = lag_of(context, &brokers, &group, None).await?;
         all.push(lag.without_queues());
     }
-    note_missing(&BTreeSet::from_iter(
-        all.iter().flat_map(|lag| lag.missing_brokers.clone()),
-    ));
     Ok(all)
-}
-
-/// Warns of broker names that are down.
-pub(super) fn note_missing(names: &BTreeSet<String>) {
-    for name in names {
-        note(&format!(
-            "warning: broker name {name} is down, and not included"
-        ));
-    }
 }
 
 /// Returns the lag of a group on these brokers, in one topic or in all.
@@ -223,6 +210,7 @@ pub(crate) async fn lag_of(
 ) -> Result<GroupLag, CliError> {
     let mut lag = GroupLag {
         group: group.to_owned(),
+        missing_brokers: context.down.names().clone(),
         ..GroupLag::default()
     };
     let mut members = BTreeSet::new();
@@ -231,7 +219,6 @@ pub(crate) async fn lag_of(
         lag.add(progress.stats);
         lag.delayed_retries += progress.delayed_retries;
         lag.lag += progress.delayed_retries;
-        lag.missing_brokers.extend(progress.missing_brokers);
         let online = online(context, broker, group).await?;
         members.extend(
             online
@@ -249,8 +236,6 @@ pub(super) struct Progress {
     pub(super) stats: ConsumeStats,
     /// Retries that wait for their delay.
     pub(super) delayed_retries: i64,
-    /// Broker names that it has known, and that the name servers do not list.
-    pub(super) missing_brokers: BTreeSet<String>,
 }
 
 /// Returns the progress of a group on one broker, in one topic or in all.
@@ -274,13 +259,9 @@ pub(super) async fn ask_progress(
             "warning: broker name {name} refuses the inner user of {broker}, so what {group} is owed at {broker} may be missing"
         ));
     }
-    let listed = &context.cluster.info().await?.broker_addr_table;
-    let known = fields.text("otherBrokerNames").split_whitespace();
-    let missing = known.filter(|name| !listed.contains_key(*name));
     Ok(Progress {
         stats: answered.body()?,
         delayed_retries: fields.lenient_i64("delayedRetries").unwrap_or(0),
-        missing_brokers: missing.map(str::to_owned).collect(),
     })
 }
 

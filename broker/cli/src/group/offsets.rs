@@ -8,7 +8,7 @@ use raftmq_remoting::body::{MessageQueue, ResetOffsetBody};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, SerializeType, name, request};
 use serde::Serialize;
 
-use super::lag::{ask_progress, note_missing};
+use super::lag::ask_progress;
 use super::show::{find, online};
 use crate::brokers::BrokerArgs;
 use crate::cluster::properties_of;
@@ -163,15 +163,6 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CliError> {
             brokers.join(", ")
         )));
     }
-    let mut missing = BTreeSet::new();
-    for broker in brokers.iter().filter(|_| !args.brokers.names_brokers()) {
-        let progress = ask_progress(&mut context, broker, &args.group, Some(&args.topic)).await?;
-        missing.extend(progress.missing_brokers);
-    }
-    note_missing(&missing);
-    if !missing.is_empty() {
-        note("if a broker name is gone for good, name the others with --broker");
-    }
     if args.queue.is_some() {
         // Check all brokers before changing the first.
         for broker in &brokers {
@@ -202,18 +193,9 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CliError> {
         apply(&mut context, broker, args, &mut moves.queues).await?;
     }
     moves.applied = true;
-    context.print(&moves).and(check_whole(&missing))
-}
-
-/// Fails if a change was not made under all broker names.
-fn check_whole(missing: &BTreeSet<String>) -> Result<(), CliError> {
-    if missing.is_empty() {
-        return Ok(());
-    }
-    Err(CliError::Failed(format!(
-        "the offsets were changed, but not at {}, which is down; repeat the command when it is back",
-        Vec::from_iter(missing.iter().cloned()).join(", ")
-    )))
+    context
+        .print(&moves)
+        .and(context.check_whole(&args.brokers))
 }
 
 /// Returns the group's current and new offset in a queue.
@@ -372,7 +354,7 @@ pub(super) async fn clone(args: &CloneArgs) -> Result<(), CliError> {
         group: args.to.clone(),
         ..Moves::default()
     };
-    let (topics, missing) = survey(&mut context, &brokers, args).await?;
+    let topics = survey(&mut context, &brokers, args).await?;
     for broker in &brokers {
         for topic in &topics {
             moves
@@ -411,20 +393,21 @@ pub(super) async fn clone(args: &CloneArgs) -> Result<(), CliError> {
             .success()?;
     }
     moves.applied = true;
-    context.print(&moves).and(check_whole(&missing))
+    context
+        .print(&moves)
+        .and(context.check_whole(&BrokerArgs::all()))
 }
 
-/// Returns the topics to clone, and the broker names that are down. Says what a clone does not get.
+/// Returns the topics to clone. Says what a clone does not get.
 async fn survey(
     context: &mut Context,
     brokers: &[String],
     args: &CloneArgs,
-) -> Result<(BTreeSet<String>, BTreeSet<String>), CliError> {
-    let (mut topics, mut missing, mut retries) = (BTreeSet::new(), BTreeSet::new(), 0);
+) -> Result<BTreeSet<String>, CliError> {
+    let (mut topics, mut retries) = (BTreeSet::new(), 0);
     for broker in brokers {
         let progress = ask_progress(context, broker, &args.from, None).await?;
         retries += progress.delayed_retries;
-        missing.extend(progress.missing_brokers);
         for (row, offsets) in progress.stats.offset_table {
             match name::is_retry_topic(&row.topic) {
                 true => retries += (offsets.broker_offset - offsets.consumer_offset).max(0),
@@ -432,17 +415,13 @@ async fn survey(
             }
         }
     }
-    note_missing(&missing);
     if retries > 0 {
         let (from, to) = (&args.from, &args.to);
         note(&format!(
             "warning: {retries} retries stay with group {from}; {to} does not get them"
         ));
     }
-    Ok((
-        args.topic.clone().map_or(topics, |only| [only].into()),
-        missing,
-    ))
+    Ok(args.topic.clone().map_or(topics, |only| [only].into()))
 }
 
 /// Returns where the clone goes in the queues of a topic on one broker.

@@ -206,7 +206,9 @@ pub(super) async fn create(args: &PutArgs) -> Result<(), CliError> {
         changes.push(put(&mut context, broker, &config).await?);
     }
     await_route(&mut context, topic, &args.brokers).await;
-    context.print(&changes)
+    context
+        .print(&changes)
+        .and(context.check_whole(&args.brokers))
 }
 
 /// Waits until clients can find a new topic: brokers may register it with the name servers with a
@@ -234,7 +236,9 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
         args.settings.apply(&mut config);
         changes.push(put(&mut context, broker, &config).await?);
     }
-    context.print(&changes)
+    context
+        .print(&changes)
+        .and(context.check_whole(&args.brokers))
 }
 
 async fn put(
@@ -301,7 +305,9 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
         remove(&mut context, &deletion.topic, &deletion.brokers).await?;
         deletion.deleted = true;
     }
-    context.print(&deletions)
+    context
+        .print(&deletions)
+        .and(context.check_whole(&BrokerArgs::all()))
 }
 
 /// Returns what deleting a topic would remove.

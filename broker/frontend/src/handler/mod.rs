@@ -8,6 +8,7 @@ mod ha;
 mod lite;
 mod lock;
 mod message;
+mod names;
 mod offset;
 mod pop;
 mod pull;
@@ -181,6 +182,8 @@ async fn route(broker: &Arc<Broker>, request: &Request) -> Handled {
         RequestCode::GET_EARLIEST_MSG_STORETIME => apart(offset::earliest(broker, request)).await,
         RequestCode::GET_ALL_CONSUMER_OFFSET => apart(offset::all(broker, request)).await,
         crate::peer::registry::LIST_STARTS => offset::list_starts(broker, request),
+        crate::peer::registry::LIST_NAMES => names::list(broker, request),
+        crate::peer::registry::FORGET_NAME => apart(names::forget(broker, request)).await,
         RequestCode::INVOKE_BROKER_TO_RESET_OFFSET => apart(reset::reset(broker, request)).await,
         RequestCode::QUERY_MESSAGE => apart(query::query(broker, request)).await,
         RequestCode::VIEW_MESSAGE_BY_ID => apart(message::view(broker, request)).await,

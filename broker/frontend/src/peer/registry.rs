@@ -18,6 +18,9 @@ use tokio::time::timeout;
 
 /// Request code by which a broker asks one of another name [`ListStarts`], on its client port. Not one of RocketMQ's.
 pub(crate) const LIST_STARTS: RequestCode = RequestCode(0x5272);
+/// Tools ask with these which other broker names this one has met, and have it give one up.
+pub(crate) const LIST_NAMES: RequestCode = RequestCode(0x5273);
+pub(crate) const FORGET_NAME: RequestCode = RequestCode(0x5274);
 /// Header field of the answer with the CRC of its body.
 pub(crate) const BODY_CRC: &str = "bodyCrc";
 

@@ -17,6 +17,8 @@ pub struct ListStarts {
     pub(crate) known: Option<String>,
     /// The broker name that asks, and whether it is drained.
     pub(crate) from: Option<(String, bool)>,
+    /// Whether the name that asks refuses sends for a drain.
+    pub(crate) is_closed: bool,
 }
 
 impl ListStarts {
@@ -45,6 +47,8 @@ pub struct StartList {
     pub(crate) is_refuted: bool,
     /// Whether the name is drained, so that nobody need miss it.
     pub(crate) is_retiring: bool,
+    /// Whether it refuses sends for a drain.
+    pub(crate) is_closed: bool,
 }
 
 impl StartList {

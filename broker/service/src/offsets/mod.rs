@@ -26,6 +26,7 @@ pub use self::{
     held::HeldOffset,
     queues::{Boundary, GetEarliestTime, GetMaxOffset, GetMinOffset, SearchOffset},
     reset::{AnnounceReset, ResetOffsets},
+    starts::{ForgetName, ListNames},
     table::{ListOffsets, OffsetRow, OffsetTable},
 };
 use crate::{

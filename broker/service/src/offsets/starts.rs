@@ -22,6 +22,7 @@ use tokio::{
     time::Instant,
 };
 
+pub use self::roster::{ForgetName, ListNames};
 use super::OffsetService;
 use crate::{
     access::Authorized,
@@ -46,7 +47,7 @@ impl OffsetService {
     pub fn list_starts(&self, asked: Authorized<'_, ListStarts>) -> StartList {
         let (now_ms, is_leader) = (self.node.clock.now_ms(), self.node.is_serving());
         if let Some((name, is_retiring)) = &asked.from
-            && self.starts.meet(name, *is_retiring)
+            && self.starts.meet(name, *is_retiring, asked.is_closed)
         {
             self.starts.wanted.notify_one();
         }
@@ -70,6 +71,7 @@ impl OffsetService {
         };
         let mut list = StartList {
             is_retiring: is_emptied && state.drain() == Some(Drain::Closed),
+            is_closed: state.drain() == Some(Drain::Closed),
             ..StartList::default()
         };
         if let Some((group, topic)) = &asked.only {

@@ -23,8 +23,7 @@ use crate::{
     terminal::print,
 };
 
-const DOWN: &str = "it is down; if it was stopped for good without a drain, use --address for each of the others until its \
-                    messages would have expired";
+const DOWN: &str = "it is down; if it is gone for good, run `raftmq cluster forget`";
 /// How long a broker name may be without a leader.
 const PATIENCE: Duration = Duration::from_secs(15);
 

@@ -6,7 +6,11 @@ use std::collections::BTreeMap;
 use raftmq_state::{Command, State, level::LEVEL_LATE_STARTS};
 
 use super::Starts;
-use crate::{error::Error, offsets::OffsetService};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    error::Error,
+    offsets::OffsetService,
+};
 
 /// A key is a broker name. A value is a time, `open` or `drained`, and a formation id if known. Spaces separate them.
 const NAMESPACE: &str = "broker-names";
@@ -38,8 +42,11 @@ fn recorded<'a>(state: &'a State, name: &str) -> Option<(Met, &'a str)> {
 }
 
 impl Starts {
-    /// Notes a contact. Returns whether it is news.
-    pub(super) fn meet(&self, name: &str, is_retiring: bool) -> bool {
+    /// Notes a contact. Returns whether it is news. A name stays drained for as long as it `is_closed`: a new leader of it
+    /// takes a while to find that out again.
+    pub(super) fn meet(&self, name: &str, is_retiring: bool, is_closed: bool) -> bool {
+        let was_retiring = || self.roster().get(name).is_some_and(|met| met.is_retiring);
+        let is_retiring = is_retiring || is_closed && was_retiring();
         let (at_ms, met) = (self.node.clock.now_ms(), &mut self.known().met);
         let has_room =
             met.contains_key(name) || met.len() < NAMES_MAX && name.len() <= NAME_BYTES_MAX;
@@ -127,7 +134,53 @@ impl Starts {
     }
 }
 
+/// Asks for [`OffsetService::names_in_service`]. Name servers tell every user of broker names, too.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ListNames;
+
+impl Operation for ListNames {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        []
+    }
+}
+
+/// Says that a broker name is gone for good, so that nothing waits for it. That ends if it comes back.
+#[derive(Debug)]
+pub struct ForgetName<'a>(&'a str);
+
+impl<'a> ForgetName<'a> {
+    pub fn new(name: &'a str) -> Self {
+        Self(name)
+    }
+}
+
+impl Operation for ForgetName<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Update)]
+    }
+}
+
 impl OffsetService {
+    pub fn list_names(&self, _: Authorized<'_, ListNames>) -> Vec<String> {
+        self.names_in_service()
+    }
+
+    /// Returns whether the name was known.
+    pub async fn forget_name(
+        &self,
+        request: Authorized<'_, ForgetName<'_>>,
+    ) -> Result<bool, Error> {
+        let name = request.0;
+        let is_known = self.starts.roster().contains_key(name);
+        if is_known {
+            self.starts.meet(name, true, true);
+            self.starts.record(name, None).await?;
+            self.starts.wanted.notify_one();
+        }
+        Ok(is_known)
+    }
+
     /// Returns the other broker names that do not let this one ask for their groups.
     pub fn refusing_names(&self) -> Vec<String> {
         self.starts.known().refusing.clone()

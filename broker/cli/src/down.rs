@@ -1,0 +1,104 @@
+//! Broker names that are down. Name servers forget them, but the other names remember. A command for all names warns of
+//! them, and fails if it changes something.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body::ClusterInfo};
+
+use crate::{brokers::BrokerArgs, context::Context, error::CliError, output::note};
+
+/// RocketMQ does not use these codes.
+pub(crate) const LIST_NAMES: RequestCode = RequestCode(0x5273);
+pub(crate) const FORGET_NAME: RequestCode = RequestCode(0x5274);
+
+/// A leader that is slower shows in the command's own requests.
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The names that were found down.
+#[derive(Debug, Default)]
+pub(crate) struct Down {
+    names: BTreeSet<String>,
+    /// The listed names that were asked, and the listing then. `--watch` asks again when that changes.
+    asked: (BTreeSet<String>, BTreeSet<String>),
+    /// For commands that promise nothing about all names.
+    pub(crate) is_ignored: bool,
+}
+
+impl Down {
+    pub(crate) fn names(&self) -> &BTreeSet<String> {
+        &self.names
+    }
+}
+
+fn names_in(info: &ClusterInfo) -> BTreeSet<String> {
+    info.broker_addr_table.keys().cloned().collect()
+}
+
+impl Context {
+    /// Asks these broker names which others they miss. RocketMQ's brokers and earlier releases do not tell.
+    pub(crate) async fn find_down(&mut self, brokers: &[String]) -> Result<(), CliError> {
+        if self.down.is_ignored {
+            return Ok(());
+        }
+        let listed = names_in(self.cluster.info().await?);
+        if self.down.asked.1 != listed {
+            self.down = Down::default();
+            self.down.asked.1.clone_from(&listed);
+        }
+        let request = RemotingCommand::request(LIST_NAMES);
+        for broker in brokers {
+            if !self.down.asked.0.insert(broker.clone()) {
+                continue;
+            }
+            let info = self.cluster.info().await?.broker_addr_table.get(broker);
+            // Any member knows, so an election changes nothing.
+            let members = Vec::from_iter(
+                info.into_iter()
+                    .flat_map(|data| data.broker_addrs.values().cloned()),
+            );
+            for address in members {
+                let asked = self
+                    .cluster
+                    .ask_within(&address, &request, LIST_TIMEOUT)
+                    .await;
+                let Ok(answered) = asked else { continue };
+                let known = answered
+                    .command
+                    .ext_fields
+                    .text("brokerNames")
+                    .split_whitespace();
+                for name in known.filter(|name| !listed.contains(*name)) {
+                    if self.down.names.insert(name.to_owned()) {
+                        note(&format!(
+                            "warning: broker name {name} is down, and not included"
+                        ));
+                    }
+                }
+                if answered.code() != ResponseCode::SERVICE_NOT_AVAILABLE {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails after a change that was meant for all broker names, if one is down.
+    pub(crate) fn check_whole(&self, wanted: &BrokerArgs) -> Result<(), CliError> {
+        let Some(first) = self.down.names.first().filter(|_| !wanted.names_brokers()) else {
+            return Ok(());
+        };
+        let names = Vec::from_iter(self.down.names.iter().map(String::as_str));
+        Err(CliError::Failed(format!(
+            "the change was made, but not at {}, which {}",
+            names.join(", "),
+            advice(first)
+        )))
+    }
+}
+
+/// Completes a sentence about a broker name that is down.
+pub(crate) fn advice(name: &str) -> String {
+    format!(
+        "is down; repeat the command for it when it is back, or run `raftmq cluster forget {name}` if it is gone for good"
+    )
+}
