@@ -1,5 +1,6 @@
 """The leader repairs its archive or reports that it cannot, and a restore salvages what follows the damage."""
 
+import base64
 import re
 import shutil
 
@@ -125,3 +126,24 @@ def test_a_timeline_that_was_given_up_does_not_pass_for_a_damaged_newer_one(site
 def test_an_archive_in_a_folder_is_closed_to_others(site):
     site.original().backup("first")
     assert (site.folder / "bucket/E2eCluster/E2eBroker").stat().st_mode & 0o007 == 0
+
+
+@pytest.mark.parametrize("mistake", ["another key", "no key"])
+def test_a_start_with_the_wrong_keys_leaves_the_archive_as_it_is(site, mistake):
+    right, wrong = site.folder / "right", site.folder / "wrong"
+    right.write_bytes(base64.b64encode(b"r" * 32))
+    wrong.write_bytes(base64.b64encode(b"w" * 32))
+    original, _, _ = filled(site, archiveEncryptionKeyPath=right)
+
+    def objects():
+        return {path: path.read_bytes() for path in site.folder.glob("bucket/*/*/*/log/*")}
+
+    before = objects()
+    original.settings["archiveEncryptionKeyPath"] = wrong
+    if mistake == "no key":
+        del original.settings["archiveEncryptionKeyPath"]
+    original.start()
+    original.send(1)
+    status = ("status", "--address", original.node["httpAddress"])
+    e2e.await_that("the problem", TIMEOUT, lambda: "its key is not among" in run(*status).stdout)
+    assert objects() == before

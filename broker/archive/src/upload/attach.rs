@@ -115,6 +115,7 @@ impl Archiver {
             Some(outline) => outline,
             None => self.begin_timeline(formation, &salt).await?,
         };
+        self.check_keys(&outline).await?;
         *self.broken() = None;
         self.record_branches(&mut outline).await?;
         self.pass_open_gap(&mut outline).await?;
@@ -123,6 +124,26 @@ impl Archiver {
             self.begin_chain(&mut outline).await?;
         }
         Ok(outline)
+    }
+
+    /// Fails unless the keys here open the newest slice. With other keys, or none, the timeline would go on in a way that no
+    /// single key file can read.
+    async fn check_keys(&self, outline: &Outline) -> Result<(), ArchiveError> {
+        let (id, end) = (
+            &outline.timeline.id,
+            outline.head.map_or(0, |head| head.at.physical),
+        );
+        if end == 0 {
+            return Ok(());
+        }
+        let Some(slice) = self.archive.slices(id, end - 1..end).await?.pop() else {
+            return Ok(());
+        };
+        match self.archive.read_slice(id, slice).await {
+            Err(error @ (ArchiveError::Settings(_) | ArchiveError::Bucket { .. })) => Err(error),
+            // Damage is for the scrub.
+            _ => Ok(()),
+        }
     }
 
     /// Reports if somebody has deleted the timeline that this node knew.

@@ -128,7 +128,12 @@ impl Archiver {
         let mut at = after_hole.filter(|_| chain.is_empty()).unwrap_or(head);
         for slice in chain.into_iter().take(READ_SLICES) {
             match self.archive.read_slice(id, slice).await {
-                Err(error @ (ArchiveError::Damaged { .. } | ArchiveError::Settings(_))) => {
+                // It may be intact, and the keys here wrong. Writing it again would spoil it for the right ones.
+                Err(error @ ArchiveError::Settings(_)) => {
+                    round.has_found_loss = true;
+                    tracing::error!(%error, "a part of the archive cannot be read; put its key back into the key file");
+                }
+                Err(error @ ArchiveError::Damaged { .. }) => {
                     let is_healed = self.rewrite(id, slice).await?;
                     round.has_found_loss |= !is_healed;
                     let reason = error.to_string();
