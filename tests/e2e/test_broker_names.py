@@ -62,6 +62,11 @@ def spread(names, topic, **fields):
     return [("a", 4), ("b", 4)]
 
 
+def await_others(brokers, state, count):
+    series = f'raftmq_other_broker_names{{state="{state}"}}'
+    e2e.await_that(series, 2 * SOON, lambda: dict(brokers.metrics("n1")).get(series) == count)
+
+
 def await_gone(brokers):
     e2e.await_that("b to be dropped", SOON, lambda: "down" in delivery.command(brokers, "topic", "list").stderr)
 
@@ -84,6 +89,7 @@ def test_a_change_fails_while_a_name_is_down_until_that_is_forgotten():
 
         second.start()
         e2e.await_that("b", SOON, lambda: "b" in delivery.command(first, "user", "list").stdout.split())
+        await_others(second, "other_users", 1)
         rows = json.loads(run(first, "cluster diff -o json", 1).stdout)
         at_b = {(row["kind"], row["name"]): row["settings"] for row in rows if row["brokers"] == ["b"]}
         assert at_b == {
@@ -115,6 +121,11 @@ def test_a_copy_names_the_missing_users_and_then_brings_their_rules(tmp_path):
         with Client(second, shop) as client:
             client.send("T", b"order")
         run(first, "cluster diff")
+        second.kill("n1")
+        second.start()
+        # A new leader looks within a second.
+        time.sleep(3)
+        await_others(second, "other_users", 0)
 
 
 def test_the_queues_of_an_ordered_topic_stay_during_an_election():
@@ -157,7 +168,9 @@ def test_the_keys_of_an_ordered_topic_stay_while_a_name_is_down():
         with messaging.Client(first.all_nodes["n1"]["grpcAddress"]) as client:
             assert {key for key in keys if send(client, key)} == at_a
 
+        await_others(first, "down", 1)
         run(first, "cluster forget b --yes")
+        await_others(first, "down", 0)
         assert queues(first, "T") == queues(first, "T", "GO") == [("a", 4)]
 
 

@@ -557,6 +557,31 @@ tests:
               description: It bears fewer failures than it should.
               runbook: broker/docs/monitoring.md#raftmqvotersmissing
 
+  - name: other broker names; a restart and a change on its way are no alert
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_other_broker_names{namespace="prod", raftmq_cluster="c", broker="a", state="down"}', values: '1x15'}
+      - {series: 'raftmq_other_broker_names{namespace="staging", raftmq_cluster="c", broker="a", state="down"}', values: '0x12 1x3'}
+      - {series: 'raftmq_other_broker_names{namespace="prod", raftmq_cluster="c", broker="a", state="other_users"}', values: '1x15'}
+      - {series: 'raftmq_other_broker_names{namespace="staging", raftmq_cluster="c", broker="a", state="other_users"}', values: '0x12 1x3'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: RaftmqBrokerNameDown
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: prod, raftmq_cluster: c, broker: a}
+            exp_annotations:
+              summary: prod/a misses another broker name
+              description: Its lag is not counted, and it gets no changes.
+              runbook: broker/docs/monitoring.md#raftmqbrokernamedown
+      - eval_time: 15m
+        alertname: RaftmqUsersDiffer
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: prod, raftmq_cluster: c, broker: a}
+            exp_annotations:
+              summary: prod/a has other users or rules than another broker name
+              description: A revoked user may still work, or a consumer may be locked out.
+              runbook: broker/docs/monitoring.md#raftmqusersdiffer
+
   - name: problems that brokers report; deliberate ones and short ones are no alert
     interval: 1m
     input_series:

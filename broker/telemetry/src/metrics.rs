@@ -120,6 +120,7 @@ pub struct Metrics {
     /// Topics and consumer groups.
     pub names: NameMetrics,
     problems: IntGaugeVec,
+    other_broker_names: IntGaugeVec,
     log_lines_dropped_total: IntCounter,
 }
 
@@ -152,6 +153,12 @@ impl Metrics {
                 "problem",
                 "1 while the broker has this problem, else 0.",
                 &["reason"],
+            ),
+            other_broker_names: labelled_gauge(
+                &registry,
+                "other_broker_names",
+                "Other broker names that the leader finds down, or with other users or rules than its own.",
+                &["state"],
             ),
             log_lines_dropped_total: counter(
                 &registry,
@@ -186,6 +193,15 @@ impl Metrics {
     pub fn flushed(&self, bytes: u64, duration: Duration) {
         self.log.flush_bytes.observe(bytes as f64);
         self.log.flush_seconds.observe(duration.as_secs_f64());
+    }
+
+    /// Records how many other broker names are down, and how many have other users.
+    pub fn set_other_broker_names(&self, down: usize, other_users: usize) {
+        for (state, count) in [("down", down), ("other_users", other_users)] {
+            self.other_broker_names
+                .with_label_values(&[state])
+                .set(gauge_value(count as u64));
+        }
     }
 
     /// Records the present problems of a broker.

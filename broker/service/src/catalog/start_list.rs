@@ -49,6 +49,8 @@ pub struct StartList {
     pub(crate) is_retiring: bool,
     /// Whether it refuses sends for a drain.
     pub(crate) is_closed: bool,
+    /// A digest of its users, if they count there.
+    pub(crate) users: Option<u32>,
 }
 
 impl StartList {

@@ -7,6 +7,7 @@
 mod adoption;
 mod late;
 mod roster;
+mod users;
 
 use std::{
     collections::BTreeMap,
@@ -53,6 +54,7 @@ impl OffsetService {
         }
         let listed = self.starts.known().listed.clone();
         let is_emptied = self.starts.known().emptied.is_some();
+        let users = asked.from.as_ref().and_then(|_| self.starts.users_digest());
         let state = self.node.machine.state();
         let inherited = |group: &str, topic: &str| {
             let start = state.claims.adopted(group, topic)?;
@@ -72,6 +74,7 @@ impl OffsetService {
         let mut list = StartList {
             is_retiring: is_emptied && state.drain() == Some(Drain::Closed),
             is_closed: state.drain() == Some(Drain::Closed),
+            users,
             ..StartList::default()
         };
         if let Some((group, topic)) = &asked.only {
@@ -148,6 +151,8 @@ struct Known {
     moved: BTreeMap<(String, String), Move>,
     /// The names that have refused to answer in the last round.
     refusing: Vec<String>,
+    /// A revision of the users, and their digest.
+    users: Option<(u64, u32)>,
     /// Since when a drain finds nothing left here.
     emptied: Option<Instant>,
     /// The other names as of the last round.

@@ -291,6 +291,22 @@ groups:
           summary: "the group of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} has fewer voters than its configuration lists"
           description: It bears fewer failures than it should.
           runbook: broker/docs/monitoring.md#raftmqvotersmissing
+      - alert: RaftmqBrokerNameDown
+        expr: max by (namespace, raftmq_cluster, broker) (raftmq_other_broker_names{state="down"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.broker }} misses another broker name"
+          description: Its lag is not counted, and it gets no changes.
+          runbook: broker/docs/monitoring.md#raftmqbrokernamedown
+      - alert: RaftmqUsersDiffer
+        expr: max by (namespace, raftmq_cluster, broker) (raftmq_other_broker_names{state="other_users"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.broker }} has other users or rules than another broker name"
+          description: A revoked user may still work, or a consumer may be locked out.
+          runbook: broker/docs/monitoring.md#raftmqusersdiffer
       - alert: RaftmqArchiveDeletionsFailing
         expr: >-
           sum by (namespace, raftmq_cluster, broker) (

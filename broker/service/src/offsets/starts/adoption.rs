@@ -28,6 +28,8 @@ struct Heard {
     versions: (Option<String>, u64),
     /// Whether it took back a start.
     has_refuted: bool,
+    /// The digest of its users.
+    users: Option<u32>,
 }
 
 /// Whether a group lacks an offset in some queue of a topic, or the topic may be created here when the other name is gone.
@@ -46,6 +48,9 @@ impl Starts {
     pub(crate) async fn run(&self, offsets: &OffsetService) {
         let (node, mut heard, mut term) = (&self.node, BTreeMap::<String, Heard>::new(), None);
         loop {
+            if !node.is_serving() || term.is_none() {
+                node.metrics.set_other_broker_names(0, 0);
+            }
             node.until_serving().await;
             sleep(PAUSE_MIN).await;
             if node.machine.level() >= LEVEL_DELIVERY {
@@ -120,7 +125,7 @@ impl Starts {
             .filter(|name| !names.contains_key(name));
         let mut unheard =
             Vec::from_iter(down.map(|name| format!("broker name {name}, which is down,")));
-        let mut refusing = Vec::new();
+        let (down, mut refusing) = (unheard.len(), Vec::new());
         for (name, addresses) in names.iter() {
             match self
                 .adopt_from(offsets, (name, addresses), heard.get(name))
@@ -141,6 +146,11 @@ impl Starts {
             .map(|(name, last)| (name.clone(), last.asked_ms));
         self.known().heard.extend(times);
         self.known().refusing = refusing;
+        let own = self.users_digest();
+        let differs = |last: &&Heard| own.zip(last.users).is_some_and(|(own, other)| own != other);
+        self.node
+            .metrics
+            .set_other_broker_names(down, heard.values().filter(differs).count());
         unheard
     }
 
@@ -181,6 +191,7 @@ impl Starts {
         let mut now = Heard {
             asked_ms,
             has_refuted: false,
+            users: list.users,
             versions: (list.version.clone(), topics.counter),
         };
         let mut untold = self.adopted_from(name);
