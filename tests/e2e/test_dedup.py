@@ -1,5 +1,5 @@
 """A message that is sent again with its DEDUP_KEY is stored once, and no other message is dropped. The simulation has
-the failovers."""
+most of the failovers."""
 
 import concurrent.futures
 import itertools
@@ -234,6 +234,37 @@ def test_a_grpc_batch_stores_what_is_new_in_its_order(topic):
     assert whole[:2] == part
     assert [offset for _, offset in whole] == [0, 1, 2, 3]
     assert topic.count() == 4
+
+
+def test_grpc_batches_at_a_follower_are_stored_once_and_whole_although_the_leader_dies_among_them():
+    """Each message of a batch is a command, and 200 of this size take several entries."""
+    with configured.running_brokers({}, configured.share_name_server) as group:
+        topic, sent = Topic(group), 0
+        topic.create(window=0)
+
+        def send(client, is_killed):
+            count = 0
+            while not is_killed() or count < 3:
+                batch = [messaging.message(topic.name, bytes(4096)) for _ in range(200)]
+                assert len(messaging.ok(client.send(*batch)).entries) == len(batch)
+                count += 1
+            return 200 * count
+
+        for _ in range(3):
+            leader, killed = group.await_leader(), []
+            with messaging.Client(topic.node(leads=False)["grpcAddress"]) as client:
+                e2e.await_that("a route", 30, lambda client=client: client.route(topic.name).message_queues)
+                with concurrent.futures.ThreadPoolExecutor(4) as pool:
+                    senders = [pool.submit(send, client, killed.__len__) for _ in range(4)]
+                    try:
+                        e2e.await_that("some batches", 30, lambda before=sent: topic.count() > before + 800)
+                        group.kill(leader)
+                    finally:
+                        killed.append(leader)
+                    sent += sum(sender.result() for sender in senders)
+            assert topic.count() == sent
+            group.restart(leader)
+            group.await_ready()
 
 
 def test_keys_outlast_a_restart_and_their_number_is_capped():
