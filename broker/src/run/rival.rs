@@ -1,5 +1,5 @@
-//! Ends the start of a restored or recovered broker if one of its `dLegerPeers` was restored or recovered too. Each would
-//! lead a group of its own, and clients that still know its address would store messages there.
+//! Ends the start of a restored or recovered broker if its `dLegerPeers` can serve another log. Both would
+//! lead a group of their own, and clients that still know its address would store messages there.
 //!
 //! A broker looks after it has begun to answer, and before it lets clients in. So of two that start together, at least one
 //! finds the other. It then stays down, even when the other one is away: that may have acknowledged messages since.
@@ -27,7 +27,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 fn refusal(finding: &str, file: &Path) -> RunError {
     RunError::Raft(io::Error::other(format!(
         "{finding}. Keep the log that has the newer messages, and move the data folders of the others away, so that they \
-         start empty. If it is this one, stop the others first, and delete {}",
+         start empty. If it is this one, stop the others first, or take them off dLegerPeers for a drill, and delete {}",
         file.display()
     )))
 }
@@ -40,7 +40,7 @@ async fn describe(peer: &str, machine: &Arc<Machine>) -> String {
         _ => "may have stored messages since, which the peer lacks".to_owned(),
     };
     format!(
-        "peer {peer} was restored or recovered too, and only one of a group may be. This broker {since}"
+        "this broker was restored or recovered, and peer {peer} has another log of the same group. This one {since}"
     )
 }
 
@@ -99,7 +99,7 @@ pub(super) async fn check(
     Err(refusal(&finding, &noted?))
 }
 
-/// Returns the name of a peer whose log went on from a single broker, and is neither `own` nor one that this replaces.
+/// Returns the name of a peer with another log that can be served: it went on from a single broker too, or most peers have it.
 async fn find<'a>(config: &'a BrokerConfig, net: &Arc<dyn Net>, own: &str) -> Option<&'a str> {
     let others = config
         .raft
@@ -108,9 +108,18 @@ async fn find<'a>(config: &'a BrokerConfig, net: &Arc<dyn Net>, own: &str) -> Op
         .filter(|peer| peer.id != config.raft.self_id);
     let looks = others.map(|peer| async move {
         let seen = look_at(config, net, &peer.address).await.ok()?;
-        let other = seen.formation.filter(|_| seen.refusal.is_none())?;
-        let is_rival = other != own && is_recovered(&other) && !descends_from(own, &other);
-        is_rival.then_some(peer.name.as_str())
+        let other = seen
+            .formation
+            .filter(|other| seen.refusal.is_none() && other != own)?;
+        Some((peer.name.as_str(), other))
     });
-    join_all(looks).await.into_iter().flatten().next()
+    let found = Vec::from_iter(join_all(looks).await.into_iter().flatten());
+    let is_rival = |other: &String| {
+        let holders = found.iter().filter(|(_, same)| same == other).count();
+        is_recovered(other) && !descends_from(own, other) || 2 * holders > config.raft.peers.len()
+    };
+    found
+        .iter()
+        .find(|(_, other)| is_rival(other))
+        .map(|(name, _)| *name)
 }

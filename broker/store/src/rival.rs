@@ -1,4 +1,4 @@
-//! The file `rival`: a restored or recovered broker has found a peer that was restored or recovered too. Which of their
+//! The file `rival`: a restored or recovered broker has found another log at its peers. Which of their
 //! logs is the right one is for a person to say, by deleting this file.
 
 use std::path::{Path, PathBuf};
