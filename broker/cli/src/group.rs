@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 
 use self::change::{CreateArgs, DeleteArgs, ModeArgs, UpdateArgs};
 use self::lag::LagArgs;
-pub(crate) use self::lag::{GroupLag, lag_of as group_lag};
+pub(crate) use self::lag::{GroupLag, ask_progress, lag_of as group_lag};
 use self::member::MemberArgs;
 use self::offsets::{CloneArgs, ResetArgs};
 use crate::brokers::BrokerArgs;

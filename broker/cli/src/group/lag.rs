@@ -232,14 +232,14 @@ pub(crate) async fn lag_of(
 }
 
 /// What one broker tells of a group.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     pub(super) stats: ConsumeStats,
     /// Retries that wait for their delay.
-    pub(super) delayed_retries: i64,
+    pub(crate) delayed_retries: i64,
 }
 
 /// Returns the progress of a group on one broker, in one topic or in all.
-pub(super) async fn ask_progress(
+pub(crate) async fn ask_progress(
     context: &mut Context,
     broker: &str,
     group: &str,

@@ -14,6 +14,7 @@ use crate::brokers::BrokerArgs;
 use crate::completion;
 use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
+use crate::group::ask_progress;
 use crate::output::{Report, Table, note, words};
 
 /// Queues of a new topic on each broker. Source: RocketMQ's brokers and `mqadmin updateTopic`, 8.
@@ -318,6 +319,12 @@ async fn look(context: &mut Context, topic: &str) -> Result<TopicDeletion, CliEr
     for broker in &brokers {
         messages += messages_of(context, broker, topic).await?;
         groups.extend(groups_of(context, broker, topic).await?);
+        if let Some(group) = name::group_of_retry_topic(topic) {
+            // They are on their way to this topic, and are lost with it.
+            messages += ask_progress(context, broker, group, None)
+                .await?
+                .delayed_retries;
+        }
     }
     Ok(TopicDeletion {
         topic: topic.to_owned(),

@@ -16,7 +16,7 @@ use super::{
     retry::{Next, Redelivery, fitted, next_of, next_record},
 };
 use crate::{
-    access::{Action, Authorized, Listener, Operation, Permission},
+    access::{Action, Authorized, Operation, Permission},
     catalog::{ensure_topic, find_or_create_group},
     error::{Cause, Error},
     lookup::{find_record, guarding_topic},
@@ -46,11 +46,6 @@ impl ProduceService {
         let (group_name, offset) = (request.group, request.physical_offset);
         let group = find_or_create_group(node, group_name).await?;
         check_broker(node)?;
-        // gRPC clients return only dead letters, which need no retry queue.
-        if group.retry_queue_nums <= 0 && request.caller().listener != Listener::Grpc {
-            // The group has retries disabled: the message is dropped.
-            return Ok(());
-        }
         let Some(mut message) = find_record(node, offset).await? else {
             let text = format!("look message by offset failed, {offset}");
             return Err(Error::new(Cause::MessageNotFound, text));
@@ -72,7 +67,11 @@ impl ProduceService {
             ));
         }
         let max = request.max_reconsume_times.unwrap_or(group.retry_max_times);
-        let next = next_of(message.reconsume_times, max, request.redelivery);
+        let next = match group.retry_queue_nums > 0 {
+            true => next_of(message.reconsume_times, max, request.redelivery),
+            // RocketMQ drops the message.
+            false => Next::DeadLetter,
+        };
         let retry_queues = u32::try_from(group.retry_queue_nums).unwrap_or(1);
         let (topic, queues) = match next {
             Next::Retry { .. } => (name::retry_topic(group_name), retry_queues),
