@@ -225,8 +225,8 @@ def test_a_clone_goes_back_with_its_original_and_both_again_for_an_earlier_start
             for down, offset in ((later, 1), (early, 0)):
                 down.settings["namesrvAddr"] = added.name_server()
                 down.start()
-                moved = {"late": offset, "clone": offset}
-                e2e.await_that("the move", 2 * SOON, lambda to=moved: {one: new.offset(one, "late") for one in to} == to)
+                for group in ("late", "clone"):
+                    e2e.await_that(group, 2 * SOON, lambda group=group, to=offset: new.offset(group, "late") == to)
             assert bodies(new.pop("clone", "late")) == [b"a", b"b", b"c"]
 
 
@@ -342,6 +342,32 @@ def test_a_resend_to_a_group_keeps_the_flag_and_the_broker_name(first, client, n
             done = delivery.command(first, "message", "resend", name, "A" * 32, "--group", name)
             assert done.returncode == 0, done.stderr
         assert [message.flag for message in client.pull(name, retries)] == [7] * 6
+
+
+def test_a_reset_reaches_the_owner_of_a_queue_although_a_pull_of_the_former_one_still_waits(first, client, name):
+    client.send(name, b"a", b"b")
+    client.commit(name, name, 2)
+    client.heartbeat(name, [name])
+    fields = delivery.queue(name, name, 0) | {"queueOffset": 2, "maxMsgNums": 32, "sysFlag": 6, "subscription": "*"}
+    with Client(first) as former:
+        former.write(remoting.PULL_MESSAGE, fields | {"suspendTimeoutMillis": 20_000})
+        e2e.await_that("the pull to wait", SOON, lambda: first.metric("n1", "raftmq_parked_pulls"))
+        assert delivery.command(first, "group", "reset", name, name, "--to", "earliest", "--yes").returncode == 0
+        assert former.answer()[0]["extFields"]["nextBeginOffset"] == "0"
+    # The first answer to the owner is lost with its connection.
+    for _ in range(2):
+        with Client(first) as owner:
+            owner.write(remoting.UPDATE_CONSUMER_OFFSET, delivery.queue(name, name, 0) | {"commitOffset": 2})
+            assert owner.call(remoting.PULL_MESSAGE, fields | {"sysFlag": 4})[0]["extFields"]["nextBeginOffset"] == "0"
+    assert client.offset(name, name) == 0
+    assert bodies(client.pull(name, name)) == [b"a", b"b"]
+
+
+def test_a_group_without_retry_queues_keeps_a_failed_message_as_a_dead_letter(client, name):
+    client.group(name, retryQueueNums=0)
+    client.send(name, b"failed")
+    client.send_back(name, client.pull(name, name)[0])
+    assert bodies(client.pull(name, f"%DLQ%{name}")) == [b"failed"]
 
 
 def test_a_message_without_room_for_a_retry_becomes_a_dead_letter(first, client, name):

@@ -16,7 +16,7 @@ from archived import TIMEOUT, TOPIC, must, refusal, result
 
 pytestmark = pytest.mark.e2e
 
-PULL_OFFSET_MOVED = 21
+PULL_OFFSET_MOVED, ONE_WAY = 21, 2
 
 
 @pytest.fixture
@@ -53,6 +53,29 @@ def test_a_consumer_that_kept_running_skips_no_message(site, stale):
         assert len(client.pull("billing", TOPIC, 8)) == 17
         client.commit("billing", TOPIC, 25)
         e2e.await_that("the commit", TIMEOUT, lambda: client.offset("billing", TOPIC) == 25)
+
+
+@pytest.mark.parametrize("flag", [4, 5], ids=["lite pull", "push"])
+def test_a_consumer_whose_group_is_younger_than_the_backup_skips_no_message(site, flag):
+    original = site.original()
+    original.send(5, queueId=0)
+    original.backup("before")
+    original.kill("n1")
+    restored = site.broker("restored")
+    must("restore", "-c", restored.conf)
+    restored.start()
+    restored.send(15, queueId=0)
+    remoting.create_group(restored.address, "young")
+    queue = delivery.queue("young", TOPIC, 0)
+    with delivery.Client(restored) as client, delivery.Client(restored) as tool:
+        client.write(remoting.UPDATE_CONSUMER_OFFSET, queue | {"commitOffset": 12}, flag=ONE_WAY)
+        fields = {"queueOffset": 12, "commitOffset": 12, "maxMsgNums": 32, "sysFlag": flag, "subscription": "*"}
+        header, _ = client.call(remoting.PULL_MESSAGE, queue | fields)
+        assert (header["code"], header["extFields"]["nextBeginOffset"]) == (PULL_OFFSET_MOVED, "5")
+        # A commit that waits for its answer also writes those before it.
+        tool.commit("young", TOPIC, 0, queue_id=1)
+        assert remoting.committed_offset(restored.address, "young", TOPIC, 0) != 12
+        assert len(tool.pull("TOOLS_CONSUMER", TOPIC, 12)) == 8
 
 
 def test_a_member_that_was_paused_until_another_had_taken_over_skips_no_message(site):
@@ -162,13 +185,16 @@ def all_restored(site):
 
 def gives_way(group, name):
     """Waits until a broker that has just started serves, or has ended because of its rival."""
-    process = group.processes[name]
-    e2e.await_that(name, TIMEOUT, lambda: process.poll() is not None or (group.status(name) or {}).get("ready"))
-    if process.poll() is None:
+
+    def has_ended():
+        group.note_deaths()
+        return name not in group.processes
+
+    e2e.await_that(name, TIMEOUT, lambda: has_ended() or (group.status(name) or {}).get("ready"))
+    if not has_ended():
         return False
-    assert process.returncode == 1
-    assert "was restored or recovered too" in group.log_of(name).read_text().splitlines()[-1]
-    group.processes.pop(name, None)
+    assert (name, 1) in group.deaths
+    assert "has another log of the same group" in group.log_of(name).read_text().splitlines()[-1]
     return True
 
 
@@ -206,6 +232,22 @@ def test_a_restored_peer_that_has_found_another_stays_down_until_it_is_chosen(al
     group.restart("n3")
     assert gives_way(group, "n3")
     assert "has stored 1 messages since" in group.log_of("n3").read_text()
+
+
+def test_a_member_that_was_restored_while_its_group_lives_stays_down(site):
+    (site.folder / "group").mkdir()
+    group = configured.Brokers(site.folder / "group", archived.SETTINGS | site.settings)
+    site.brokers.append(group)
+    group.start()
+    must("backup", "create", "all", "--address", group.all_nodes[group.await_leader()]["httpAddress"])
+    group.kill("n3")
+    shutil.rmtree(group.all_nodes["n3"]["dataDir"])
+    must("restore", "-c", group.folder / "n3.conf")
+    group.restart("n3")
+    assert gives_way(group, "n3")
+    group.kill("n1", "n2")
+    group.restart("n3")
+    assert gives_way(group, "n3")
 
 
 def test_a_restore_url_that_was_left_in_the_file_is_not_taken_for_the_archive(site):

@@ -35,6 +35,15 @@ impl Node {
         physical.is_some_and(|physical| physical >= self.machine.log().min_physical())
     }
 
+    /// Returns false if [`Self::branch`] has found that this group began longer ago.
+    pub(crate) fn may_have_branched_within(&self, time_ms: u64) -> bool {
+        let known = self.known_branch();
+        let since_ms = known
+            .as_ref()
+            .and_then(|(_, branch)| branch.as_ref()?.since_ms);
+        since_ms.is_none_or(|since_ms| self.clock.now_ms() < since_ms.saturating_add(time_ms))
+    }
+
     /// Returns the beginning of this group, if it was restored, imported, recovered or promoted by force.
     pub(crate) async fn branch(&self) -> Result<Option<Branch>, Error> {
         if !self.may_have_branch() {

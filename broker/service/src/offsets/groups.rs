@@ -189,7 +189,7 @@ impl OffsetService {
         }
         let queue = (commit.group, commit.topic, commit.queue_id);
         let is_of_tool = || self.sessions.begins_at_end(commit.group).is_none();
-        if let Some(doubt) = self.doubt(&commit, request.caller())
+        if let Some(doubt) = self.doubt(&commit, request.caller(), false)
             && Box::pin(stale::instead_of(
                 &self.node,
                 (queue, commit.offset),
@@ -225,7 +225,7 @@ impl OffsetService {
         // A commit for a missing queue would be rejected when applied, and take memory until then.
         if has_queue
             && !self.commits.is_reset(&self.node, &commit)
-            && self.doubt(&commit, request.caller()).is_none()
+            && self.doubt(&commit, request.caller(), true).is_none()
         {
             self.commits.add(&self.node, &commit);
         }
@@ -330,11 +330,21 @@ impl OffsetService {
     }
 
     /// See [`stale`]. A consumer ends the doubt with its next pull, and commits again.
-    fn doubt(&self, commit: &Commit<'_>, caller: &Caller) -> Option<stale::Doubt> {
+    fn doubt(
+        &self,
+        commit: &Commit<'_>,
+        caller: &Caller,
+        is_periodic: bool,
+    ) -> Option<stale::Doubt> {
         let queue = (commit.group, commit.topic, commit.queue_id);
         let commits = || self.sessions.commits_offsets(commit.group);
         let stale = &self.commits.stale;
-        stale.doubt_of_commit(&self.node, (queue, commit.offset), caller.address, commits)
+        stale.doubt_of_commit(
+            &self.node,
+            (queue, commit.offset),
+            (caller.address, is_periodic),
+            commits,
+        )
     }
 
     /// Whether a group is missing only because there is no master to create it.

@@ -1,5 +1,6 @@
-//! Offset resets that the members of a group have not seen yet. The next pull from such a queue is answered
-//! with the new offset instead of messages. Until then, commits of the old offset are ignored.
+//! Offset resets that the members of a group do not follow yet. Pulls from such a queue are answered with the new offset
+//! instead of messages, and commits are ignored. That ends with a pull of the new offset, and not with the first answer: it
+//! may be lost, or go to a member that has given up the queue.
 //!
 //! Resets are kept in memory only, as in RocketMQ; the new offset itself is committed. If the leader is
 //! replaced before the pull, members may commit their old offset once more. Other replicas keep the resets
@@ -7,6 +8,7 @@
 
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     sync::{
         Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
@@ -30,6 +32,8 @@ struct Reset {
     /// Term of the leader that made the reset.
     term: u64,
     since: Instant,
+    /// The connection that was told last.
+    told: Option<SocketAddr>,
 }
 
 /// Owns its lock, which is held for map operations only.
@@ -63,6 +67,7 @@ impl Resets {
                 offset,
                 term,
                 since,
+                told: None,
             };
             inner.insert(key, reset);
         }
@@ -102,6 +107,53 @@ impl Resets {
             reset.map(|reset| reset.offset)
         })
         .flatten()
+    }
+
+    /// Returns the offset to answer a pull with. `asked` is the pull's own, unless it was waiting when the reset came. A
+    /// client that was told and asks for something else keeps its own offsets, and is not told again.
+    pub(crate) fn tell(
+        &self,
+        term: u64,
+        (group, topic, queue_id): (&str, &str, u32),
+        client: SocketAddr,
+        asked: Option<u64>,
+    ) -> Option<u64> {
+        let told = self.with(
+            || Some(term),
+            group,
+            topic,
+            queue_id,
+            |inner, key| {
+                let reset = inner.get_mut(key)?;
+                let offset = reset.offset;
+                let before = reset.told.replace(client);
+                if before
+                    .zip(asked)
+                    .is_none_or(|(before, asked)| before != client && asked != offset)
+                {
+                    return Some(offset);
+                }
+                inner.remove(key);
+                self.count.store(inner.len(), Ordering::Release);
+                None
+            },
+        );
+        told.flatten()
+    }
+
+    /// Returns the offset at which the group continues.
+    pub(crate) fn offset(
+        &self,
+        term: u64,
+        (group, topic, queue_id): (&str, &str, u32),
+    ) -> Option<u64> {
+        self.with(
+            || Some(term),
+            group,
+            topic,
+            queue_id,
+            |inner, key| inner[key].offset,
+        )
     }
 
     /// Calls `found` if there is a reset of the current term.

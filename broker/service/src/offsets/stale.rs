@@ -3,7 +3,7 @@
 //!
 //! A client's offsets in a queue are in doubt until its connection has asked for no more than the committed offset in this
 //! term. Until then its pulls are sent back there, and such commits are refused. Nothing has to be logged for
-//! this: a failover or a new connection only renews the doubt, and costs duplicates.
+//! this: a failover only renews the doubt, and costs duplicates.
 
 mod readers;
 
@@ -43,7 +43,11 @@ fn owned((group, topic, queue_id): GroupQueue<'_>) -> (String, String, u32) {
 
 /// Whether a group's offsets can be from another history. Those of a group without a committed offset can, only if it
 /// `commits`: others read wherever they like.
-fn is_exposed(node: &Node, queue: GroupQueue<'_>, commits: impl FnOnce() -> bool) -> bool {
+pub(crate) fn is_exposed(
+    node: &Node,
+    queue: GroupQueue<'_>,
+    commits: impl FnOnce() -> bool,
+) -> bool {
     if !node.may_have_branch() || node.has_lost_master() {
         return false;
     }
@@ -66,28 +70,39 @@ impl StaleOffsets {
         seen
     }
 
+    /// For a group that [`is_exposed`].
     pub(crate) fn doubt_of_pull(
         &self,
         node: &Node,
         queue: GroupQueue<'_>,
         pull: Asked,
-        commits: impl FnOnce() -> bool,
     ) -> Option<Doubt> {
-        if !is_exposed(node, queue, commits) {
-            return None;
-        }
         self.doubt(node, queue, |readers| readers.pulls(pull))
     }
 
-    /// `commits`: whether the members of the group commit with their pulls.
+    /// Notes the offset with which a pull was told to go on.
+    pub(crate) fn delivered(
+        &self,
+        node: &Node,
+        queue: GroupQueue<'_>,
+        client: SocketAddr,
+        next: u64,
+    ) {
+        if let Some(readers) = self.seen(node).1.get_mut(&owned(queue)) {
+            readers.delivered(client, next);
+        }
+    }
+
+    /// `is_periodic`: whether it is one that only consumers send. `commits`: whether the members of the group commit with
+    /// their pulls.
     pub(crate) fn doubt_of_commit(
         &self,
         node: &Node,
         (queue, offset): (GroupQueue<'_>, u64),
-        client: SocketAddr,
+        (client, is_periodic): (SocketAddr, bool),
         commits: impl Fn() -> bool,
     ) -> Option<Doubt> {
-        if !is_exposed(node, queue, &commits) {
+        if !is_exposed(node, queue, || is_periodic || commits()) {
             return None;
         }
         let commits = commits();

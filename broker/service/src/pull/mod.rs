@@ -185,9 +185,8 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         if let Some(answer) = self.tell_of_reset(target).await {
             return Ok(answer);
         }
-        if let Some(doubt) = self.doubt()
-            && let Some(answer) = Box::pin(self.end_doubt(target, doubt)).await?
-        {
+        let is_exposed = self.is_exposed();
+        if is_exposed && let Some(answer) = Box::pin(self.end_doubt(target)).await? {
             return Ok(answer);
         }
         self.commit();
@@ -219,6 +218,9 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             self.suspend = deadline.saturating_duration_since(Instant::now());
         };
         reading.note_pulled(self.queue_id(), found.next);
+        if is_exposed {
+            self.note_next(found.next);
+        }
         let bytes = found.body.len();
         if let Some(allowance) = &mut self.allowance {
             allowance.deliver(Amount::new(found.messages, bytes));
@@ -236,13 +238,13 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         let mut found = self.look(target).await?;
         if found.may_wait(node, offset) && !self.suspend.is_zero() {
             found = self.wait(target).await?;
-            if let Some(answer) = self.tell_of_reset(target).await {
+            if let Some(answer) = self.tell_of_reset_meanwhile(target) {
                 return Ok(Step::Answered(answer));
             }
         }
         if self.await_turn(&found, deadline).await? {
             found = self.look(target).await?;
-            if let Some(answer) = self.tell_of_reset(target).await {
+            if let Some(answer) = self.tell_of_reset_meanwhile(target) {
                 return Ok(Step::Answered(answer));
             }
         }

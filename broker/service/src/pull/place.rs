@@ -1,17 +1,21 @@
 //! Where a consumer continues if not at the offset that it asks for: outside of its queue, or after a reset or a restore.
 //!
-//! After a reset, the leader ignores commits for the queue until it has told the consumer in the answer to a pull:
+//! After a reset, the leader ignores commits for the queue until it has told the consumer and seen its next pull:
 //! until then they are of offsets from before. Other members therefore forward their clients' pulls to the leader, but
 //! only while the leader has announced a reset.
 
+use raftmq_remoting::name;
 use tokio::time::sleep;
 
 use super::{Call, Found, NO_LEADER_PAUSE, Pull, PullForwarder, Pulled, Status, Target};
 use crate::{
     error::Error,
     node::purged,
-    offsets::stale::{self, Asked, Doubt, GroupQueue},
+    offsets::stale::{self, Asked, GroupQueue},
 };
+
+/// For this long after a restore, a consumer that keeps its own offsets is sent back too. Unit: ms.
+const SURVIVORS_MS: u64 = 3_600_000;
 
 impl<F: PullForwarder> Call<'_, F> {
     /// Returns where a group that commits its offsets here continues after an invalid offset; `None` for the default.
@@ -62,9 +66,11 @@ impl<F: PullForwarder> Call<'_, F> {
         if !self.is_reset() {
             return None;
         }
+        let ((queue, asked), resets) = (self.asked(), &self.parts.resets);
+        let tell = || resets.tell(self.term(), queue, asked.client, Some(asked.offset));
         if self.parts.node.is_serving() {
             // The offset sent along with the pull is from before the reset, so it is not committed.
-            let found = Found::reset(&self.parts.node, target.queue, self.take_reset()?);
+            let found = Found::reset(&self.parts.node, target.queue, tell()?);
             return Some(self.answer(target, found));
         }
         let Some(answer) = self.ask_leader().await else {
@@ -72,8 +78,29 @@ impl<F: PullForwarder> Call<'_, F> {
             sleep(NO_LEADER_PAUSE).await;
             return None;
         };
-        self.take_reset();
+        // The leader has decided alike.
+        tell();
         Some(answer)
+    }
+
+    /// The same for a pull that has waited.
+    pub(super) fn tell_of_reset_meanwhile(&self, target: &Target) -> Option<Pulled<F::Answer>> {
+        if !self.is_reset() {
+            return None;
+        }
+        let (queue, asked) = self.asked();
+        // A follower that had told it would end the reset with the next pull, before the leader does.
+        let offset = match self.parts.node.is_serving() {
+            true => self
+                .parts
+                .resets
+                .tell(self.term(), queue, asked.client, None),
+            false => self.parts.resets.offset(self.term(), queue),
+        };
+        Some(self.answer(
+            target,
+            Found::reset(&self.parts.node, target.queue, offset?),
+        ))
     }
 
     fn asked(&self) -> (GroupQueue<'_>, Asked) {
@@ -85,22 +112,45 @@ impl<F: PullForwarder> Call<'_, F> {
         ((self.pull.group, self.pull.topic, self.queue_id()), asked)
     }
 
-    /// Returns why the consumer's offset may be from before a restore, see [`stale`].
-    pub(super) fn doubt(&self) -> Option<Doubt> {
-        let ((queue, asked), stale) = (self.asked(), &self.parts.commits.stale);
-        let doubt = stale.doubt_of_pull(&self.parts.node, queue, asked, || self.commits_offsets());
+    /// Whether the group's offsets may be from before a restore, see [`stale`].
+    pub(super) fn is_exposed(&self) -> bool {
         // Members that broadcast commit nothing, so the group's offset says nothing about theirs.
-        doubt.filter(|_| !self.parts.sessions.is_broadcasting(self.pull.group))
+        stale::is_exposed(&self.parts.node, self.asked().0, || self.may_commit())
+            && !self.parts.sessions.is_broadcasting(self.pull.group)
+    }
+
+    /// Notes where the consumer of such a group continues.
+    pub(super) fn note_next(&self, next: u64) {
+        let (queue, asked) = self.asked();
+        self.parts
+            .commits
+            .stale
+            .delivered(&self.parts.node, queue, asked.client, next);
+    }
+
+    /// Whether a group without an offset may be one that began after the moment that was restored. Its consumers pull
+    /// before their next heartbeat says what kind they are, and only push consumers tell by their pulls.
+    fn may_commit(&self) -> bool {
+        let is_soon = || self.parts.node.may_have_branched_within(SURVIVORS_MS);
+        self.commits_offsets()
+            || self.pull.commit.is_some()
+            || !name::is_system_group(self.pull.group) && is_soon()
     }
 
     /// Returns the answer for such a consumer, unless its pull can go on here.
     pub(super) async fn end_doubt(
         &self,
         target: &Target,
-        doubt: Doubt,
     ) -> Result<Option<Pulled<F::Answer>>, Error> {
         let (node, stale, (queue, asked)) =
             (&self.parts.node, &self.parts.commits.stale, self.asked());
+        let Some(doubt) = stale.doubt_of_pull(node, queue, asked) else {
+            return Ok(None);
+        };
+        // It may only have seemed so before it was read when the log branched.
+        if node.branch().await?.is_none() || !self.is_exposed() {
+            return Ok(None);
+        }
         let place = stale::instead_of(node, (queue, asked.offset), doubt, false).await?;
         // The leader must see a pull, or it goes on refusing the commits.
         if let Some(answer) = self.ask_leader().await {
@@ -120,12 +170,6 @@ impl<F: PullForwarder> Call<'_, F> {
     pub(super) fn is_reset(&self) -> bool {
         let (Pull { group, topic, .. }, resets) = (self.pull, &self.parts.resets);
         resets.is_waiting(|| Some(self.term()), group, topic, self.queue_id())
-    }
-
-    /// Removes and returns the offset at which the group continues.
-    fn take_reset(&self) -> Option<u64> {
-        let (Pull { group, topic, .. }, resets) = (self.pull, &self.parts.resets);
-        resets.take(|| Some(self.term()), group, topic, self.queue_id())
     }
 
     /// The current term. A reset announced by the leader of an earlier term no longer counts.

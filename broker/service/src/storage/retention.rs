@@ -235,8 +235,13 @@ async fn clean(
         counter.inc_by(removed as u64);
     }
     node.machine.index().set_min_physical(log.min_physical());
+    tidy(node).await;
+}
+
+/// Renews the disk reserve, and deletes damaged files of the consume queue.
+async fn tidy(node: &Node) {
     let (checkpoints, index) = (
-        Arc::clone(consensus.checkpoints()),
+        Arc::clone(node.consensus.checkpoints()),
         Arc::clone(node.machine.index()),
     );
     let tidied = blocking(move || {

@@ -20,6 +20,8 @@ struct Reader {
     address: SocketAddr,
     /// The offset of its last pull in the present history. `u64::MAX` if it pulls at another member.
     asked: Option<u64>,
+    /// The offset that the last answer gave it.
+    next: Option<u64>,
     sent_back: Option<SentBack>,
 }
 
@@ -64,14 +66,32 @@ impl Asked {
 pub(super) struct Readers(VecDeque<Reader>);
 
 impl Readers {
-    /// Returns whether a pull comes from a connection that follows the present history.
+    /// Returns whether a pull comes from a client that follows the present history. One that has only reconnected goes on
+    /// exactly where it was.
     pub(super) fn pulls(&mut self, pull: Asked) -> bool {
-        let reader = self
+        let goes_on = |reader: &Reader| {
+            reader.address.ip() == pull.client.ip()
+                && [reader.asked, reader.next].contains(&Some(pull.offset))
+        };
+        let own = self
             .0
-            .iter_mut()
-            .find(|reader| reader.address == pull.client);
-        let asked = reader.and_then(|reader| reader.asked.as_mut());
-        asked.map(|asked| *asked = pull.position()).is_some()
+            .iter()
+            .position(|reader| reader.address == pull.client);
+        let at = own.or_else(|| self.0.iter().position(goes_on));
+        let Some(reader) = at
+            .map(|at| &mut self.0[at])
+            .filter(|reader| reader.asked.is_some())
+        else {
+            return false;
+        };
+        (reader.address, reader.asked) = (pull.client, Some(pull.position()));
+        true
+    }
+
+    pub(super) fn delivered(&mut self, client: SocketAddr, next: u64) {
+        if let Some(reader) = self.0.iter_mut().find(|reader| reader.address == client) {
+            reader.next = Some(next);
+        }
     }
 
     /// Notes a pull that was judged: it goes on, or is sent back to `place`.
@@ -90,6 +110,7 @@ impl Readers {
         self.0.push_front(Reader {
             address: pull.client,
             asked: place.is_none().then(|| pull.position()),
+            next: None,
             sent_back: before.or(now),
         });
     }
@@ -141,6 +162,15 @@ mod tests {
         );
         assert!(readers.commits(client, 20, false));
         assert!(readers.commits(client, 120, false));
+    }
+
+    #[test]
+    fn a_client_that_reconnects_goes_on_where_it_was() {
+        let mut readers = Readers::default();
+        readers.judged(pull(1, 10), None);
+        readers.delivered(pull(1, 0).client, 42);
+        assert!(!readers.pulls(pull(2, 41)));
+        assert!(readers.pulls(pull(2, 42)) && readers.pulls(pull(3, 42)));
     }
 
     #[test]
