@@ -147,3 +147,17 @@ def test_a_start_with_the_wrong_keys_leaves_the_archive_as_it_is(site, mistake):
     status = ("status", "--address", original.node["httpAddress"])
     e2e.await_that("the problem", TIMEOUT, lambda: "its key is not among" in run(*status).stdout)
     assert objects() == before
+
+
+def test_a_key_file_that_is_replaced_under_a_leader_spoils_no_backup(site):
+    keys, right = site.folder / "keys", base64.b64encode(b"r" * 32)
+    keys.write_bytes(right)
+    original = site.original(archiveEncryptionKeyPath=keys)
+    original.backup("before")
+    keys.write_bytes(base64.b64encode(b"w" * 32))
+    original.send(1)
+    status = ("status", "--address", original.node["httpAddress"])
+    e2e.await_that("the problem", TIMEOUT, lambda: "has lost the key" in run(*status).stdout)
+    keys.write_bytes(right)
+    original.backup("after")
+    must("backup", "verify", "-c", original.conf)

@@ -88,6 +88,15 @@ impl Keys {
         object.into()
     }
 
+    /// Returns the id of the key that encrypts.
+    pub(crate) fn first_id(&self) -> Option<KeyId> {
+        self.0.first().map(id_of)
+    }
+
+    pub(crate) fn has(&self, id: KeyId) -> bool {
+        self.0.iter().any(|key| id_of(key) == id)
+    }
+
     /// Returns the content of an object.
     pub(crate) fn open(&self, object: Bytes, name: &str) -> Result<Bytes, Fault> {
         if object.starts_with(&PLAIN) {
@@ -110,7 +119,9 @@ impl Keys {
     }
 }
 
-fn id_of(key: &[u8; 32]) -> [u8; ID_BYTES] {
+pub(crate) type KeyId = [u8; ID_BYTES];
+
+fn id_of(key: &[u8; 32]) -> KeyId {
     let hash = digest(&SHA256, &[b"raftmq key id", &key[..]].concat());
     *hash.as_ref().first_chunk().expect("a hash is longer")
 }

@@ -1,6 +1,11 @@
 //! Reads and writes the objects of one broker name.
 
-use std::{fmt::Write as _, io, ops::Range, sync::Arc};
+use std::{
+    fmt::Write as _,
+    io,
+    ops::Range,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -15,7 +20,7 @@ use raftmq_store::{Boundary, StoreError, StoredEntry, checkpoint::Checkpoint, de
 use crate::{
     chain::Chain,
     cloud::{self, CloudBucket},
-    envelope::{Fault, Keys},
+    envelope::{Fault, KeyId, Keys},
     error::ArchiveError,
     object::{Backup, Base, Meta, SLICE_BYTES_MAX, Slice, slices_from},
     outline::Outline,
@@ -32,6 +37,8 @@ pub struct Archive(Arc<Parts>);
 
 #[derive(Debug)]
 struct Parts {
+    /// The key that this process has encrypted with last.
+    sealed_with: Mutex<Option<KeyId>>,
     bucket: Arc<dyn Bucket>,
     location: ArchiveLocation,
     cluster: String,
@@ -106,6 +113,7 @@ impl Archive {
             cluster: cluster.to_owned(),
             broker: broker.to_owned(),
             folder: format!("{}/{}", escaped(cluster), escaped(broker)),
+            sealed_with: Mutex::default(),
         }))
     }
 
@@ -189,6 +197,23 @@ impl Archive {
             let advice = "`openssl rand -base64 32` makes a key";
             ArchiveError::Settings(format!("{}: {problem}; {advice}", path.display()))
         })
+    }
+
+    /// Like [`Self::keys`], to write with. Fails if the file was replaced instead of extended: no single file could read the
+    /// timeline afterwards.
+    pub(crate) fn sealing_keys(&self) -> Result<Keys, ArchiveError> {
+        let keys = self.keys()?;
+        let mut last = self
+            .0
+            .sealed_with
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if last.is_some_and(|id| !keys.has(id)) {
+            let text = "the key file has lost the key of the newest objects; put that key back, below the new one";
+            return Err(ArchiveError::Settings(text.to_owned()));
+        }
+        *last = keys.first_id();
+        Ok(keys)
     }
 
     /// Returns the clusters and broker names that have an archive at the same URL.

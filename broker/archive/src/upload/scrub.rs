@@ -208,7 +208,7 @@ impl Archiver {
         let (archive, log) = (self.archive.clone(), Arc::clone(self.machine.log()));
         let name = slice_object(id, &slice);
         let sealed = blocking(move || {
-            let keys = archive.keys()?;
+            let keys = archive.sealing_keys()?;
             let mut object = keys.begin(slice.len() as usize);
             log.read_slice(
                 slice.start,

@@ -104,7 +104,7 @@ impl Archiver {
         let (archive, id) = (self.archive.clone(), id.to_owned());
         let (log, bytes_max) = (Arc::clone(self.machine.log()), self.slice_bytes);
         blocking(move || {
-            let keys = archive.keys()?;
+            let keys = archive.sealing_keys()?;
             let mut object = keys.begin(bytes.min(bytes_max) as usize);
             let mut time_ms = from.time_ms;
             let end = log.read_slice(from.at, (to_index, bytes_max), &mut object, |entry| {
@@ -162,7 +162,7 @@ impl Archiver {
                 newest_ms: 0,
                 stored_ms: time_ms,
             };
-            let keys = archive.keys()?;
+            let keys = archive.sealing_keys()?;
             let mut object = keys.begin(0);
             if let Some(purged) = log.purged_id().map(|id| id.index) {
                 let last = if is_exact {
@@ -310,7 +310,7 @@ impl Stream<'_> {
                         stored_ms: time_ms,
                     }),
                 );
-                let keys = archive.keys()?;
+                let keys = archive.sealing_keys()?;
                 let mut object = keys.begin(0);
                 object.extend_from_slice(&checkpoint.encode());
                 Ok(Some((keys.seal(object, &name), name)))
