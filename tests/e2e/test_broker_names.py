@@ -117,6 +117,9 @@ def test_a_copy_names_the_missing_users_and_then_brings_their_rules(tmp_path):
         assert "raftmq user create shop --broker b" in run(first, "cluster copy a b", 1).stdout
         (tmp_path / "secret").write_text(shop[1])
         run(first, f"user create shop --broker b --new-secret-file {tmp_path}/secret")
+        run(first, "user disable shop --broker a")
+        assert "is disabled" in run(first, "cluster copy a b", 1).stdout
+        run(first, "user enable shop")
         run(first, "cluster copy a b")
         with Client(second, shop) as client:
             client.send("T", b"order")

@@ -380,6 +380,7 @@ pub(crate) const SEAMS: [Seam; 7] = [
                 "broker/namesrv/src/kv_config.rs",
                 "a small file of the name server, not of the log",
             ),
+            ("broker/namesrv/src/layout_file.rs", "another such file"),
             ("broker/tls/src/pem.rs", "reads certificates and keys"),
             ("broker/src/cli/port_keeper.rs", "removes a stale socket"),
             ("broker/src/cli/proxy.rs", "reads the proxy's configuration"),

@@ -99,6 +99,6 @@ impl Context {
 /// Completes a sentence about a broker name that is down.
 pub(crate) fn advice(name: &str) -> String {
     format!(
-        "is down; repeat the command for it when it is back, or run `raftmq cluster forget {name}` if it is gone for good"
+        "is down; repeat the command when it is back (with `--broker {name}` if it creates something), or run `raftmq cluster forget {name}` if it is gone for good"
     )
 }

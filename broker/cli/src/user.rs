@@ -60,7 +60,7 @@ pub struct UserArgs {
 pub(crate) struct Account {
     pub(crate) user: String,
     pub(crate) super_user: bool,
-    enabled: bool,
+    pub(crate) enabled: bool,
     /// Whether an old secret is still valid.
     rotating: bool,
 }

@@ -291,7 +291,7 @@ impl Directory {
         Some(found)
     }
 
-    /// Returns the bodies of the name servers' successful answers, or `None` if all are silent.
+    /// Returns the bodies of the name servers' successful answers, or `None` if all are silent or fail.
     async fn ask(&self, request: RemotingCommand) -> Option<Vec<Bytes>> {
         let request = request.with_ext("acceptStandardJsonOnly", "true");
         let _turn = timeout(LOOKUP_TIMEOUT, self.lookups.acquire()).await.ok()?;
@@ -304,7 +304,10 @@ impl Directory {
         }
         let mut is_answered = servers.is_empty();
         while let Ok(Some(answer)) = timeout_at(deadline, answers.next()).await {
-            is_answered |= answer.is_some();
+            let verdicts = [ResponseCode::SUCCESS.0, ResponseCode::TOPIC_NOT_EXIST.0];
+            is_answered |= answer
+                .as_ref()
+                .is_some_and(|answer| verdicts.contains(&answer.code));
             if let Some(answer) = answer.filter(|answer| answer.code == ResponseCode::SUCCESS.0) {
                 bodies.push(answer.body);
                 deadline = deadline.min(Instant::now() + STRAGGLER_TIMEOUT);

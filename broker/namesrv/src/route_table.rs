@@ -73,6 +73,11 @@ impl RouteTable {
         all
     }
 
+    /// Whether an ordered topic has queues under a name that is not registered.
+    pub(super) fn has_layout(&self, topic: &str) -> bool {
+        self.layouts.has(topic)
+    }
+
     /// Completes the route of a topic if it is ordered, so that no key moves.
     pub(super) fn steady(&mut self, topic: &str, route: &mut TopicRouteData, asker: Asker<'_>) {
         let on = self.topics.by_name.get(topic);

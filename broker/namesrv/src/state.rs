@@ -230,7 +230,14 @@ impl State {
             let remark = format!("No topic route info in name server for the topic: {topic}{why}");
             Reject(ResponseCode::TOPIC_NOT_EXIST, remark)
         };
-        let route = self.table.route(topic).ok_or_else(|| nowhere(""))?;
+        let missing = || match self.table.has_layout(topic) {
+            // Whoever took it for absent would choose the queues of keys without its other broker names.
+            true => Reject::system(format!(
+                "all broker names of the ordered topic {topic} are down"
+            )),
+            false => nowhere(""),
+        };
+        let route = self.table.route(topic).ok_or_else(missing)?;
         let brokers = route.brokers.iter();
         let brokers = brokers.filter_map(|(name, broker)| {
             let mut data = self.broker_data(name, broker, listener)?;

@@ -113,13 +113,23 @@ async fn users(context: &mut Context, args: &CopyArgs) -> Result<Vec<Copied>, Cl
     let present: Vec<AclInfo> = context.fetch(to, &list).await?.unwrap_or_default();
     let there = users_of(context, to).await?;
     for account in users_of(context, from).await? {
-        let name = account.user;
+        let (name, other) = (
+            account.user.clone(),
+            there.iter().find(|other| other.user == account.user),
+        );
         let is_its = |acl: &&AclInfo| user_of(&acl.subject).is_ok_and(|user| user == name);
-        let (kind, problem) = if there.iter().all(|other| other.user != name) {
+        let (kind, problem) = if other.is_none() {
             let flag = if account.super_user { " --super" } else { "" };
             let advice = format!(
                 "secrets cannot be copied; run `raftmq user create {name}{flag} --broker {to} --new-secret-file FILE`, and then \
                  this command for its rules"
+            );
+            ("user", Some(advice))
+        } else if other.is_some_and(|other| {
+            (other.enabled, other.super_user) != (account.enabled, account.super_user)
+        }) {
+            let advice = format!(
+                "it is disabled or a super user under only one of them; `raftmq user show {name}` shows which"
             );
             ("user", Some(advice))
         } else if let Some(acl) = wanted

@@ -4,7 +4,7 @@
 //! `orderTopicConf`, which lists all of them: a send to that name then fails, and no key moves. A name leaves the list when
 //! it registers the topic as not writable, or when its write permission is wiped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_host::limits::NAMESRV_TOPIC_ROWS_MAX;
 use raftmq_remoting::body::{BrokerData, PERM_WRITE, QueueData, TopicConfig, TopicRouteData};
@@ -113,8 +113,7 @@ impl Layouts {
 
     /// Drops the masters of names that have no queues here, unless they are `wanted`.
     pub(super) fn trim(&mut self, is_wanted: impl Fn(&str) -> bool) {
-        let kept =
-            std::collections::BTreeSet::from_iter(self.topics.values().flat_map(BTreeMap::keys));
+        let kept = BTreeSet::from_iter(self.topics.values().flat_map(BTreeMap::keys));
         self.masters
             .retain(|name, _| kept.contains(name) || is_wanted(name));
     }
@@ -129,6 +128,10 @@ impl Layouts {
             !on.is_empty()
         });
         count
+    }
+
+    pub(super) fn has(&self, topic: &str) -> bool {
+        self.topics.contains_key(topic)
     }
 
     /// Forgets a topic, everywhere or in one cluster.
