@@ -656,6 +656,8 @@ fn a_reset_reaches_a_consumer_that_pulls_from_a_broker_that_led_before() {
         assert_eq!(client.committed(&old, place).await, Ok(Some(0)));
         let pulled = client.pull(&old, place, 3, false).await;
         assert!(matches!(pulled, Pulled::Moved(0)), "{pulled:?}");
+        let pulled = client.pull(&old, place, 0, false).await;
+        assert!(!matches!(pulled, Pulled::Moved(_)), "{pulled:?}");
         assert_eq!(client.commit(&old, place, 1).await, Outcome::Done(()));
         assert_eq!(client.committed(&old, place).await, Ok(Some(1)));
     };

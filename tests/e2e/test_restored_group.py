@@ -78,6 +78,43 @@ def test_a_consumer_whose_group_is_younger_than_the_backup_skips_no_message(site
         assert len(tool.pull("TOOLS_CONSUMER", TOPIC, 12)) == 8
 
 
+@pytest.mark.parametrize("way", ["pull", "pop"])
+def test_a_group_that_the_restored_log_does_not_know_begins_with_the_first_new_message(site, way):
+    original = site.original()
+    original.send(2, queueId=0)
+    # A topic whose first message is still in the newest segment is read from its beginning anyway.
+    original.send(25, size=100_000, queueId=1)
+    original.backup("before")
+    original.kill("n1")
+    restored = site.broker("restored")
+    must("restore", "-c", restored.conf)
+    restored.start()
+    restored.send(5, queueId=0)
+    with delivery.Client(restored) as client:
+        if way == "pop":
+            popped = delivery.gather(5, lambda: [one for one in client.pop("young", TOPIC) if one.queue_id == 0])
+            assert [one.offset for one in popped] == [2, 3, 4, 5, 6]
+        else:
+            client.heartbeat("young", [TOPIC])
+            assert client.offset("young", TOPIC) == 2
+
+
+def test_a_member_that_broadcasts_keeps_its_offset_over_a_restart(site):
+    original = site.original()
+    original.backup("before")
+    original.kill("n1")
+    restored = site.broker("restored")
+    must("restore", "-c", restored.conf)
+    restored.start()
+    with delivery.Client(restored) as client:
+        client.heartbeat("radio", [TOPIC], model="BROADCASTING")
+        restored.send(5, queueId=0)
+    restored.kill("n1")
+    restored.start()
+    with delivery.Client(restored) as client:
+        assert len(client.pull("radio", TOPIC, 3)) == 2
+
+
 def test_a_member_that_was_paused_until_another_had_taken_over_skips_no_message(site):
     original = site.original()
     remoting.create_group(original.address, "billing")
@@ -248,6 +285,29 @@ def test_a_member_that_was_restored_while_its_group_lives_stays_down(site):
     group.kill("n1", "n2")
     group.restart("n3")
     assert gives_way(group, "n3")
+
+
+def test_a_restored_broker_that_has_served_restarts_although_the_former_members_are_back(site):
+    (site.folder / "group").mkdir()
+    group = configured.Brokers(site.folder / "group", archived.SETTINGS | site.settings)
+    site.brokers.append(group)
+    group.start()
+    must("backup", "create", "all", "--address", group.all_nodes[group.await_leader()]["httpAddress"])
+    group.kill("n1", "n2", "n3")
+    shutil.rmtree(group.all_nodes["n3"]["dataDir"])
+    must("restore", "-c", group.folder / "n3.conf")
+    group.restart("n3")
+    assert not gives_way(group, "n3")
+    with delivery.Client(group) as client:
+        client.topic("later")
+        client.send("later", b"acknowledged")
+    group.kill("n3")
+    for name in ("n1", "n2"):
+        group.restart(name)
+    for name in ("n1", "n2"):
+        assert not gives_way(group, name)
+    group.restart("n3")
+    assert not gives_way(group, "n3")
 
 
 def test_a_restore_url_that_was_left_in_the_file_is_not_taken_for_the_archive(site):

@@ -32,12 +32,20 @@ fn refusal(finding: &str, file: &Path) -> RunError {
     )))
 }
 
-async fn describe(peer: &str, machine: &Arc<Machine>) -> String {
+/// Returns how many messages this broker has stored since its restore, if that can be told.
+async fn stored(machine: &Arc<Machine>) -> Option<u64> {
     let machine = Arc::clone(machine);
-    let since = match blocking(move || messages_since_branch(&machine)).await {
-        Ok(Ok(Some(0))) => "has stored no message since".to_owned(),
-        Ok(Ok(Some(count))) => format!("has stored {count} messages since, which the peer lacks"),
-        _ => "may have stored messages since, which the peer lacks".to_owned(),
+    blocking(move || messages_since_branch(&machine))
+        .await
+        .ok()?
+        .ok()?
+}
+
+fn describe(peer: &str, stored: Option<u64>) -> String {
+    let since = match stored {
+        Some(0) => "has stored no message since".to_owned(),
+        Some(count) => format!("has stored {count} messages since, which the peer lacks"),
+        None => "may have stored messages since, which the peer lacks".to_owned(),
     };
     format!(
         "this broker was restored or recovered, and peer {peer} has another log of the same group. This one {since}"
@@ -80,7 +88,7 @@ pub(super) async fn check(
     else {
         return Ok(());
     };
-    let Some(peer) = find(config, net, &own).await else {
+    let Some((peer, is_replaced)) = find(config, net, &own).await else {
         return Ok(());
     };
     // Its members are certain only once it leads.
@@ -89,7 +97,12 @@ pub(super) async fn check(
     if !matches!(&consensus.members().0[..], [only] if only.id == config.raft.self_id) {
         return Ok(());
     }
-    let finding = describe(peer, machine).await;
+    let stored = stored(machine).await;
+    // The former members have come back with their old disks, after this broker has taken their place.
+    if is_replaced && stored != Some(0) {
+        return Ok(());
+    }
+    let finding = describe(peer, stored);
     let text = finding.clone();
     let noted = in_folder(config, disk, move |disk, root| {
         note_rival(disk, root, &own, &text)
@@ -100,7 +113,12 @@ pub(super) async fn check(
 }
 
 /// Returns the name of a peer with another log that can be served: it went on from a single broker too, or most peers have it.
-async fn find<'a>(config: &'a BrokerConfig, net: &Arc<dyn Net>, own: &str) -> Option<&'a str> {
+/// The flag says whether `own` went on from that log.
+async fn find<'a>(
+    config: &'a BrokerConfig,
+    net: &Arc<dyn Net>,
+    own: &str,
+) -> Option<(&'a str, bool)> {
     let others = config
         .raft
         .peers
@@ -121,5 +139,5 @@ async fn find<'a>(config: &'a BrokerConfig, net: &Arc<dyn Net>, own: &str) -> Op
     found
         .iter()
         .find(|(_, other)| is_rival(other))
-        .map(|(name, _)| *name)
+        .map(|(name, other)| (*name, descends_from(own, other)))
 }

@@ -74,7 +74,7 @@ impl Problem {
         Self {
             reason: reason.name().to_owned(),
             message: message.to_owned(),
-            refuses_sends: matches!(reason, DiskFull | WriteForbidden),
+            refuses_sends: matches!(reason, DiskFull | WriteForbidden | Reason::NameTaken),
             stops_deliveries: matches!(reason, IndexDamaged | LogGap | ReadForbidden),
         }
     }

@@ -4,7 +4,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 
 use raftmq_replica::{
     branch::{Branch, branches},
-    raft::is_recovered,
+    raft::{is_recovered, is_restored},
 };
 
 use super::Node;
@@ -33,6 +33,11 @@ impl Node {
             }
         };
         physical.is_some_and(|physical| physical >= self.machine.log().min_physical())
+    }
+
+    /// Whether this group's log came from an archive or an import.
+    pub(crate) fn was_restored(&self) -> bool {
+        self.machine.state().formation().is_some_and(is_restored)
     }
 
     /// Returns false if [`Self::branch`] has found that this group began longer ago.

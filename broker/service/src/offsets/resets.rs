@@ -109,14 +109,15 @@ impl Resets {
         .flatten()
     }
 
-    /// Returns the offset to answer a pull with. `asked` is the pull's own, unless it was waiting when the reset came. A
+    /// Returns the offset to answer a pull with. `asked` is the pull's own, and whether its client has nothing from before
+    /// that; `None` if it was waiting when the reset came. A
     /// client that was told and asks for something else keeps its own offsets, and is not told again.
     pub(crate) fn tell(
         &self,
         term: u64,
         (group, topic, queue_id): (&str, &str, u32),
         client: SocketAddr,
-        asked: Option<u64>,
+        asked: Option<(u64, bool)>,
     ) -> Option<u64> {
         let told = self.with(
             || Some(term),
@@ -127,10 +128,10 @@ impl Resets {
                 let reset = inner.get_mut(key)?;
                 let offset = reset.offset;
                 let before = reset.told.replace(client);
-                if before
-                    .zip(asked)
-                    .is_none_or(|(before, asked)| before != client && asked != offset)
-                {
+                let follows = |(asked, is_fresh)| {
+                    before == Some(client) || asked == offset && (is_fresh || before.is_some())
+                };
+                if !asked.is_some_and(follows) {
                     return Some(offset);
                 }
                 inner.remove(key);

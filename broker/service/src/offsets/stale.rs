@@ -4,6 +4,9 @@
 //! A client's offsets in a queue are in doubt until its connection has asked for no more than the committed offset in this
 //! term. Until then its pulls are sent back there, and such commits are refused. Nothing has to be logged for
 //! this: a failover only renews the doubt, and costs duplicates.
+//!
+//! A recovery or a promotion loses only the end of the log. There the first pull of a queue speaks for the whole group, so that
+//! consumers can go on moving between members.
 
 mod readers;
 
@@ -48,7 +51,7 @@ pub(crate) fn is_exposed(
     queue: GroupQueue<'_>,
     commits: impl FnOnce() -> bool,
 ) -> bool {
-    if !node.may_have_branch() || node.has_lost_master() {
+    if !node.may_have_branch() || node.has_lost_master() && !node.was_restored() {
         return false;
     }
     let (group, topic, queue_id) = queue;
@@ -115,10 +118,13 @@ impl StaleOffsets {
         &self,
         node: &Node,
         queue: GroupQueue<'_>,
-        is_believed: impl FnOnce(&mut Readers) -> bool,
+        is_believed: impl FnOnce(&mut Readers) -> Option<bool>,
     ) -> Option<Doubt> {
+        let trusts_strangers = !node.was_restored();
         match self.seen(node).1.get_mut(&owned(queue)) {
-            Some(readers) => (!is_believed(readers)).then_some(Doubt::Latecomer),
+            Some(readers) => {
+                (!is_believed(readers).unwrap_or(trusts_strangers)).then_some(Doubt::Latecomer)
+            }
             None => Some(Doubt::First),
         }
     }

@@ -16,7 +16,12 @@ use std::{
 };
 
 use futures::future::{join, join_all};
-use raftmq_replica::lag;
+use raftmq_remoting::name::is_system_group;
+use raftmq_replica::{
+    branch::Branch,
+    lag,
+    raft::{has_ancestor, is_restored},
+};
 use raftmq_state::{Drain, State, level::LEVEL_DELIVERY};
 use tokio::{
     sync::{Notify, OnceCell},
@@ -41,6 +46,8 @@ const ANSWER_KEPT: Duration = Duration::from_secs(3);
 const MISSED_MS: u64 = 600_000;
 /// Ages differ from answer to answer by the time of a call. Unit: ms.
 const SLACK_MS: u64 = 10_000;
+/// How long after a restore a new group may be one that returns. Unit: ms.
+const RETURNING_MS: u64 = 86_400_000;
 /// How long the list of broker names is kept.
 const NAMES_KEPT: Duration = Duration::from_secs(5);
 
@@ -196,15 +203,38 @@ impl Starts {
             None if is_told(group, topic) => self.ask_all(group, topic).await.start_ms,
             known => known,
         };
+        let began_ms = own.map_or_else(|| node.clock.now_ms(), |own| own.time_ms);
+        let restored = self.restored_before(group, began_ms).await?;
+        let place = own
+            .map(|own| own.physical_offset)
+            .into_iter()
+            .chain(restored)
+            .min();
         let reader = Arc::clone(node);
         let find = move || -> Result<Option<u64>, Error> {
-            let by_place =
-                own.map(|own| lag::first_from(&reader.machine, queue, own.physical_offset));
+            let by_place = place.map(|place| lag::first_from(&reader.machine, queue, place));
             let by_time = elsewhere_ms.map(|time_ms| reader.offset_since(queue, time_ms));
             let offsets = [by_place.transpose()?, by_time.transpose()?];
             Ok(offsets.into_iter().flatten().min())
         };
         node.cold_reads.run(find).await?
+    }
+
+    /// Returns the address at which the log was restored, if a group begins soon after that. It may have consumed in the part
+    /// that was undone, and only looks new.
+    async fn restored_before(&self, group: &str, began_ms: u64) -> Result<Option<u64>, Error> {
+        let is_recent = |branch: &Branch| {
+            let is_soon = branch
+                .since_ms
+                .is_none_or(|since_ms| began_ms < since_ms + RETURNING_MS);
+            is_soon && is_restored(&branch.formation) && has_ancestor(&branch.formation)
+        };
+        let branch = self
+            .node
+            .branch()
+            .await?
+            .filter(|_| !is_system_group(group));
+        Ok(branch.filter(is_recent).map(|branch| branch.physical))
     }
 
     /// Returns where a group without an offset begins if it does not ask for the oldest message; `None` if that is up

@@ -67,7 +67,16 @@ impl<F: PullForwarder> Call<'_, F> {
             return None;
         }
         let ((queue, asked), resets) = (self.asked(), &self.parts.resets);
-        let tell = || resets.tell(self.term(), queue, asked.client, Some(asked.offset));
+        // One that commits less than it asks for may have messages in its cache.
+        let is_fresh = asked.offset == 0 || self.pull.commit == Some(asked.offset);
+        let tell = || {
+            resets.tell(
+                self.term(),
+                queue,
+                asked.client,
+                Some((asked.offset, is_fresh)),
+            )
+        };
         if self.parts.node.is_serving() {
             // The offset sent along with the pull is from before the reset, so it is not committed.
             let found = Found::reset(&self.parts.node, target.queue, tell()?);
@@ -116,7 +125,21 @@ impl<F: PullForwarder> Call<'_, F> {
     pub(super) fn is_exposed(&self) -> bool {
         // Members that broadcast commit nothing, so the group's offset says nothing about theirs.
         stale::is_exposed(&self.parts.node, self.asked().0, || self.may_commit())
-            && !self.parts.sessions.is_broadcasting(self.pull.group)
+            && !self.broadcasts()
+    }
+
+    /// After a failover, members pull before their heartbeat. Until then the mark in the log counts.
+    fn broadcasts(&self) -> bool {
+        let (group, sessions) = (self.pull.group, &self.parts.sessions);
+        let is_marked = || {
+            self.parts
+                .node
+                .machine
+                .state()
+                .claims
+                .is_broadcasting(group)
+        };
+        sessions.is_broadcasting(group) || !self.commits_offsets() && is_marked()
     }
 
     /// Notes where the consumer of such a group continues.
@@ -131,7 +154,8 @@ impl<F: PullForwarder> Call<'_, F> {
     /// Whether a group without an offset may be one that began after the moment that was restored. Its consumers pull
     /// before their next heartbeat says what kind they are, and only push consumers tell by their pulls.
     fn may_commit(&self) -> bool {
-        let is_soon = || self.parts.node.may_have_branched_within(SURVIVORS_MS);
+        let node = &self.parts.node;
+        let is_soon = || node.was_restored() && node.may_have_branched_within(SURVIVORS_MS);
         self.commits_offsets()
             || self.pull.commit.is_some()
             || !name::is_system_group(self.pull.group) && is_soon()
@@ -157,7 +181,7 @@ impl<F: PullForwarder> Call<'_, F> {
             stale.judged(node, queue, asked, place);
             return Ok(Some(answer));
         }
-        if node.is_serving() {
+        if node.is_serving() || node.has_lost_master() {
             stale.judged(node, queue, asked, place);
         } else if place.is_some() {
             sleep(NO_LEADER_PAUSE).await;

@@ -32,7 +32,10 @@ impl Reader {
         };
         let is_new = self.asked.is_some_and(|asked| {
             let has_gone_back = sent_back.suspect.is_some_and(|suspect| offset < suspect);
-            offset == asked || offset > sent_back.from || has_gone_back
+            let is_caught_up = offset == asked || self.next == Some(offset);
+            is_caught_up && sent_back.suspect != Some(offset)
+                || offset > sent_back.from
+                || has_gone_back
         });
         if offset > sent_back.to && !is_new {
             sent_back.suspect = Some(offset);
@@ -67,25 +70,19 @@ pub(super) struct Readers(VecDeque<Reader>);
 
 impl Readers {
     /// Returns whether a pull comes from a client that follows the present history. One that has only reconnected goes on
-    /// exactly where it was.
-    pub(super) fn pulls(&mut self, pull: Asked) -> bool {
-        let goes_on = |reader: &Reader| {
-            reader.address.ip() == pull.client.ip()
-                && [reader.asked, reader.next].contains(&Some(pull.offset))
-        };
+    /// exactly where it was. `None` for a stranger.
+    pub(super) fn pulls(&mut self, pull: Asked) -> Option<bool> {
+        let goes_on = |reader: &Reader| [reader.asked, reader.next].contains(&Some(pull.offset));
         let own = self
             .0
             .iter()
             .position(|reader| reader.address == pull.client);
         let at = own.or_else(|| self.0.iter().position(goes_on));
-        let Some(reader) = at
-            .map(|at| &mut self.0[at])
-            .filter(|reader| reader.asked.is_some())
-        else {
-            return false;
-        };
-        (reader.address, reader.asked) = (pull.client, Some(pull.position()));
-        true
+        let reader = &mut self.0[at?];
+        if reader.asked.is_some() {
+            (reader.address, reader.asked) = (pull.client, Some(pull.position()));
+        }
+        Some(reader.asked.is_some())
     }
 
     pub(super) fn delivered(&mut self, client: SocketAddr, next: u64) {
@@ -122,14 +119,14 @@ impl Readers {
         client: SocketAddr,
         offset: u64,
         commits_with_pulls: bool,
-    ) -> bool {
+    ) -> Option<bool> {
         let is_same_client = |reader: &Reader| {
             let may_be = |asked| asked == u64::MAX || !commits_with_pulls && offset <= asked;
             reader.address.ip() == client.ip() && reader.asked.is_some_and(may_be)
         };
         let own = self.0.iter().position(|reader| reader.address == client);
         let at = own.or_else(|| self.0.iter().position(is_same_client));
-        at.is_some_and(|at| self.0[at].believes(offset))
+        Some(self.0[at?].believes(offset))
     }
 }
 
@@ -149,19 +146,19 @@ mod tests {
     fn a_client_that_was_sent_back_is_believed_when_it_has_moved_on() {
         let (mut readers, client) = (Readers::default(), pull(1, 0).client);
         readers.judged(pull(1, 150), Some(10));
-        assert!(
-            !readers.pulls(pull(1, 150)),
+        assert_eq!(
+            readers.pulls(pull(1, 150)),
+            Some(false),
             "the answer may have been lost"
         );
-        assert!(!readers.commits(client, 120, false));
+        assert_eq!(readers.commits(client, 120, false), Some(false));
         readers.judged(pull(1, 10), None);
-        assert!(readers.pulls(pull(1, 170)));
-        assert!(
-            !readers.commits(client, 120, false),
-            "it has only fetched ahead"
-        );
-        assert!(readers.commits(client, 20, false));
-        assert!(readers.commits(client, 120, false));
+        for fetched in [120, 170] {
+            assert_eq!(readers.pulls(pull(1, fetched)), Some(true));
+            assert_eq!(readers.commits(client, 120, false), Some(false));
+        }
+        assert_eq!(readers.commits(client, 20, false), Some(true));
+        assert_eq!(readers.commits(client, 120, false), Some(true));
     }
 
     #[test]
@@ -169,17 +166,21 @@ mod tests {
         let mut readers = Readers::default();
         readers.judged(pull(1, 10), None);
         readers.delivered(pull(1, 0).client, 42);
-        assert!(!readers.pulls(pull(2, 41)));
-        assert!(readers.pulls(pull(2, 42)) && readers.pulls(pull(3, 42)));
+        assert_eq!(readers.pulls(pull(2, 41)), None);
+        assert_eq!(readers.pulls(pull(2, 42)), Some(true));
     }
 
     #[test]
     fn another_connection_commits_only_for_a_reader_that_cannot_do_so_on_its_own() {
         let (mut readers, other) = (Readers::default(), pull(2, 0).client);
         readers.judged(pull(1, 170), None);
-        assert!(readers.commits(other, 120, false) && !readers.commits(other, 171, false));
-        assert!(!readers.commits(other, 120, true));
-        assert!(!readers.commits(SocketAddr::from(([10, 0, 0, 2], 1)), 120, false));
+        assert_eq!(readers.commits(other, 120, false), Some(true));
+        assert_eq!(readers.commits(other, 171, false), None);
+        assert_eq!(readers.commits(other, 120, true), None);
+        assert_eq!(
+            readers.commits(SocketAddr::from(([10, 0, 0, 2], 1)), 120, false),
+            None
+        );
         let is_forwarded = true;
         readers.judged(
             Asked {
@@ -188,6 +189,6 @@ mod tests {
             },
             None,
         );
-        assert!(readers.commits(other, 500, true));
+        assert_eq!(readers.commits(other, 500, true), Some(true));
     }
 }
