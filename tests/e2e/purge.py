@@ -58,6 +58,7 @@ MAY_BE_ZERO = {
     # No topic has a window; test_dedup.py covers these.
     "raftmq_dedup_keys",
     "raftmq_dedup_repeats_total",
+    "raftmq_other_broker_names",
     # The simulation changes bytes on links.
     "raftmq_raft_checksum_mismatches_total",
     "raftmq_connections_refused_total",

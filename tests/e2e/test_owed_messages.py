@@ -352,7 +352,8 @@ def test_a_reset_reaches_the_owner_of_a_queue_although_a_pull_of_the_former_one_
     with Client(first) as former:
         former.write(remoting.PULL_MESSAGE, fields | {"suspendTimeoutMillis": 20_000})
         e2e.await_that("the pull to wait", SOON, lambda: first.metric("n1", "raftmq_parked_pulls"))
-        assert delivery.command(first, "group", "reset", name, name, "--to", "earliest", "--yes").returncode == 0
+        reset = ("group", "reset", name, name, "--to", "earliest", "--broker", "a", "--yes")
+        assert delivery.command(first, *reset).returncode == 0
         assert former.answer()[0]["extFields"]["nextBeginOffset"] == "0"
     # The first answer to the owner is lost with its connection.
     for _ in range(2):

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::brokers::BrokerArgs;
+use crate::cluster::properties_of;
 use crate::context::Context;
 use crate::down::advice;
 use crate::error::CliError;
@@ -228,6 +229,15 @@ impl Context {
         Ok((!answered.command.body.is_empty())
             .then(|| answered.body())
             .transpose()?)
+    }
+
+    /// Returns whether the users of a broker name have any effect.
+    pub(crate) async fn has_authentication(&mut self, broker: &str) -> Result<bool, CliError> {
+        let request = RemotingCommand::request(RequestCode::GET_BROKER_CONFIG);
+        let config = properties_of(&self.demand(broker, &request).await?);
+        Ok(config
+            .get("authenticationEnabled")
+            .is_some_and(|value| value == "true"))
     }
 
     /// Returns whether a broker name runs RocketMQ, which ignores what RaftMQ adds to requests.

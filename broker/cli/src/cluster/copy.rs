@@ -108,6 +108,9 @@ pub(super) async fn run(args: &CopyArgs) -> Result<(), CliError> {
 /// Names the users that are missing, since secrets cannot be read, and copies the rules of those that have none yet.
 async fn users(context: &mut Context, args: &CopyArgs) -> Result<Vec<Copied>, CliError> {
     let (from, to, mut rows) = (&args.from, &args.to, Vec::new());
+    if !context.has_authentication(to).await? {
+        return Ok(rows);
+    }
     let list = RemotingCommand::request(RequestCode::AUTH_LIST_ACL);
     let wanted: Vec<AclInfo> = context.fetch(from, &list).await?.unwrap_or_default();
     let present: Vec<AclInfo> = context.fetch(to, &list).await?.unwrap_or_default();

@@ -84,6 +84,9 @@ async fn objects_of(context: &mut Context, broker: &str) -> Result<Objects, CliE
             all.insert(("group", group), settings(&config));
         }
     }
+    if !context.has_authentication(broker).await? {
+        return Ok(all);
+    }
     for account in users_of(context, broker).await? {
         all.insert(("user", account.user.clone()), settings(&account));
     }
