@@ -3,6 +3,7 @@
 import contextlib
 import json
 import pathlib
+import signal
 import time
 
 import pytest
@@ -107,6 +108,19 @@ def test_a_change_fails_while_a_name_is_down_until_that_is_forgotten():
         run(first, "group create k", 1)
         run(first, "cluster forget b --yes")
         assert not run(first, "group create m").stderr
+
+
+def test_a_name_that_does_not_answer_is_not_taken_for_one_that_misses_nobody():
+    with two_names() as (first, second):
+        spread((first, second), "both")
+        with Client(first) as client:
+            client.topic("here")
+            client.await_route("here")
+        second.signal(["n1"], signal.SIGSTOP)
+        try:
+            assert "b has not told" in run(first, "topic update here --queues 2").stderr
+        finally:
+            second.signal(["n1"], signal.SIGCONT)
 
 
 def test_a_copy_names_the_missing_users_and_then_brings_their_rules(tmp_path):

@@ -11,7 +11,7 @@ use crate::{brokers::BrokerArgs, context::Context, error::CliError, output::note
 pub(crate) const LIST_NAMES: RequestCode = RequestCode(0x5273);
 pub(crate) const FORGET_NAME: RequestCode = RequestCode(0x5274);
 
-/// A leader that is slower shows in the command's own requests.
+/// Short, because a member that hangs must not hold up the others.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The names that were found down.
@@ -56,6 +56,7 @@ impl Context {
                 info.into_iter()
                     .flat_map(|data| data.broker_addrs.values().cloned()),
             );
+            let mut has_told = false;
             for address in members {
                 let asked = self
                     .cluster
@@ -74,9 +75,20 @@ impl Context {
                         ));
                     }
                 }
-                if answered.code() != ResponseCode::SERVICE_NOT_AVAILABLE {
+                has_told = [
+                    ResponseCode::SUCCESS,
+                    ResponseCode::REQUEST_CODE_NOT_SUPPORTED,
+                    ResponseCode::NO_PERMISSION,
+                ]
+                .contains(&answered.code());
+                if has_told {
                     break;
                 }
+            }
+            if !has_told {
+                note(&format!(
+                    "warning: {broker} has not told whether other broker names are down, so one may be missing"
+                ));
             }
         }
         Ok(())

@@ -110,8 +110,8 @@ impl Resets {
     }
 
     /// Returns the offset to answer a pull with. `asked` is the pull's own, and whether its client has nothing from before
-    /// that; `None` if it was waiting when the reset came. A
-    /// client that was told and asks for something else keeps its own offsets, and is not told again.
+    /// that; `None` if it was waiting when the reset came. A client that was told and asks for something else keeps its
+    /// own offsets, and is not told again.
     pub(crate) fn tell(
         &self,
         term: u64,
