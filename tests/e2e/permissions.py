@@ -15,8 +15,8 @@ PREFIXES = {"$T2": "second", "$T": "topic", "$G": "group", "$P": "party", "$C": 
 TOPIC, SECOND_TOPIC, GROUP, SECOND_GROUP = "Topic:topic*", "Topic:second*", "Group:group*", "Group:party*"
 CLUSTER = "Cluster:E2eCluster"
 
-# Broker names ask each other with this request which groups have consumed.
-LIST_STARTS, LIST_NAMES, FORGET_NAME = 0x5272, 0x5273, 0x5274
+# RaftMQ's own requests about broker names.
+LIST_STARTS, LIST_NAMES, FORGET_NAME, EXCHANGE_CATALOG, CATALOG, TRANSFER_LEADER = range(21106, 21112)
 
 PUBLISH = {TOPIC: "Pub"}
 CONSUME = {TOPIC: "Sub", GROUP: "Sub"}
@@ -138,10 +138,18 @@ INSPECTING = [
     *stock_rows({CLUSTER: "List"}, 21, 43, 201, 305),
     Row(Request(LIST_STARTS, {}, {"after": ["", ""]}), {CLUSTER: "List"}),
     Row(Request(LIST_NAMES), {}),
+    Row(Request(EXCHANGE_CATALOG), {CLUSTER: "List"}, answer=29, remark="damaged"),
+    Row(Request(CATALOG, {}, b'"status"'), VIEW),
+    Row(Request(CATALOG, {}, {"resize": {"topic": "$T"}}), {TOPIC: "Get|Create"}),
 ]
 
 MANAGING = [
     Row(Request(FORGET_NAME, {"brokerName": "gone"}), {CLUSTER: "Update"}),
+    Row(Request(CATALOG, {}, {"putTopic": {"topic": "$T", "writeQueues": 1}}), {TOPIC: "Create"}),
+    Row(Request(CATALOG, {}, {"deleteTopic": {"topic": "$T"}}), {TOPIC: "Delete"}),
+    Row(Request(CATALOG, {}, {"deleteGroup": {"group": "$G", "cleanOffset": True}}), {GROUP: "Delete"}),
+    Row(Request(CATALOG, {}, {"setQuota": {"key": "quotaSendBytesPerUser", "value": ""}}), MANAGE),
+    Row(Request(TRANSFER_LEADER, {"brokerId": 77}), MANAGE, answer=29),
     *stock_rows({TOPIC: "Create"}, 17),
     Row(Request(513, stock.topic_fields("$T2"), stock.FIRST_MAPPING), {SECOND_TOPIC: "Create"}),
     *stock_rows({TOPIC: "Delete"}, 215),

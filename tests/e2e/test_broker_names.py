@@ -1,4 +1,4 @@
-"""A cluster of several broker names: commands say which one they missed, and the keys of ordered topics stay put."""
+"""Several broker names without a catalog: commands say which one they missed, and the keys of ordered topics stay put."""
 
 import contextlib
 import json
@@ -25,6 +25,7 @@ FIFO = {"attributes": "+message.type=FIFO"}
 @contextlib.contextmanager
 def two_names(members=1, **settings):
     """Yields name "a", which has the name server, and "b", once they have met."""
+    settings |= {"raftFeatureLevelMax": 10}
     with configured.running_brokers(settings | {"brokerName": "a"}, count=1) as first:
         settings |= {"brokerName": "b", "namesrvAddr": first.name_server()}
         with configured.running_brokers(settings, count=members) as second:

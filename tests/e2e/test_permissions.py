@@ -130,7 +130,7 @@ def test_no_other_request_is_served(address):
     sources = "".join(path.read_text() for path in (e2e.REPOSITORY / "broker").glob("*/src/**/*.rs"))
     found = re.findall(r"= (\d+), \w+;", sources) + re.findall(r"RequestCode\((-?\d[\d_]*)\)", sources)
     known, walked = set(map(int, found)), {row.request.code for row in permissions.ROWS}
-    assert walked - {permissions.LIST_STARTS, permissions.LIST_NAMES, permissions.FORGET_NAME} < known
+    assert walked < known
     for credentials, refusals in ((ROOT, {NOT_SUPPORTED}), (None, {NOT_SUPPORTED, NO_PERMISSION})):
         with remoting.Connection(address, TIMEOUT, credentials=credentials) as connection:
             served = [code for code in known - walked if connection.call(code, {})[0]["code"] not in refusals]

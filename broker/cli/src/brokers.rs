@@ -140,7 +140,7 @@ impl Context {
             )));
         }
         if !wanted.names_brokers() {
-            self.find_down(&known).await?;
+            self.find_down(&known, false).await?;
         }
         let is_meant = |name: &String| wanted.broker.is_empty() || wanted.broker.contains(name);
         Ok(known.into_iter().filter(is_meant).collect())

@@ -1,5 +1,7 @@
 //! `raftmq cluster`: brokers and name servers.
 
+mod balance;
+mod catalog;
 mod config;
 mod copy;
 mod diff;
@@ -13,6 +15,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use raftmq_client::Answered;
 use raftmq_remoting::{RemotingCommand, RequestCode};
 
+use self::balance::BalanceArgs;
+use self::catalog::{CatalogArgs, QuotaArgs};
 pub(crate) use self::config::properties_of;
 use self::config::{ConfigArgs, NamesrvConfigArgs};
 use self::copy::CopyArgs;
@@ -55,6 +59,12 @@ pub enum ClusterCommand {
     Diff(ScopeArgs),
     /// Stop waiting for a broker name that is gone for good without a drain.
     Forget(ForgetArgs),
+    /// Show whether all broker names have the catalog of topics, groups and users, or give them one.
+    Catalog(CatalogArgs),
+    /// Show the quotas of the whole cluster, or change them.
+    Quota(QuotaArgs),
+    /// Spread the leaders of the broker names over their hosts.
+    Balance(BalanceArgs),
 }
 
 /// `raftmq cluster list`.
@@ -138,6 +148,9 @@ pub(crate) async fn run(command: &ClusterCommand) -> Result<(), CliError> {
         ClusterCommand::Kv(command) => kv::run(command).await,
         ClusterCommand::Diff(args) => diff::run(args).await,
         ClusterCommand::Forget(args) => forget::run(args).await,
+        ClusterCommand::Catalog(args) => catalog::run(args).await,
+        ClusterCommand::Quota(args) => catalog::quota(args).await,
+        ClusterCommand::Balance(args) => balance::run(args).await,
     }
 }
 

@@ -1,15 +1,16 @@
 //! Broker names that are down. Name servers forget them, but the other names remember. A command for all names warns of
-//! them, and fails if it changes something.
+//! them, and fails if it changes something that no catalog brings to them.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body::ClusterInfo};
 
-use crate::{brokers::BrokerArgs, context::Context, error::CliError, output::note};
-
-/// RocketMQ does not use these codes.
-pub(crate) const LIST_NAMES: RequestCode = RequestCode(0x5273);
-pub(crate) const FORGET_NAME: RequestCode = RequestCode(0x5274);
+use crate::{
+    brokers::BrokerArgs, catalog::Carried, context::Context, error::CliError, output::note,
+};
 
 /// Short, because a member that hangs must not hold up the others.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -20,6 +21,10 @@ pub(crate) struct Down {
     names: BTreeSet<String>,
     /// The listed names that were asked, and the listing then. `--watch` asks again when that changes.
     asked: (BTreeSet<String>, BTreeSet<String>),
+    /// For each name that has told of a catalog that it is in, all names of that catalog.
+    pub(crate) catalogs: BTreeMap<String, BTreeSet<String>>,
+    /// The names that get this command's change from a catalog.
+    carried: BTreeSet<String>,
     /// For commands that promise nothing about all names.
     pub(crate) is_ignored: bool,
 }
@@ -28,6 +33,33 @@ impl Down {
     pub(crate) fn names(&self) -> &BTreeSet<String> {
         &self.names
     }
+
+    pub(crate) fn note_carried(&mut self, carried: &Carried) {
+        let down = self.names.intersection(&carried.members);
+        for name in BTreeSet::from_iter(down.chain(&carried.missed)) {
+            note_pending(name);
+        }
+        self.carried.extend(carried.members.iter().cloned());
+    }
+
+    /// Notes that RocketMQ's request has changed something at these names that a catalog brings to all.
+    pub(crate) fn note_changed(&mut self, brokers: &[String]) {
+        let members = brokers
+            .iter()
+            .filter_map(|name| self.catalogs.get(name))
+            .flatten();
+        let members = members.cloned().collect();
+        self.note_carried(&Carried {
+            members,
+            ..Carried::default()
+        });
+    }
+}
+
+pub(crate) fn note_pending(name: &str) {
+    note(&format!(
+        "{name} does not have the change yet, and will get it by itself."
+    ));
 }
 
 fn names_in(info: &ClusterInfo) -> BTreeSet<String> {
@@ -35,8 +67,13 @@ fn names_in(info: &ClusterInfo) -> BTreeSet<String> {
 }
 
 impl Context {
-    /// Asks these broker names which others they miss. RocketMQ's brokers and earlier releases do not tell.
-    pub(crate) async fn find_down(&mut self, brokers: &[String]) -> Result<(), CliError> {
+    /// Asks these broker names which others they miss, and with which they share a catalog. RocketMQ's brokers and earlier
+    /// releases do not tell.
+    pub(crate) async fn find_down(
+        &mut self,
+        brokers: &[String],
+        is_quiet: bool,
+    ) -> Result<(), CliError> {
         if self.down.is_ignored {
             return Ok(());
         }
@@ -45,7 +82,7 @@ impl Context {
             self.down = Down::default();
             self.down.asked.1.clone_from(&listed);
         }
-        let request = RemotingCommand::request(LIST_NAMES);
+        let request = RemotingCommand::request(RequestCode::RAFTMQ_LIST_NAMES);
         for broker in brokers {
             if !self.down.asked.0.insert(broker.clone()) {
                 continue;
@@ -69,11 +106,20 @@ impl Context {
                     .text("brokerNames")
                     .split_whitespace();
                 for name in known.filter(|name| !listed.contains(*name)) {
-                    if self.down.names.insert(name.to_owned()) {
+                    if self.down.names.insert(name.to_owned()) && !is_quiet {
                         note(&format!(
                             "warning: broker name {name} is down, and not included"
                         ));
                     }
+                }
+                let members = answered
+                    .command
+                    .ext_fields
+                    .text("catalogNames")
+                    .split_whitespace();
+                let members: BTreeSet<String> = members.map(str::to_owned).collect();
+                if members.contains(broker) {
+                    self.down.catalogs.insert(broker.clone(), members);
                 }
                 has_told = [
                     ResponseCode::SUCCESS,
@@ -85,7 +131,7 @@ impl Context {
                     break;
                 }
             }
-            if !has_told {
+            if !has_told && !is_quiet {
                 note(&format!(
                     "warning: {broker} has not told whether other broker names are down, so one may be missing"
                 ));
@@ -96,10 +142,15 @@ impl Context {
 
     /// Fails after a change that was meant for all broker names, if one is down.
     pub(crate) fn check_whole(&self, wanted: &BrokerArgs) -> Result<(), CliError> {
-        let Some(first) = self.down.names.first().filter(|_| !wanted.names_brokers()) else {
+        let names = Vec::from_iter(
+            self.down
+                .names
+                .difference(&self.down.carried)
+                .map(String::as_str),
+        );
+        let Some(first) = names.first().filter(|_| !wanted.names_brokers()) else {
             return Ok(());
         };
-        let names = Vec::from_iter(self.down.names.iter().map(String::as_str));
         Err(CliError::Failed(format!(
             "the change was made, but not at {}, which {}",
             names.join(", "),

@@ -1,7 +1,7 @@
-//! Does the same at every broker name, each of which has its own users. One that fails does not stop the others:
+//! Does the same at every broker name, which without a catalog has its own users. One that fails does not stop the others:
 //! a user must be locked out even while a broker is down.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_client::Answered;
 use raftmq_remoting::{RemotingCommand, RequestCode, body::KvTable};
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use crate::brokers::BrokerArgs;
 use crate::cluster::properties_of;
 use crate::context::Context;
-use crate::down::advice;
+use crate::down::{advice, note_pending};
 use crate::error::CliError;
 use crate::output::{Report, Table, note, words};
 
@@ -22,6 +22,12 @@ pub(crate) struct FanOut<T> {
     failed: BTreeMap<String, CliError>,
 }
 
+fn note_failures<'a>(failed: impl Iterator<Item = (&'a String, &'a CliError)>) {
+    for (broker, error) in failed {
+        note(&format!("{broker}: {error}"));
+    }
+}
+
 impl<T> FanOut<T> {
     /// Asks the selected broker names. Fails only if all of them do.
     pub(crate) async fn ask(
@@ -30,6 +36,9 @@ impl<T> FanOut<T> {
         mut ask: impl AsyncFnMut(&mut Context, &str) -> Result<T, CliError>,
     ) -> Result<Self, CliError> {
         let names = context.broker_names(wanted).await?;
+        if wanted.names_brokers() {
+            context.find_down(&names, true).await?;
+        }
         let down = context
             .down
             .names()
@@ -52,7 +61,7 @@ impl<T> FanOut<T> {
         if asked.done.is_empty()
             && let Some((_, last)) = asked.failed.pop_last()
         {
-            asked.note_failures();
+            note_failures(asked.failed.iter());
             return Err(last);
         }
         asked.failed.extend(down);
@@ -78,19 +87,17 @@ impl<T> FanOut<T> {
         FanOut { done, failed }
     }
 
-    fn note_failures(&self) {
-        for (broker, error) in &self.failed {
-            note(&format!("{broker}: {error}"));
-        }
-    }
-
     /// Prints the errors, and fails if there are any.
     pub(crate) fn finish(&self) -> Result<(), CliError> {
-        if self.failed.is_empty() {
+        self.fail(self.failed.iter().collect())
+    }
+
+    fn fail(&self, failed: Vec<(&String, &CliError)>) -> Result<(), CliError> {
+        if failed.is_empty() {
             return Ok(());
         }
-        self.note_failures();
-        let failed: Vec<String> = self.failed.keys().cloned().collect();
+        note_failures(failed.iter().copied());
+        let failed: Vec<&str> = failed.into_iter().map(|(name, _)| name.as_str()).collect();
         let others = if self.done.is_empty() {
             ""
         } else {
@@ -160,6 +167,8 @@ pub(crate) struct Outcome {
     pub(crate) secret_key: Option<String>,
     changed: Vec<String>,
     unchanged: Vec<String>,
+    /// Broker names that were not asked or not reached, and get the change from the catalog.
+    pending: Vec<String>,
     /// Errors by broker name. After a timeout, the change may have been made nevertheless.
     failed: BTreeMap<String, String>,
 }
@@ -172,6 +181,7 @@ impl Report for Outcome {
             ("secret", self.secret_key.clone().unwrap_or_default()),
             ("changed at", self.changed.join(",")),
             ("unchanged at", self.unchanged.join(",")),
+            ("follows at", self.pending.join(",")),
             ("failed at", failed.join(",")),
         ];
         Table::pairs(pairs.into_iter().filter(|(_, value)| !value.is_empty()))
@@ -180,11 +190,37 @@ impl Report for Outcome {
 
 /// Whether each broker name was changed.
 impl FanOut<bool> {
-    pub(crate) fn outcome(&self, user: &str) -> Outcome {
+    /// Returns the other names of the catalogs in which the change was made.
+    fn pending(&self, context: &Context) -> BTreeSet<String> {
+        let changed = self.done.iter().filter(|(_, is_changed)| **is_changed);
+        let members = changed
+            .filter_map(|(name, _)| context.down.catalogs.get(name))
+            .flatten();
+        let is_meant = |name: &&String| {
+            !self.done.contains_key(*name)
+                && (self.failed.contains_key(*name) || !context.down.names().contains(*name))
+        };
+        members.filter(is_meant).cloned().collect()
+    }
+
+    /// Like [`Self::finish`], except for the names that get the change by themselves.
+    pub(crate) fn finish_change(&self, context: &Context) -> Result<(), CliError> {
+        let pending = self.pending(context);
+        let (late, failed): (Vec<_>, Vec<_>) = self
+            .failed
+            .iter()
+            .partition(|(name, _)| pending.contains(*name));
+        late.iter().for_each(|(name, _)| note_pending(name));
+        self.fail(failed)
+    }
+
+    pub(crate) fn outcome(&self, context: &Context, user: &str) -> Outcome {
+        let pending = self.pending(context);
         let (changed, unchanged) = self.done.keys().cloned().partition(|name| self.done[name]);
         let failed = self
             .failed
             .iter()
+            .filter(|(broker, _)| !pending.contains(*broker))
             .map(|(broker, error)| (broker.clone(), error.to_string()));
         Outcome {
             user: user.to_owned(),
@@ -192,6 +228,7 @@ impl FanOut<bool> {
             changed,
             unchanged,
             failed: failed.collect(),
+            pending: pending.into_iter().collect(),
         }
     }
 
@@ -204,8 +241,8 @@ impl FanOut<bool> {
 
     /// Prints the outcome, and fails if a broker name has.
     pub(crate) fn report(&self, context: &Context, user: &str) -> Result<(), CliError> {
-        let printed = context.print(&self.outcome(user));
-        self.finish().and(printed)
+        let printed = context.print(&self.outcome(context, user));
+        self.finish_change(context).and(printed)
     }
 }
 

@@ -20,6 +20,7 @@
 
 mod acl;
 mod brokers;
+mod catalog;
 mod cluster;
 mod completion;
 mod consume;

@@ -2,6 +2,7 @@
 
 mod change;
 mod list;
+pub(crate) mod resize;
 mod stats;
 
 use clap::{Args, Subcommand};
@@ -9,6 +10,7 @@ use clap::{Args, Subcommand};
 use self::change::{DeleteArgs, PutArgs};
 pub(crate) use self::change::{messages_of, remove as remove_topic};
 pub(crate) use self::list::{config_of as topic_config, is_of_users, made_by_brokers};
+use self::resize::ResizeArgs;
 use self::stats::StatsArgs;
 pub(crate) use self::stats::{TopicStats, stats_of as topic_stats};
 use crate::brokers::BrokerArgs;
@@ -31,6 +33,8 @@ pub enum TopicCommand {
     Delete(DeleteArgs),
     /// Show the number of messages and their rate for all topics, or the queues of one topic.
     Stats(StatsArgs),
+    /// Change the queues or broker names of an ordered topic, without reordering any key.
+    Resize(ResizeArgs),
 }
 
 /// `raftmq topic list`.
@@ -65,5 +69,6 @@ pub(crate) async fn run(command: &TopicCommand) -> Result<(), CliError> {
         TopicCommand::Update(args) => change::update(args).await,
         TopicCommand::Delete(args) => change::delete(args).await,
         TopicCommand::Stats(args) => stats::run(args).await,
+        TopicCommand::Resize(args) => resize::run(args).await,
     }
 }

@@ -162,6 +162,8 @@ pub struct BrokerConfig {
     pub proxy_protocol_from: Vec<Network>,
     /// `dedupKeysMax` (own key): how many values of `DEDUP_KEY` are remembered, over all topics.
     pub dedup_keys_max: u32,
+    /// `preferredLeaderId`: the members that should lead, such as `n0`, the best first.
+    pub preferred_leaders: Vec<String>,
     pub source: Source,
 }
 
@@ -343,6 +345,7 @@ impl BrokerConfig {
             listen_port_keeper: None,
             proxy_protocol_from: Vec::new(),
             dedup_keys_max: 900_000,
+            preferred_leaders: Vec::new(),
             source: Source::default(),
         }
     }

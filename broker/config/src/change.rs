@@ -51,6 +51,18 @@ impl BrokerConfig {
         present.retention.restore_ratios();
         present.with(wanted).map_err(ChangeError::Wrong)
     }
+
+    /// Returns this configuration with the quotas among these keys, wherever its own came from.
+    ///
+    /// # Errors
+    /// When a value is invalid.
+    pub fn with_quotas(&self, wanted: &Properties) -> Result<Self, ChangeError> {
+        let (changed, _) = self.clone().with(wanted)?;
+        Ok(Self {
+            quotas: changed.quotas,
+            ..self.clone()
+        })
+    }
 }
 
 #[cfg(test)]

@@ -87,7 +87,7 @@ const FILES: &[(&str, &str, &str, Outcome)] = &[
         "a DLedger node with a preferred leader",
         DLEDGER,
         "preferredLeaderId=n0\nisEnableBatchPush=true\n",
-        Starts(&["preferredLeaderId", "isEnableBatchPush"]),
+        Starts(&["isEnableBatchPush"]),
     ),
     (
         "a DLedger node without peers",

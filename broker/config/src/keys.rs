@@ -215,6 +215,7 @@ pub(super) static BROKER: Table<BrokerConfig> = Table {
         row!("dLegerGroup", raft.group),
         row!("dLegerPeers", raft.peers),
         row!("dLegerSelfId", raft.self_name),
+        live!("preferredLeaderId", preferred_leaders),
         row!("raftPort", raft_port),
         row!("raftFormGroup", raft.formation),
         row!("raftOnlySurvivor", only_survivor),

@@ -1,6 +1,6 @@
 //! SendMessage. The entry chooses the queue, whichever one the client has named, and all messages of a call go there.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use raftmq_host::{
     budget::{Holder, NoRoom, Permit},
@@ -17,11 +17,14 @@ use raftmq_remoting::{
 };
 use raftmq_service::{
     access::{Action, Permission},
-    error::Error,
+    error::{Cause, Error},
     leader::Repeat,
     produce::{Preparation, ProduceService, SendMessage, Sent, Stored},
 };
-use tokio::{sync::oneshot, time::Instant};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
 
 use crate::{
     call::Call,
@@ -38,6 +41,17 @@ use crate::{
 };
 
 const BATCH_MAX: usize = 4_096;
+/// The status with which a leader tells the entry that nothing was stored, because the layout is changing.
+const RESIZING: Code = Code::PreconditionFailed;
+/// Interval at which the entry tries again then.
+const RESIZE_POLL: Duration = Duration::from_millis(25);
+
+fn refusal(error: Error) -> Failure {
+    match error.cause {
+        Cause::ChangeInProgress => Failure::new(RESIZING, error.text),
+        _ => error.into(),
+    }
+}
 
 /// Stores messages in one queue, in their order.
 #[derive(prost::Message)]
@@ -49,6 +63,9 @@ pub(crate) struct Store {
     queue_id: Option<u32>,
     #[prost(message, repeated, tag = "3")]
     messages: Vec<Incoming>,
+    /// The number of the layout by which the queue was chosen.
+    #[prost(uint64, optional, tag = "4")]
+    layout: Option<u64>,
 }
 
 pub(crate) async fn send(
@@ -75,7 +92,31 @@ pub(crate) async fn send(
             "no name server answers, so the queue of this message group or DEDUP_KEY is unknown";
         return Err(Failure::new(Code::InternalServerError, text));
     }
-    let route = gateway.route(&store.topic).await;
+    loop {
+        match deliver(gateway, call, &mut store, key).await {
+            Err(failure) if failure.code == RESIZING => {
+                if Instant::now() + 4 * RESIZE_POLL >= call.deadline {
+                    return Err(Failure::new(Code::TooManyRequests, failure.text));
+                }
+                sleep(RESIZE_POLL).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Chooses a queue by the present route, and has the messages stored there.
+async fn deliver(
+    gateway: &Arc<Gateway>,
+    call: &Call,
+    store: &mut Store,
+    key: Option<i32>,
+) -> Result<SendMessageResponse, Failure> {
+    let mut route = gateway.route(&store.topic).await;
+    store.layout = route
+        .as_mut()
+        .ok()
+        .and_then(|route| gateway.broker.node.lay_out(&store.topic, route));
     let count: u64 = route
         .iter()
         .flatten()
@@ -96,11 +137,12 @@ pub(crate) async fn send(
         key.map_or_else(|| random_number() % count, |key| jump_hash(key, count)),
     );
     store.queue_id = key.map(|_| queue_id);
+    let store = &*store;
     if key.is_none() && route.len() > 1 {
         // Any broker name will do, so none is waited for before all were tried.
         for next in (at..route.len()).chain(0..at) {
             match gateway
-                .at_leader_if_any(&route[next].broker_name, call, &store)
+                .at_leader_if_any(&route[next].broker_name, call, store)
                 .await
             {
                 Err(failure) if failure.outcome == Outcome::NoLeader => at = next,
@@ -109,9 +151,7 @@ pub(crate) async fn send(
             }
         }
     }
-    gateway
-        .at_leader(&route[at].broker_name, call, &store)
-        .await
+    gateway.at_leader(&route[at].broker_name, call, store).await
 }
 
 /// Whether a broker name has refused for a reason of its own, such as a drain or a full disk.
@@ -148,6 +188,7 @@ fn convert(
     let mut store = Store {
         topic: topic.to_owned(),
         queue_id: None,
+        layout: None,
         messages: Vec::with_capacity(messages.len()),
     };
     let (mut bytes, mut memory) = (0, Vec::new());
@@ -224,7 +265,7 @@ impl LeaderCall for Store {
                 result
                     .await
                     .map_err(|_| Failure::leader_gone())?
-                    .map_err(Failure::from),
+                    .map_err(refusal),
             );
         }
         if let Some(Err(failure)) = results.first()
@@ -289,6 +330,12 @@ impl Store {
                 reconsume_times: 0,
                 max_reconsume_times: None,
             })?;
+            if prepared.is_empty() {
+                broker
+                    .node
+                    .check_layout(&self.topic, queue_id, self.layout)
+                    .map_err(refusal)?;
+            }
             if let Some((types, _)) = found {
                 check_type(&self.topic, types, message.kind())?;
             }

@@ -174,10 +174,14 @@ pub(super) fn topic_request(broker_name: &str, config: &TopicConfig) -> Remoting
         queue_datas: vec![queues],
         ..TopicRouteData::default()
     };
-    RemotingCommand::request(RequestCode::REGISTER_TOPIC_IN_NAMESRV)
+    let request = RemotingCommand::request(RequestCode::REGISTER_TOPIC_IN_NAMESRV)
         .with_ext("topic", config.topic_name.as_str())
         .with_ext(register_body::ORDERED, is_ordered(config))
-        .with_body(body::encode(&route))
+        .with_body(body::encode(&route));
+    match config.attributes.get(body::LAYOUT_ATTRIBUTE) {
+        Some(layout) => request.with_ext(body::LAYOUT_FIELD, layout),
+        None => request,
+    }
 }
 
 /// Records changes and creates announcements from them.

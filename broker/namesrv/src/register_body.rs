@@ -10,7 +10,7 @@ use raftmq_remoting::body::{self, DataVersion};
 use raftmq_remoting::{RemotingCommand, ResponseCode};
 
 use super::requests::Reject;
-use super::route_table::{ConnectionId, Queues, Registration, is_ordered};
+use super::route_table::{ConnectionId, Declared, Queues, Registration, is_ordered};
 use raftmq_host::limits::{
     NAMESRV_EXTERNAL_ADDRESSES_MAX, NAMESRV_NAME_BYTES_MAX, NAMESRV_REGISTER_INFLATED_BYTES_MAX,
     NAMESRV_TOPICS_PER_BROKER_MAX,
@@ -149,6 +149,10 @@ fn parse(body: &[u8]) -> Result<(DataVersion, Topics), Reject> {
                 perm: config.perm,
                 topic_sys_flag: config.topic_sys_flag,
                 is_ordered: is_ordered(&config),
+                layout: config
+                    .attributes
+                    .get(body::LAYOUT_ATTRIBUTE)
+                    .and_then(|text| Declared::parse(text)),
             };
             (topic, queues)
         });
@@ -215,11 +219,15 @@ pub(super) fn deflate(body: &body::RegisterBrokerBody) -> io::Result<Vec<u8>> {
     for (topic, config) in &wrapper.topic_config_table {
         let (read, write, perm) = (config.read_queue_nums, config.write_queue_nums, config.perm);
         // A name server does not use the filter type; every topic has the default one.
-        let attributes = if is_ordered(config) {
-            r#"{"ordered":"true"}"#
-        } else {
-            "{}"
-        };
+        let layout = config.attributes.get(body::LAYOUT_ATTRIBUTE);
+        let layout = layout.map(|text| (body::LAYOUT_ATTRIBUTE, text.as_str()));
+        let attributes = BTreeMap::from_iter(
+            is_ordered(config)
+                .then_some((ORDERED, "true"))
+                .into_iter()
+                .chain(layout),
+        );
+        let attributes = serde_json::to_string(&attributes)?;
         let line = format!("{topic} {read} {write} {perm} SINGLE_TAG {attributes}");
         write_part(&mut encoder, line.as_bytes())?;
     }
@@ -242,14 +250,21 @@ fn write_part(out: &mut impl Write, part: &[u8]) -> io::Result<()> {
 fn topic_line(line: &str) -> Option<(String, Queues)> {
     let mut words = line.split(' ');
     let topic = words.next().filter(|topic| !topic.is_empty())?;
+    let attributes = line.split(' ').nth(5).unwrap_or_default();
+    let layout = || {
+        let all: BTreeMap<String, String> = serde_json::from_str(attributes).ok()?;
+        Declared::parse(all.get(body::LAYOUT_ATTRIBUTE)?)
+    };
     let queues = Queues {
         read_queue_nums: words.next()?.parse().ok()?,
         write_queue_nums: words.next()?.parse().ok()?,
         perm: words.next()?.parse().ok()?,
         topic_sys_flag: 0,
-        is_ordered: words
-            .nth(1)
-            .is_some_and(|attributes| OF_ORDERED.iter().any(|mark| attributes.contains(mark))),
+        is_ordered: OF_ORDERED.iter().any(|mark| attributes.contains(mark)),
+        layout: attributes
+            .contains(body::LAYOUT_ATTRIBUTE)
+            .then(layout)
+            .flatten(),
     };
     Some((topic.to_owned(), queues))
 }
@@ -299,6 +314,7 @@ mod tests {
             perm,
             topic_sys_flag: 0,
             is_ordered: false,
+            layout: None,
         };
         let expected = [
             ("T".to_owned(), queues(4, 8, 6)),

@@ -1,12 +1,14 @@
 //! One request of the name server protocol, parsed; header fields are those of RocketMQ 5.5.0.
 
 use raftmq_remoting::body::{self, DataVersion, QueueData, TopicRouteData};
-use raftmq_remoting::{HeaderError, RemotingCommand, RequestCode, ResponseCode, code::version};
+use raftmq_remoting::{
+    ExtFields, HeaderError, RemotingCommand, RequestCode, ResponseCode, code::version,
+};
 use serde::de::DeserializeOwned;
 
 use super::reconnect::keeps_dead_connections;
 use super::register_body;
-use super::route_table::{ConnectionId, Place, Queues, Registration};
+use super::route_table::{ConnectionId, Declared, Place, Queues, Registration};
 use raftmq_config::Properties;
 
 /// Requests that clients and tools send to a name server. Brokers have none of these.
@@ -165,10 +167,7 @@ impl Request {
             RequestCode::BROKER_HEARTBEAT => Self::Heartbeat(place()?),
             RequestCode::REGISTER_TOPIC_IN_NAMESRV => Self::RegisterTopic {
                 topic: text("topic")?,
-                on: queues_of(
-                    small_body(command)?,
-                    command.ext_fields.text(register_body::ORDERED) == "true",
-                ),
+                on: queues_of(small_body(command)?, fields),
                 connection,
             },
             RequestCode::GET_BROKER_MEMBER_GROUP => Self::MemberGroup {
@@ -247,7 +246,9 @@ fn small_body<T: DeserializeOwned>(command: &RemotingCommand) -> Result<T, Rejec
     body::decode(&command.body).map_err(Reject::system)
 }
 
-fn queues_of(route: TopicRouteData, is_ordered: bool) -> Vec<(String, Queues)> {
+fn queues_of(route: TopicRouteData, fields: &ExtFields) -> Vec<(String, Queues)> {
+    let is_ordered = fields.text(register_body::ORDERED) == "true";
+    let layout = Declared::parse(fields.text(body::LAYOUT_FIELD));
     let queues = |data: QueueData| {
         let queues = Queues {
             read_queue_nums: data.read_queue_nums,
@@ -255,6 +256,7 @@ fn queues_of(route: TopicRouteData, is_ordered: bool) -> Vec<(String, Queues)> {
             perm: data.perm,
             topic_sys_flag: data.topic_sys_flag,
             is_ordered,
+            layout: layout.clone(),
         };
         (data.broker_name, queues)
     };

@@ -5,6 +5,7 @@
 //! B1: a broker name has at most one address per broker id, and an address has one broker id in a cluster.
 //! B2: an address is in `brokers` exactly when it is in `live`, under the same broker name and cluster.
 
+mod declared;
 mod layouts;
 mod parts;
 mod topics;
@@ -17,6 +18,7 @@ use raftmq_host::limits::{
     NAMESRV_ADDRESSES_PER_BROKER_MAX, NAMESRV_BROKER_NAMES_MAX, NAMESRV_NAME_BYTES_MAX,
 };
 
+pub(crate) use self::declared::Declared;
 pub(crate) use self::layouts::{Asker, Layouts, is_ordered};
 pub(crate) use self::parts::{
     Broker, Place, Queues, RegisterError, Registered, Registration, Route,
@@ -78,12 +80,23 @@ impl RouteTable {
         self.layouts.has(topic)
     }
 
-    /// Completes the route of a topic if it is ordered, so that no key moves.
-    pub(super) fn steady(&mut self, topic: &str, route: &mut TopicRouteData, asker: Asker<'_>) {
+    /// Completes the route of a topic if it is ordered, so that no key moves. Returns the number of its declared layout, or 0.
+    pub(super) fn steady(
+        &mut self,
+        topic: &str,
+        route: &mut TopicRouteData,
+        asker: Asker<'_>,
+    ) -> u64 {
         let on = self.topics.by_name.get(topic);
-        if on.is_some_and(|on| on.values().any(|queues| queues.is_ordered)) {
-            self.layouts.steady(topic, route, asker);
-        }
+        let Some(on) = on.filter(|on| on.values().any(|queues| queues.is_ordered)) else {
+            return 0;
+        };
+        let newest = Declared::newest(on);
+        let mut declared = newest.map(Declared::queues).unwrap_or_default();
+        declared::impose(&declared, on, route);
+        declared.retain(|name, _| !on.contains_key(name));
+        self.layouts.steady(topic, (route, &declared), asker);
+        newest.map_or(0, |layout| layout.number)
     }
 
     /// Applies a registration. An address that held the same broker id is dropped until it
@@ -183,7 +196,7 @@ impl RouteTable {
             brokers: on.keys().filter_map(registered).collect(),
             queues: on
                 .iter()
-                .map(|(name, queues)| (name.clone(), *queues))
+                .map(|(name, queues)| (name.clone(), queues.clone()))
                 .collect(),
         };
         if route.brokers.is_empty() {
@@ -426,7 +439,7 @@ impl RouteTable {
         let acting =
             registration.broker_id != LEADER_BROKER_ID && registration.enable_acting_master;
         for (topic, queues) in &registration.topics {
-            let mut queues = *queues;
+            let mut queues = queues.clone();
             if acting {
                 queues.perm &= !PERM_WRITE;
             }

@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
+    io,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
@@ -262,17 +263,56 @@ impl Routes {
         answer.ok().and_then(Result::ok)
     }
 
+    /// Sends a request that may be repeated to any server, over a connection that stays open.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::TimedOut`] if the server may be there, but has not answered.
+    pub async fn call(
+        &self,
+        address: &str,
+        mut request: RemotingCommand,
+        limit: Duration,
+    ) -> io::Result<RemotingCommand> {
+        self.sign(&mut request);
+        match timeout(limit, self.pool.ask(&*self.net, address, request, limit)).await {
+            Ok(Ok(answer)) => Ok(answer),
+            Ok(Err(LinkError::Io(error))) if error.kind() != io::ErrorKind::HostUnreachable => {
+                Err(error)
+            }
+            Ok(Err(error)) => Err(io::Error::new(io::ErrorKind::TimedOut, error.to_string())),
+            Err(_) => Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+
+    /// Like [`Self::ask_all`], with the errors of [`Self::call`].
+    pub async fn call_all(
+        &self,
+        request: &RemotingCommand,
+    ) -> Vec<(String, io::Result<RemotingCommand>)> {
+        let asked = self.addresses.iter().map(|address| async move {
+            (
+                address.clone(),
+                self.call(address, request.clone(), ANSWER_TIMEOUT).await,
+            )
+        });
+        join_all(asked).await
+    }
+
+    fn sign(&self, request: &mut RemotingCommand) {
+        // The console signs some requests as its user.
+        if raftmq_auth::signature::access_key(request).is_none()
+            && let Some(credentials) = self.auth.credentials()
+        {
+            credentials.sign(request);
+        }
+    }
+
     async fn ask(
         &self,
         address: &str,
         mut request: RemotingCommand,
     ) -> Result<RemotingCommand, LinkError> {
-        // The console signs some requests as its user.
-        if raftmq_auth::signature::access_key(&request).is_none()
-            && let Some(credentials) = self.auth.credentials()
-        {
-            credentials.sign(&mut request);
-        }
+        self.sign(&mut request);
         if RequestCode(request.code) == RequestCode::GET_ROUTEINFO_BY_TOPIC {
             return self
                 .pool

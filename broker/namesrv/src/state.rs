@@ -273,13 +273,17 @@ impl State {
             broker_datas,
             ..Default::default()
         };
-        self.table.steady(topic, &mut route, asker);
+        let has_own_order = route.order_topic_conf.is_some();
+        let number = self.table.steady(topic, &mut route, asker);
         let encoded = if standard_json {
             body::encode(&route)
         } else {
             body::encode_with_bare_keys(&route)
         };
         Ok(Answer {
+            fields: Vec::from_iter(
+                (!has_own_order).then(|| (body::LAYOUT_FIELD, number.to_string())),
+            ),
             body: encoded,
             ..Answer::default()
         })

@@ -2,7 +2,7 @@
 //!
 //! Each list is one table; constants, names and everything else known about a number come from it.
 //! A number that is in no table is legal here and answered with
-//! [`ResponseCode::REQUEST_CODE_NOT_SUPPORTED`].
+//! [`ResponseCode::REQUEST_CODE_NOT_SUPPORTED`]. Requests whose names begin with `RAFTMQ` are not RocketMQ's.
 
 mod language;
 pub mod version;
@@ -213,6 +213,12 @@ request_codes! {
     SWITCH_TIMER_ENGINE = 5001, Nobody;
     DELETE_TOPIC_IN_BROKER_LIST = 5002, Leader;
     DELETE_SUBSCRIPTION_GROUP_LIST = 5003, Leader;
+    RAFTMQ_LIST_STARTS = 21106, Any;
+    RAFTMQ_LIST_NAMES = 21107, Any;
+    RAFTMQ_FORGET_NAME = 21108, Leader;
+    RAFTMQ_EXCHANGE_CATALOG = 21109, ConfirmedLeader;
+    RAFTMQ_CATALOG = 21110, Leader;
+    RAFTMQ_TRANSFER_LEADER = 21111, Leader;
     POP_MESSAGE = 200050, Leader;
     ACK_MESSAGE = 200051, Leader;
     PEEK_MESSAGE = 200052, Leader;
@@ -453,7 +459,7 @@ mod tests {
     fn what_tells_a_consumer_where_to_go_on_needs_a_confirmed_leader() {
         let confirmed = RequestCode::all().filter(|code| code.needs_confirmed_leader());
         let confirmed: Vec<i32> = confirmed.map(|code| code.0).collect();
-        assert_eq!(confirmed, [14, 29, 30]);
+        assert_eq!(confirmed, [14, 29, 30, 21_109]);
         for code in confirmed {
             assert!(RequestCode(code).needs_leader(), "{code}");
         }

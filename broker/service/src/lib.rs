@@ -14,6 +14,7 @@ pub mod auth;
 pub mod catalog;
 pub mod channel;
 pub mod clients;
+pub mod cluster;
 pub mod context;
 mod dedup;
 pub mod error;

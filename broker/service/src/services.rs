@@ -21,12 +21,13 @@ use crate::{
     auth::AuthService,
     catalog::Registry,
     clients::{ClientPeers, ClientService, session::Sessions},
+    cluster::CatalogService,
     filter::FilterParser,
     leader::LeaderRouter,
     locks::LockService,
     membership::{MemberPeers, MembershipService, formation, ha::RoleKeeper, levels},
     messages::MessageService,
-    metadata::MetadataService,
+    metadata::{MetadataService, Remover},
     monitoring::{MonitoringService, ReportPeers},
     node::Node,
     offsets::{OffsetPeers, OffsetService, commits::OffsetCommits, starts::Starts},
@@ -83,6 +84,7 @@ pub struct ServiceParts {
 pub struct Services {
     pub archive: Arc<ArchiveService>,
     pub auth: Arc<AuthService>,
+    pub catalog: Arc<CatalogService>,
     pub clients: Arc<ClientService>,
     pub leader: LeaderRouter,
     pub locks: Arc<LockService>,
@@ -127,10 +129,22 @@ impl Services {
         let quotas = Arc::new(QuotaService::new(Arc::clone(&node)));
         let timers = Arc::new(TimerService::new(Arc::clone(&node)));
 
+        let remover = Remover {
+            node: Arc::clone(&node),
+            commits: Arc::clone(&commits),
+        };
+        let catalog = Arc::new(CatalogService::new(
+            Arc::clone(&node),
+            Arc::clone(&registry),
+            Box::new(remover),
+            Arc::clone(&sessions),
+            Arc::clone(&commits),
+        ));
         let metadata = Arc::new(MetadataService::new(
             Arc::clone(&node),
             Arc::clone(&commits),
             Arc::clone(&registry),
+            Arc::clone(&catalog),
         ));
         let clean_asked: Arc<Notify> = Arc::default();
         let settings = Arc::new(SettingsService::new(
@@ -201,6 +215,7 @@ impl Services {
                 quotas: Arc::clone(&quotas),
             },
             Arc::clone(&starts),
+            Arc::clone(&catalog),
         ));
 
         let membership = Arc::new(MembershipService::new(
@@ -235,11 +250,16 @@ impl Services {
         ));
 
         let auth = Arc::new(AuthService::new(Arc::clone(&node)));
-        let users = Arc::new(UserService::new(Arc::clone(&node), Arc::clone(&auth)));
+        let users = Arc::new(UserService::new(
+            Arc::clone(&node),
+            Arc::clone(&auth),
+            Arc::clone(&catalog),
+        ));
 
         Self {
             archive,
             auth,
+            catalog,
             clients,
             leader,
             locks,
@@ -287,6 +307,7 @@ impl Services {
             Box::pin(Arc::clone(&self.clients).run()),
             Box::pin(Arc::clone(&self.settings).run()),
             Box::pin(Arc::clone(&self.metadata).run(set_up)),
+            Box::pin(Arc::clone(&self.catalog).run()),
             Box::pin(Arc::clone(&self.monitoring).run()),
             Box::pin(Arc::clone(&self.auth).run()),
             Box::pin(Arc::clone(&self.users).run()),

@@ -79,12 +79,15 @@ pub(super) async fn register(
     futures::future::join(own, extra).await;
 }
 
-/// Waits while another group has this broker name. Returns false if the broker stops first.
+/// Waits while another group has this broker name, and for the changes that it has missed. Returns false if the broker stops first.
 async fn may_register(broker: &Arc<Broker>, stopping: &mut watch::Receiver<bool>) -> bool {
     tokio::select! {
         biased;
         _ = stopping.wait_for(|stop| *stop) => false,
-        () = Box::pin(until_name_is_ours(broker)) => true,
+        () = Box::pin(async {
+            until_name_is_ours(broker).await;
+            broker.services.catalog.until_informed().await;
+        }) => true,
     }
 }
 

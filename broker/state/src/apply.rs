@@ -5,13 +5,14 @@ use bytes::Bytes;
 use raftmq_remoting::message::MessageView;
 
 use crate::State;
+use crate::catalog::Intent;
 use crate::claim::Start;
 use crate::codec::DecodeError;
 use crate::command::{Command, RawCommand, Tag};
 use crate::command_body::{
     DeliverBody, DeliverTimersBody, EndBody, PrepareBody, Records, read_append,
 };
-use crate::level::LEVEL_DELIVERY;
+use crate::level::{LEVEL_CATALOG, LEVEL_DELIVERY, LEVEL_MIN};
 use crate::limits::METADATA_COMMAND_BYTES_MAX;
 use crate::output::{Appended, ApplyError, EntryPosition, Output, Reject, Reply};
 use crate::payload::{RawCommands, position_in};
@@ -80,6 +81,9 @@ impl State {
         };
         while let Some(raw) = commands.next()? {
             let result = match self.level.allows(raw.tag) {
+                true if self.catalog.is_resizing() && self.is_sealed_for(&raw) => {
+                    Err(Reject::StaleDelivery)
+                }
                 true => self.apply_command(&entry, &raw, out)?,
                 false => Err(Reject::LevelTooLow),
             };
@@ -160,6 +164,7 @@ impl State {
             | Tag::ExpireLite
             | Tag::AdoptStarts
             | Tag::SetBroadcast
+            | Tag::ChangeCatalog
             | Tag::RaiseLevel
             | Tag::RecallTimer
             | Tag::CheckTransactions
@@ -189,6 +194,7 @@ impl State {
             Command::Pop(pop) => return Ok(self.apply_pop(pop, entry, out)),
             Command::Lite(lite) => self.apply_lite(lite, out),
             Command::Claim(change) => self.change_claims(change),
+            Command::Catalog(change) => self.change_catalog(change, now_ms, out),
             Command::PutTopic {
                 config,
                 only_if_absent,
@@ -251,10 +257,13 @@ impl State {
         if self.level.0 < LEVEL_DELIVERY && level >= LEVEL_DELIVERY {
             self.claims.since = Start::of(entry);
         }
+        if self.level.0 == LEVEL_MIN && level >= LEVEL_CATALOG && self.topics.topics.is_empty() {
+            self.catalog.intend(Intent::Follow);
+        }
         self.level.raise(level)
     }
 
-    fn delete_topic(&mut self, topic: &str, now_ms: u64, out: &mut Output) {
+    pub(crate) fn delete_topic(&mut self, topic: &str, now_ms: u64, out: &mut Output) {
         if self.topics.delete(topic, now_ms, out) {
             // O1, H2, P1: nothing must be left for a later topic with the same name.
             self.offsets.remove_topic(topic);
@@ -266,7 +275,13 @@ impl State {
         }
     }
 
-    fn delete_group(&mut self, group: &str, clean_offset: bool, now_ms: u64, out: &mut Output) {
+    pub(crate) fn delete_group(
+        &mut self,
+        group: &str,
+        clean_offset: bool,
+        now_ms: u64,
+        out: &mut Output,
+    ) {
         self.offsets.remove_group(group, clean_offset);
         self.claims.remove_group(group, clean_offset);
         self.locks.0.remove_group(group);

@@ -33,6 +33,9 @@
 //!                       | as offsets, with physical_offset u64 | time_ms u64 as the value of queue 0
 //!                       | likewise, with broker name | time_ms u64 | count u32 (group)*
 //!               retries levels u32 (level u32 | count u32 (group | count u64 | last_offset u64)*)*
+//!     from version 11 on:
+//!               catalog sequence u64 | number u64 | intent u8 | count u32 (kind u8 | name
+//!                       | lineage, epoch, number, sequence, deletion u64 | value)*
 //!               CRC-32 of everything before it
 //! ```
 //! All numbers are little endian; JSON and text are preceded by a `u32` length. Equal states have equal bytes.
@@ -48,11 +51,12 @@ use self::parts::{
     read_topics, read_version,
 };
 use crate::State;
+use crate::catalog::Catalog;
 use crate::claim::Claims;
 use crate::codec::{DecodeError, Reader};
 use crate::consumer_offset::ConsumerOffsets;
 use crate::group::GroupTable;
-use crate::level::{LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_MAX, LEVEL_MIN, Level};
+use crate::level::{LEVEL_CATALOG, LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_MAX, LEVEL_MIN, Level};
 use crate::lite::Subscriptions;
 use crate::topic::TopicTable;
 use crate::user::UserTable;
@@ -97,6 +101,9 @@ impl State {
         if self.level.0 >= LEVEL_DELIVERY {
             self.claims.write(&mut out);
             self.schedule.retries.write(&mut out);
+        }
+        if self.level.0 >= LEVEL_CATALOG {
+            self.catalog.write(&mut out);
         }
         let checksum = crc32fast::hash(&out);
         out.put_u32_le(checksum);
@@ -168,6 +175,10 @@ impl State {
             claims = Claims::read(reader)?;
             schedule.retries = WaitingRetries::read(reader)?;
         }
+        let catalog = match version >= LEVEL_CATALOG {
+            true => Catalog::read(reader)?,
+            false => Catalog::default(),
+        };
         Ok(Self {
             applied_index,
             level: Level(version),
@@ -186,6 +197,7 @@ impl State {
             users,
             lite_subscriptions,
             claims,
+            catalog,
         })
     }
 

@@ -41,6 +41,7 @@
 //!  28  ExpireLite     count u32 (queue name | stored_ms u64)*
 //!  29  AdoptStarts    count u32 (group | topic | is_there u8 | broker name and time_ms u64, if it is there)*
 //!  30  SetBroadcast   group | is_on u8
+//!  31  ChangeCatalog  CatalogChange as JSON
 //! ```
 //! Text is `length u32 | UTF-8`, places are `base u64 | mask u64`. A tag is never reused for another meaning. The level
 //! of commands of feature level 1 is written as 0; see `level`. A token changes nothing in the state: it only lets a
@@ -54,6 +55,7 @@ use raftmq_remoting::message::{Content, MessageError, MessageRecord};
 
 use self::raw::{HAS_TOKEN, TOKEN_BYTES};
 pub(crate) use self::raw::{RawCommand, Tag};
+use crate::catalog::CatalogChange;
 use crate::claim::ClaimChange;
 use crate::codec::{DecodeError, Reader, config_json, put_length, put_text, read_config};
 use crate::command_body::{
@@ -180,6 +182,8 @@ pub enum Command {
     Lite(Lite),
     /// A command for what groups are owed.
     Claim(ClaimChange),
+    /// A command for the catalog.
+    Catalog(CatalogChange),
 }
 
 /// One consumer offset to commit.
@@ -356,6 +360,7 @@ impl Command {
             Self::SetUser(set) => set.encode(),
             Self::Lite(lite) => lite.encode(),
             Self::Claim(change) => change.encode(),
+            Self::Catalog(change) => change.encode(),
             Self::PutTopic {
                 config,
                 only_if_absent,
@@ -474,6 +479,7 @@ impl Command {
             Tag::SetUser => SetUser::read(body).map(Self::SetUser),
             Tag::SubscribeLite | Tag::ExpireLite => Lite::from_raw(raw).map(Self::Lite),
             Tag::AdoptStarts | Tag::SetBroadcast => ClaimChange::from_raw(raw),
+            Tag::ChangeCatalog => read_config(body).map(Self::Catalog),
             Tag::DeleteKv => {
                 read_texts(body).map(|[namespace, key]| Self::DeleteKv { namespace, key })
             }

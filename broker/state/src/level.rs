@@ -13,6 +13,7 @@
 //! | 8 | tokens of commands; between members, attempts of sends and checks of transactions; the attribute `dedup.window` |
 //! | 9 | commands 29-30 and checkpoint version 9 (what groups are owed); between members, digests of their logs |
 //! | 10 | key-values `begun-at-end` and `broker-names` |
+//! | 11 | command 31 and checkpoint version 11 (the catalog); its exchange between broker names; the attribute `resize.pause` |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -34,7 +35,7 @@ use crate::output::Reject;
 pub const LEVEL_MIN: u8 = 1;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 10;
+pub const LEVEL_MAX: u8 = 11;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub const LEVEL_GRPC: u8 = 6;
@@ -51,6 +52,9 @@ pub const LEVEL_DELIVERY: u8 = 9;
 
 /// Level from which a leader records which groups began at the end of a topic, and which broker names it has met.
 pub const LEVEL_LATE_STARTS: u8 = 10;
+
+/// Level from which the broker names of a cluster can share a catalog.
+pub const LEVEL_CATALOG: u8 = 11;
 
 impl Tag {
     /// The level that this command belongs to.
@@ -82,6 +86,7 @@ impl Tag {
             Self::SetUser => 5,
             Self::SubscribeLite | Self::ExpireLite => LEVEL_GRPC,
             Self::AdoptStarts | Self::SetBroadcast => LEVEL_DELIVERY,
+            Self::ChangeCatalog => LEVEL_CATALOG,
         }
     }
 }

@@ -14,6 +14,7 @@
 
 mod apply;
 mod attributes;
+pub mod catalog;
 mod checkpoint;
 mod claim;
 mod codec;
@@ -109,6 +110,8 @@ pub struct State {
     pub lite_subscriptions: lite::Subscriptions,
     /// What groups are owed in queues where they have no offset.
     pub claims: Claims,
+    /// What all broker names of the cluster share.
+    pub catalog: catalog::Catalog,
 }
 
 impl State {

@@ -54,6 +54,12 @@ pub const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
 /// has an offset in every queue.
 pub const ADOPTED_STARTS_MAX: usize = 1 << 18;
 
+/// Largest size of the catalog, which each checkpoint contains. Unit: bytes. Enough for the most topics, groups and users.
+pub const CATALOG_BYTES_MAX: usize = 192 << 20;
+
+/// Most tombstones of one kind in the catalog; beyond this, the oldest is dropped. Unit: records.
+pub const TOMBSTONES_MAX: usize = 1 << 14;
+
 /// Most users. Unit: users.
 pub const USERS_MAX: usize = 10_000;
 

@@ -53,7 +53,8 @@ pub enum Reject {
     /// The subscription group does not exist (any more).
     #[error("subscription group not exist")]
     GroupNotExist,
-    /// The progress has changed since the delivery was composed: the messages were already delivered.
+    /// The progress has changed since the delivery was composed: the messages were already delivered. For a send: its
+    /// topic is sealed.
     #[error("scheduled delivery is stale")]
     StaleDelivery,
     /// A record is not a RocketMQ stored record, or a batch is empty or spans queues.
@@ -74,7 +75,7 @@ pub enum Reject {
     /// A limit of `limits` is reached.
     #[error("limit of the broker is reached")]
     LimitReached,
-    /// The user is no longer as it was when the change was made.
+    /// The user, or a record of the catalog, is no longer as it was when the change was made.
     #[error("the user was changed meanwhile")]
     UserChanged,
 }

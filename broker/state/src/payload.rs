@@ -261,6 +261,7 @@ impl Held {
             | Tag::ExpireLite
             | Tag::AdoptStarts
             | Tag::SetBroadcast
+            | Tag::ChangeCatalog
             | Tag::CheckTransactions
             | Tag::Pop
             | Tag::AckPops

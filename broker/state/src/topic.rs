@@ -242,6 +242,13 @@ impl TopicTable {
         true
     }
 
+    /// Has a topic registered again, if it exists.
+    pub(crate) fn announce(&mut self, topic: &str, now_ms: u64, out: &mut Output) {
+        if self.topics.contains_key(topic) {
+            self.changed(topic.to_owned(), now_ms, out);
+        }
+    }
+
     /// Records a change of a topic.
     fn changed(&mut self, topic: String, now_ms: u64, out: &mut Output) {
         self.version.advance(now_ms);

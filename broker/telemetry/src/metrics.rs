@@ -121,6 +121,7 @@ pub struct Metrics {
     pub names: NameMetrics,
     problems: IntGaugeVec,
     other_broker_names: IntGaugeVec,
+    catalog_waits: IntGaugeVec,
     log_lines_dropped_total: IntCounter,
 }
 
@@ -159,6 +160,12 @@ impl Metrics {
                 "other_broker_names",
                 "Other broker names that the leader finds down, or with other users or rules than its own.",
                 &["state"],
+            ),
+            catalog_waits: labelled_gauge(
+                &registry,
+                "catalog_waits",
+                "At the leader: 1 while it cannot keep up with the catalog, and the topics that it is resizing.",
+                &["what"],
             ),
             log_lines_dropped_total: counter(
                 &registry,
@@ -200,6 +207,15 @@ impl Metrics {
         for (state, count) in [("down", down), ("other_users", other_users)] {
             self.other_broker_names
                 .with_label_values(&[state])
+                .set(gauge_value(count as u64));
+        }
+    }
+
+    /// Records whether this broker name cannot keep up with the catalog, and how many topics it is resizing.
+    pub fn set_catalog_waits(&self, is_behind: bool, resizes: usize) {
+        for (what, count) in [("changes", usize::from(is_behind)), ("resizes", resizes)] {
+            self.catalog_waits
+                .with_label_values(&[what])
                 .set(gauge_value(count as u64));
         }
     }

@@ -87,7 +87,16 @@ impl Leader {
         Ok(answer.config)
     }
 
-    /// Creates a topic, or changes the fields set in `config`.
+    /// Returns what a topic waits for while it is being resized.
+    pub(crate) async fn resizing(&self, topic: &str) -> Result<Option<String>, BrokerError> {
+        let request = admin::GetTopicRequest {
+            topic: topic.to_owned(),
+        };
+        let answer = self.answer(self.client.clone().get_topic(request)).await?;
+        Ok(Some(answer.resizing).filter(|waits| !waits.is_empty()))
+    }
+
+    /// Creates a topic, or changes the fields set in `config`. A cluster's catalog brings that to all its broker names.
     ///
     /// # Errors
     /// Fails when the broker cannot be reached or refuses.
@@ -95,6 +104,7 @@ impl Leader {
         let request = admin::PutTopicRequest {
             topic: topic.to_owned(),
             config: Some(config),
+            whole_cluster: true,
         };
         let put = self.answer(self.client.clone().put_topic(request)).await;
         put.map(drop)

@@ -457,8 +457,8 @@ pub(super) fn perm_is_known() -> Rule {
 
 pub(super) fn attributes_are_known() -> Rule {
     rule(
-        "self.all(key, key in ['cleanup.policy', 'dedup.window', 'lite.topic.expiration', 'message.type', 'queue.type'])",
-        "attributes may be message.type, cleanup.policy, dedup.window, lite.topic.expiration and queue.type",
+        "self.all(key, key in ['cleanup.policy', 'dedup.window', 'lite.topic.expiration', 'message.type', 'queue.type', 'resize.pause'])",
+        "attributes may be message.type, cleanup.policy, dedup.window, lite.topic.expiration, queue.type and resize.pause",
     )
 }
 

@@ -20,8 +20,13 @@ pub const DELETION_PATIENCE: Duration = Duration::from_mins(2);
 const AWAY_AGAIN_MIN: Duration = Duration::from_secs(2);
 const AWAY_AGAIN_MAX: Duration = Duration::from_mins(1);
 
+/// Longest time until a resize is looked at again.
+const RESIZING_AGAIN_MAX: Duration = Duration::from_secs(5);
+
 /// Reason of a problem that may disappear by itself.
 pub(super) const AWAY: &str = "BrokersUnreachable";
+/// Reason while the keys of an ordered topic move.
+const RESIZING: &str = "Resizing";
 /// Reason when a broker rejects the configuration.
 const REFUSED: &str = "Refused";
 /// Reason when the cluster is paused.
@@ -53,6 +58,13 @@ impl Problem {
     #[must_use]
     pub fn away(message: impl Into<String>) -> Self {
         Self::new(AWAY, message)
+    }
+
+    pub(crate) fn resizing(waits: &str) -> Self {
+        Self::new(
+            RESIZING,
+            format!("its keys move in order; waiting for {waits}"),
+        )
     }
 
     /// The brokers' release does not support the call.
@@ -391,8 +403,13 @@ pub fn status(
 #[must_use]
 pub fn again(status: &DeclaredStatus, outcome: &Outcome, now: Timestamp) -> Option<Duration> {
     let mut problems = outcome.problems().into_iter();
-    problems.find(|problem| problem.is_away())?;
-    Some(back_off(status, now))
+    let first = problems.find(|problem| problem.is_away() || problem.reason == RESIZING)?;
+    let most = if first.is_away() {
+        AWAY_AGAIN_MAX
+    } else {
+        RESIZING_AGAIN_MAX
+    };
+    Some(back_off(status, now).min(most))
 }
 
 /// Returns the pause before a retry, which grows with the time that the resource has not been ready.
@@ -461,7 +478,9 @@ pub fn after_failure(problems: &[&Problem], deleted_at: Timestamp, now: Timestam
 
 pub(crate) fn joined(problems: &[&Problem]) -> String {
     let messages = problems.iter().map(|problem| problem.message.as_str());
-    messages.collect::<Vec<_>>().join("; ")
+    let mut messages: Vec<&str> = messages.collect();
+    messages.dedup();
+    messages.join("; ")
 }
 
 #[cfg(test)]

@@ -66,6 +66,15 @@ pub(super) trait Declared: Reconciled {
         config: Self::Config,
     ) -> impl Future<Output = Result<(), BrokerError>> + Send;
 
+    /// Returns what the brokers wait for before it is as they were told.
+    fn waits(
+        _leader: &Leader,
+        _name: &str,
+        _config: &Self::Config,
+    ) -> impl Future<Output = Result<Option<String>, BrokerError>> + Send {
+        std::future::ready(Ok(None))
+    }
+
     /// Deletes it.
     fn delete(leader: &Leader, name: &str) -> impl Future<Output = Result<(), BrokerError>> + Send;
 }
@@ -118,6 +127,18 @@ impl Declared for RaftTopic {
 
     async fn put(leader: &Leader, name: &str, config: TopicConfig) -> Result<(), BrokerError> {
         leader.put_topic(name, config).await
+    }
+
+    async fn waits(
+        leader: &Leader,
+        name: &str,
+        config: &TopicConfig,
+    ) -> Result<Option<String>, BrokerError> {
+        let kind = config.attributes.get("message.type").map(String::as_str);
+        match config.order == Some(true) || matches!(kind, Some("FIFO" | "LITE")) {
+            true => leader.resizing(name).await,
+            false => Ok(None),
+        }
     }
 
     async fn delete(leader: &Leader, name: &str) -> Result<(), BrokerError> {

@@ -23,6 +23,7 @@ use crate::plan::declared::{
     Deletion, Found, Outcome, Problem, Put, Standing, Why, after_failure, again, blocker, deletion,
     notice, puts, status, without_guesses,
 };
+use crate::plan::settings::Settings as _;
 use crate::plan::users::is_expected_at;
 use crate::plan::{Notice, WATCH_FAILING};
 
@@ -191,6 +192,8 @@ impl<K: Declared> Pass<'_, K> {
         let wanted = self.resource.wanted();
         let found = without_guesses(&wanted, found);
         let puts = puts(&wanted, self.generation(), &before, &found);
+        let present = found.values().find_map(|found| found.clone().ok()?);
+        let config = wanted.or(present.unwrap_or_default());
         let found = found.into_iter();
         let mut results: BTreeMap<_, _> = found
             .map(|(broker_name, found)| (broker_name, found.map(drop)))
@@ -198,6 +201,20 @@ impl<K: Declared> Pass<'_, K> {
         for put in puts {
             let result = self.put(&put).await;
             results.insert(put.broker_name, result);
+        }
+        if let Some(first) = results
+            .iter()
+            .find(|(_, result)| result.is_ok())
+            .map(|(name, _)| name.clone())
+        {
+            let asked = async { K::waits(&self.leader(&first)?, &self.name, &config).await };
+            match asked.await {
+                Ok(None) => {}
+                Ok(Some(waits)) => results.values_mut().for_each(|result| {
+                    *result = result.clone().and(Err(Problem::resizing(&waits)))
+                }),
+                Err(error) => drop(results.insert(first.clone(), Err(problem(&first, error)))),
+            }
         }
         results
     }

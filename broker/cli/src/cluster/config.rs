@@ -43,7 +43,7 @@ struct KeyArgs {
     set: Vec<(String, String)>,
 }
 
-fn parse_change(text: &str) -> Result<(String, String), String> {
+pub(super) fn parse_change(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {
             Ok((key.trim().to_owned(), value.trim().to_owned()))

@@ -5,7 +5,6 @@ use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 
 use crate::brokers::BrokerArgs;
 use crate::context::ConnectArgs;
-use crate::down::FORGET_NAME;
 use crate::error::CliError;
 use crate::output::note;
 
@@ -38,7 +37,8 @@ pub(super) async fn run(args: &ForgetArgs) -> Result<(), CliError> {
         return Ok(());
     }
     let (mut errors, mut was_known) = (Vec::new(), false);
-    let request = RemotingCommand::request(FORGET_NAME).with_ext("brokerName", name);
+    let request =
+        RemotingCommand::request(RequestCode::RAFTMQ_FORGET_NAME).with_ext("brokerName", name);
     for other in &others {
         match context.cluster.ask_leader(other, &request).await {
             // It has never missed one.

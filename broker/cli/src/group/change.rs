@@ -1,7 +1,7 @@
 //! Creates, changes and deletes groups.
 
 use clap::{Args, ValueEnum};
-use raftmq_remoting::body::{self, MessageRequestMode, SubscriptionGroupConfig};
+use raftmq_remoting::body::{self, CatalogRequest, MessageRequestMode, SubscriptionGroupConfig};
 use raftmq_remoting::{RemotingCommand, RequestCode, name, request};
 use serde::Serialize;
 
@@ -159,6 +159,7 @@ pub(super) async fn create(args: &CreateArgs) -> Result<(), CliError> {
     for broker in &brokers {
         put(&mut context, broker, &config).await?;
     }
+    context.down.note_changed(&brokers);
     context
         .print(&vec![GroupRow::new(&config, brokers)])
         .and(context.check_whole(&args.brokers))
@@ -170,12 +171,14 @@ pub(super) async fn update(args: &UpdateArgs) -> Result<(), CliError> {
         return Err(CliError::Usage(text.to_owned()));
     }
     let mut context = args.connect.context()?;
-    let mut rows = Vec::new();
-    for (broker, mut config) in find(&mut context, &args.group).await? {
+    let (mut rows, found) = (Vec::new(), find(&mut context, &args.group).await?);
+    let brokers = Vec::from_iter(found.iter().map(|(broker, _)| broker.clone()));
+    for (broker, mut config) in found {
         args.settings.apply(&mut config);
         put(&mut context, &broker, &config).await?;
         rows.push(GroupRow::new(&config, vec![broker]));
     }
+    context.down.note_changed(&brokers);
     context
         .print(&rows)
         .and(context.check_whole(&BrokerArgs::all()))
@@ -262,9 +265,19 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
         note("Nothing was deleted. Repeat the command with --yes to delete.");
         return context.print(&deletion);
     }
-    let request = request::delete_group(group, !args.keep_offsets);
+    let (request, clean_offset) = (
+        request::delete_group(group, !args.keep_offsets),
+        !args.keep_offsets,
+    );
+    let change = CatalogRequest::DeleteGroup {
+        group: group.clone(),
+        clean_offset,
+    };
+    let carried = context
+        .change_catalogs((&all, &BrokerArgs::all()), &change)
+        .await?;
     // Also where it has never been: those names know when it began, and would hand that on to the next group of its name.
-    for broker in &all {
+    for broker in all.iter().filter(|name| !carried.missed.contains(*name)) {
         context
             .cluster
             .ask_leader(broker, &request)
@@ -337,6 +350,7 @@ pub(super) async fn mode(args: &ModeArgs) -> Result<(), CliError> {
             .await?
             .success()?;
     }
+    context.down.note_changed(&brokers);
     context.print(&GroupMode {
         group: args.group.clone(),
         topic: args.topic.clone(),

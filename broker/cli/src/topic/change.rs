@@ -5,12 +5,16 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use raftmq_client::put_topic;
-use raftmq_remoting::body::{PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicStatsTable};
+use raftmq_remoting::body::{
+    CatalogRequest, PERM_INHERIT, PERM_READ, PERM_WRITE, Presence, TopicConfig, TopicPatch,
+    TopicStatsTable,
+};
 use raftmq_remoting::{RemotingCommand, RequestCode, name, request};
 use serde::Serialize;
 
-use super::list::{MESSAGE_TYPE, config_of, groups_of, perm_text};
+use super::list::{MESSAGE_TYPE, config_of, groups_of, is_of_users, perm_text};
 use crate::brokers::BrokerArgs;
+use crate::catalog::{Carried, NO_CATALOG};
 use crate::completion;
 use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
@@ -21,7 +25,7 @@ use crate::output::{Report, Table, note, words};
 const QUEUES_DEFAULT: u32 = 8;
 
 /// Maximum number of queues of a topic per broker name.
-const QUEUES_MAX: i64 = 65_535;
+pub(super) const QUEUES_MAX: i64 = 65_535;
 
 /// Timeout for a new topic to appear in the route, and the polling interval.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,6 +82,9 @@ struct SettingArgs {
     /// Set an attribute, such as `cleanup.policy=DELETE`; without a value, it is removed.
     #[arg(long, value_name = "NAME[=VALUE]")]
     attribute: Vec<String>,
+    /// Whether every broker name gets it, also those that are added later [default of a new topic: unless it is ordered].
+    #[arg(long, value_name = "true|false", conflicts_with = "broker")]
+    spread: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -151,6 +158,7 @@ impl SettingArgs {
             message_type,
             order,
             attribute,
+            spread,
         } = self;
         let numbers = [queues, read_queues, write_queues];
         numbers.iter().all(|number| number.is_none())
@@ -158,7 +166,48 @@ impl SettingArgs {
             && message_type.is_none()
             && order.is_none()
             && attribute.is_empty()
+            && spread.is_none()
     }
+}
+
+impl PutArgs {
+    /// Makes the change in the catalog, if there is one. `config` is the result under one broker name.
+    async fn put_everywhere(
+        &self,
+        context: &mut Context,
+        brokers: &[String],
+        (config, presence): (&TopicConfig, Presence),
+    ) -> Result<Carried, CliError> {
+        let (settings, mut patch) = (&self.settings, TopicPatch::default());
+        let is_set = |given: bool| given || presence == Presence::New;
+        patch.read_queues = is_set(settings.read_queues.or(settings.queues).is_some())
+            .then_some(config.read_queue_nums);
+        patch.write_queues = is_set(settings.write_queues.or(settings.queues).is_some())
+            .then_some(config.write_queue_nums);
+        patch.perm = is_set(settings.perm.is_some()).then_some(config.perm);
+        (patch.topic, patch.presence, patch.order) = (self.topic.clone(), presence, settings.order);
+        (patch.attributes, patch.spread) = (settings.attributes(), settings.spread);
+        let brokers = if is_of_users(&self.topic) {
+            brokers
+        } else {
+            &[]
+        };
+        let carried = context
+            .change_catalogs((brokers, &self.brokers), &CatalogRequest::PutTopic(patch))
+            .await?;
+        if settings.spread.is_some() && carried.members.is_empty() {
+            return Err(CliError::Failed(format!("--spread: {NO_CATALOG}")));
+        }
+        Ok(carried)
+    }
+}
+
+fn is_ordered(config: &TopicConfig) -> bool {
+    config.order
+        || config
+            .attributes
+            .get(MESSAGE_TYPE)
+            .is_some_and(|kind| ["FIFO", "LITE"].contains(&kind.as_str()))
 }
 
 /// A topic that was created or changed on a broker.
@@ -170,6 +219,18 @@ pub(crate) struct TopicChange {
     perm: String,
     read_queues: u32,
     write_queues: u32,
+}
+
+impl TopicChange {
+    fn of(broker: String, config: &TopicConfig) -> Self {
+        Self {
+            topic: config.topic_name.clone(),
+            broker,
+            perm: perm_text(config.perm),
+            read_queues: config.read_queue_nums,
+            write_queues: config.write_queue_nums,
+        }
+    }
 }
 
 impl Report for Vec<TopicChange> {
@@ -202,8 +263,14 @@ pub(super) async fn create(args: &PutArgs) -> Result<(), CliError> {
     }
     let mut config = TopicConfig::new(topic, QUEUES_DEFAULT, 6);
     args.settings.apply(&mut config);
+    let carried = args
+        .put_everywhere(&mut context, &brokers, (&config, Presence::New))
+        .await?;
     let mut changes = Vec::new();
-    for broker in brokers {
+    for broker in brokers
+        .into_iter()
+        .filter(|name| !carried.missed.contains(name))
+    {
         changes.push(put(&mut context, broker, &config).await?);
     }
     await_route(&mut context, topic, &args.brokers).await;
@@ -231,11 +298,30 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
         return Err(CliError::Usage(text.to_owned()));
     }
     let mut context = args.connect.context()?;
-    let mut changes = Vec::new();
-    for broker in context.brokers_of_topic(&args.topic, &args.brokers).await? {
-        let mut config = config_of(&mut context, &broker, &args.topic).await?;
-        args.settings.apply(&mut config);
-        changes.push(put(&mut context, broker, &config).await?);
+    let (topic, mut changes) = (&args.topic, Vec::new());
+    let brokers = context.brokers_of_topic(topic, &args.brokers).await?;
+    let before = config_of(&mut context, &brokers[0], topic).await?;
+    let mut after = before.clone();
+    args.settings.apply(&mut after);
+    let carried = args
+        .put_everywhere(&mut context, &brokers, (&after, Presence::Existing))
+        .await?;
+    for broker in brokers
+        .into_iter()
+        .filter(|name| !carried.missed.contains(name))
+    {
+        let mut config = config_of(&mut context, &broker, topic).await?;
+        if carried.members.contains(&broker) {
+            changes.push(TopicChange::of(broker, &config));
+        } else {
+            args.settings.apply(&mut config);
+            changes.push(put(&mut context, broker, &config).await?);
+        }
+    }
+    if is_ordered(&before) && before.write_queue_nums != after.write_queue_nums {
+        note(
+            "warning: the keys of this ordered topic have moved at once; `raftmq topic resize` waits for its consumers",
+        );
     }
     context
         .print(&changes)
@@ -252,13 +338,7 @@ async fn put(
         .ask_leader(&broker, &put_topic(config))
         .await?;
     answered.success()?;
-    Ok(TopicChange {
-        topic: config.topic_name.clone(),
-        broker,
-        perm: perm_text(config.perm),
-        read_queues: config.read_queue_nums,
-        write_queues: config.write_queue_nums,
-    })
+    Ok(TopicChange::of(broker, config))
 }
 
 /// A topic that was deleted, or would be.
@@ -303,7 +383,17 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
         return context.print(&deletions);
     }
     for deletion in &mut deletions {
-        remove(&mut context, &deletion.topic, &deletion.brokers).await?;
+        let (topic, mut brokers) = (&deletion.topic, deletion.brokers.clone());
+        if is_of_users(topic) {
+            let change = CatalogRequest::DeleteTopic {
+                topic: topic.clone(),
+            };
+            let carried = context
+                .change_catalogs((&brokers, &BrokerArgs::all()), &change)
+                .await?;
+            brokers.retain(|name| !carried.missed.contains(name));
+        }
+        remove(&mut context, topic, &brokers).await?;
         deletion.deleted = true;
     }
     context
@@ -384,6 +474,8 @@ mod tests {
     struct Settings {
         #[command(flatten)]
         settings: SettingArgs,
+        #[command(flatten)]
+        brokers: BrokerArgs,
     }
 
     fn applied(line: &str) -> TopicConfig {

@@ -89,7 +89,7 @@ impl SecretArgs {
         if !self.is_generated() || done.is_refused() {
             return done.report(context, name);
         }
-        let mut outcome = done.outcome(name);
+        let mut outcome = done.outcome(context, name);
         outcome.secret_key = Some(secret.expose().to_owned());
         context.print(&outcome).map_err(|error| {
             CliError::Failed(format!(
@@ -97,7 +97,7 @@ impl SecretArgs {
             ))
         })?;
         note("Save the secret now: it cannot be shown again.");
-        done.finish().map_err(|error| {
+        done.finish_change(context).map_err(|error| {
             CliError::Failed(format!(
                 "{error}; repeat the command with this secret in --new-secret-file"
             ))

@@ -116,7 +116,7 @@ pub(super) const BROKER_NO_EFFECT: &[NoEffect] = &[
         names: "storePathDLedgerCommitLog storePathBrokerIdentity storePathEpochFile
         readOnlyCommitLogStorePaths replicasPerDiskPartition messageStorePlugIn" },
     NoEffect { why: "replicas copy the Raft log",
-        names: "preferredLeaderId enableBatchPush haSendHeartbeatInterval haHousekeepingInterval
+        names: "enableBatchPush haSendHeartbeatInterval haHousekeepingInterval
         haTransferBatchSize haFlowControlEnable maxHaTransferByteInSecond haMaxTimeSlaveNotCatchup
         totalReplicas allAckInSyncStateSet offsetCheckInSlave maxSlaveResendLength syncFromLastFile
         asyncLearner duplicationEnable syncMasterFlushOffsetWhenStartup controllerAddr

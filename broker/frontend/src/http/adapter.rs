@@ -9,12 +9,13 @@ use raftmq_config::{AuthMode, Followed};
 use raftmq_console::SignInError;
 use raftmq_remoting::{
     RemotingCommand, ResponseCode,
-    body::{SubscriptionGroupConfig, TopicConfig},
+    body::{CatalogAnswer, CatalogRequest, SubscriptionGroupConfig, TopicConfig},
 };
 use raftmq_replica::raft::Consensus;
 use raftmq_service::{
     access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission},
     archive::{CreateBackup, CreatedBackup, DeleteBackup, PlanRestore, RestorePlan},
+    cluster::AskCatalog,
     error::{Cause, Error},
     membership::{
         AddLearner, ChangeVoters, FormGroup, GetDrain, GetPromotion, Promote, RemoveLearner,
@@ -361,6 +362,25 @@ impl AdminOps for Admin {
             // A deletion takes several log entries. In its own task it is completed even if the call is dropped.
             let applied = tokio::spawn(self.clone().apply(change));
             applied.await.map_err(|_| unanswered())?
+        })
+    }
+
+    fn ask_catalog(
+        &self,
+        request: CatalogRequest,
+    ) -> BoxFuture<'_, Result<Option<CatalogAnswer>, AdminError>> {
+        Box::pin(async move {
+            let services = &self.broker.services;
+            if !services.catalog.is_on() {
+                return Ok(None);
+            }
+            let asked = self.authorize(AskCatalog::new(request))?;
+            match services.metadata.ask_catalog(asked).await {
+                Err(error) if error.cause == Cause::NotLeader => Err(self.change_error(error)),
+                answer => answer
+                    .map(Some)
+                    .map_err(|error| judge_refusal(error.into())),
+            }
         })
     }
 

@@ -13,7 +13,7 @@ use raftmq_auth::Permission;
 use raftmq_config::Followed;
 use raftmq_console::SignInError;
 use raftmq_remoting::RemotingCommand;
-use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
+use raftmq_remoting::body::{CatalogAnswer, CatalogRequest, SubscriptionGroupConfig, TopicConfig};
 use raftmq_service::archive::{CreatedBackup, RestorePlan};
 pub use raftmq_service::membership::{DrainStatus, Promotion};
 use raftmq_telemetry::{
@@ -170,6 +170,14 @@ pub trait AdminOps: Send + Sync {
     /// Changes a topic or a group, on the terms of [`carry_out`](Self::carry_out), which it calls by default.
     fn change_metadata(&self, change: MetadataChange) -> BoxFuture<'_, Result<(), AdminError>> {
         self.carry_out(change.into_request())
+    }
+
+    /// Makes a request of the cluster's catalog. Returns `None` if there is none.
+    fn ask_catalog(
+        &self,
+        _request: CatalogRequest,
+    ) -> BoxFuture<'_, Result<Option<CatalogAnswer>, AdminError>> {
+        Box::pin(async { Ok(None) })
     }
 
     /// Asks the name servers to forget a topic's route, unless another broker name has the topic.

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use raftmq_api::admin;
 use raftmq_auth::{Action, Permission};
 use raftmq_remoting::body::{
-    CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, SubscriptionGroupConfig,
-    TopicConfig,
+    CatalogRequest, CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, ResizeStatus,
+    SubscriptionGroupConfig, TopicConfig, TopicPatch,
 };
 use raftmq_remoting::name::{self, NameError};
 use tonic::Status;
@@ -25,9 +25,26 @@ pub(super) async fn get_topic(
     ops: &dyn AdminOps,
     request: admin::GetTopicRequest,
 ) -> Result<admin::GetTopicResponse, Status> {
-    let config = ops.topic(request.topic).await;
+    let config = ops.topic(request.topic.clone()).await;
     let config = config.map_err(|error| to_grpc_status(&error))?;
+    let answer = ops
+        .ask_catalog(CatalogRequest::Resize {
+            topic: request.topic,
+        })
+        .await;
+    let resizes = answer
+        .map_err(|error| to_grpc_status(&error))?
+        .unwrap_or_default()
+        .resizes;
+    let resize = resizes
+        .into_iter()
+        .find(|resize| resize.phase != ResizeStatus::DONE);
+    let waits =
+        resize.map(|resize| Some(resize.waits_for.join("; ")).filter(|waits| !waits.is_empty()));
     Ok(admin::GetTopicResponse {
+        resizing: waits.map_or_else(String::new, |waits| {
+            waits.unwrap_or_else(|| "its next step".to_owned())
+        }),
         config: config.map(|config| admin::TopicConfig {
             read_queue_nums: Some(config.read_queue_nums),
             write_queue_nums: Some(config.write_queue_nums),
@@ -42,9 +59,25 @@ pub(super) async fn put_topic(
     ops: &dyn AdminOps,
     request: admin::PutTopicRequest,
 ) -> Result<admin::PutTopicResponse, Status> {
-    let admin::PutTopicRequest { topic, config } = request;
+    let admin::PutTopicRequest {
+        topic,
+        config,
+        whole_cluster,
+    } = request;
     check(name::check_topic(&topic))?;
     tracing::info!(topic, ?config, "put topic: asked");
+    if whole_cluster && !name::is_retry_topic(&topic) && !name::is_dlq_topic(&topic) {
+        let patch = patch_of(&topic, config.clone().unwrap_or_default());
+        if finish(
+            "put topic",
+            ops.ask_catalog(CatalogRequest::PutTopic(patch)),
+        )
+        .await?
+        .is_some()
+        {
+            return Ok(admin::PutTopicResponse {});
+        }
+    }
     let present = ops.topic_to_change(topic.clone()).await;
     let present = present.map_err(|error| to_grpc_status(&error))?;
     let present = present.unwrap_or_else(|| TopicConfig::new(topic, QUEUES_DEFAULT, PERM_DEFAULT));
@@ -130,6 +163,15 @@ async fn remove_topic(ops: &dyn AdminOps, topic: &str) -> Result<(), super::Admi
     ops.change_metadata(change).await?;
     ops.forget_route(topic).await;
     Ok(())
+}
+
+fn patch_of(topic: &str, change: admin::TopicConfig) -> TopicPatch {
+    let mut patch = TopicPatch::default();
+    (patch.topic, patch.attributes) = (topic.to_owned(), as_changes(change.attributes));
+    (patch.read_queues, patch.write_queues) = (change.read_queue_nums, change.write_queue_nums);
+    (patch.perm, patch.order) = (change.perm, change.order);
+    (patch.spread, patch.in_order) = (Some(true), true);
+    patch
 }
 
 /// Applies `change` to `present`. Its attributes are marked as changes, as the service requires.

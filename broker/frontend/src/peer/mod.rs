@@ -3,11 +3,13 @@
 
 pub(crate) mod clients;
 pub mod discovery;
+pub(crate) mod envelope;
 pub(crate) mod ha_status;
 pub(crate) mod log;
 pub(crate) mod members;
 pub(crate) mod membership;
 pub mod name_holder;
+mod names;
 pub(crate) mod offsets;
 pub(crate) mod registry;
 pub(crate) mod reply;

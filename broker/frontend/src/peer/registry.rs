@@ -12,15 +12,11 @@ use raftmq_remoting::{
 };
 use raftmq_service::{
     catalog::{ListStarts, Registry, StartList, Untold},
+    cluster::NamePeers,
     node::Node,
 };
 use tokio::time::timeout;
 
-/// Request code by which a broker asks one of another name [`ListStarts`], on its client port. Not one of RocketMQ's.
-pub(crate) const LIST_STARTS: RequestCode = RequestCode(0x5272);
-/// Tools ask with these which other broker names this one has met, and have it give one up.
-pub(crate) const LIST_NAMES: RequestCode = RequestCode(0x5273);
-pub(crate) const FORGET_NAME: RequestCode = RequestCode(0x5274);
 /// Header field of the answer with the CRC of its body.
 pub(crate) const BODY_CRC: &str = "bodyCrc";
 
@@ -66,6 +62,10 @@ impl NameServers {
 }
 
 impl Registry for NameServers {
+    fn name_peers(&self) -> Option<&dyn NamePeers> {
+        Some(self)
+    }
+
     fn other_names(&self) -> BoxFuture<'_, Option<BTreeMap<String, Vec<String>>>> {
         Box::pin(async move {
             let config = Arc::clone(&self.node.config());
@@ -121,7 +121,8 @@ impl Registry for NameServers {
         asked: &'a ListStarts,
     ) -> BoxFuture<'a, Result<StartList, Untold>> {
         Box::pin(async move {
-            let request = RemotingCommand::request(LIST_STARTS).with_body(body::encode(asked));
+            let request = RemotingCommand::request(RequestCode::RAFTMQ_LIST_STARTS)
+                .with_body(body::encode(asked));
             let answer = self.ask(address, request).await?;
             if answer.code != ResponseCode::SUCCESS.0 {
                 return match asked.is_for_all() {

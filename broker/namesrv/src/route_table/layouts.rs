@@ -22,8 +22,14 @@ pub(crate) fn is_ordered(config: &TopicConfig) -> bool {
     config.order || matches!(kind, Some("FIFO" | "LITE"))
 }
 
-/// Returns the queues over which keys are spread, if there are any.
+/// Go's client needs an address for a name whose master this name server has never seen. Nothing listens at this one.
+const NO_ADDRESS: &str = "0.0.0.0:0";
+
+/// Returns the queues over which keys are spread, if there are any; 0 if a declared layout tells that.
 fn keyed(queues: &Queues) -> Option<u32> {
+    if queues.layout.is_some() {
+        return Some(0);
+    }
     let takes_keys = queues.is_ordered && queues.perm & PERM_WRITE != 0;
     Some(queues.write_queue_nums).filter(|count| takes_keys && *count > 0)
 }
@@ -151,14 +157,21 @@ impl Layouts {
         }
     }
 
-    /// Completes the route of an ordered topic.
-    pub(super) fn steady(&mut self, topic: &str, route: &mut TopicRouteData, asker: Asker<'_>) {
+    /// Completes the route of an ordered topic. `declared` has the names of its declared layout that are not registered.
+    pub(super) fn steady(
+        &mut self,
+        topic: &str,
+        (route, declared): (&mut TopicRouteData, &BTreeMap<String, u32>),
+        asker: Asker<'_>,
+    ) {
         let is_reached = |name: &String| {
             let master = self.masters.get(name);
             master.is_none_or(|master| master.address_at(asker.listener).is_some())
         };
         let absent = self.topics.get(topic).into_iter().flatten();
-        let absent = absent.filter(|(name, _)| is_reached(name));
+        let absent = absent
+            .chain(declared)
+            .filter(|(name, count)| **count > 0 && is_reached(name));
         let present = route.queue_datas.iter();
         let present =
             present.filter(|data| data.perm & PERM_WRITE != 0 && data.write_queue_nums > 0);
@@ -184,6 +197,20 @@ impl Layouts {
         for (name, count) in masterless {
             if let Some(master) = self.masters.get_mut(name) {
                 add_master(route, (name, *count), master, asker);
+            } else if asker.needs_masters {
+                let mut nobody = Master {
+                    address: NO_ADDRESS.to_owned(),
+                    ..Master::default()
+                };
+                add_master(
+                    route,
+                    (name, *count),
+                    &mut nobody,
+                    Asker {
+                        listener: None,
+                        ..asker
+                    },
+                );
             }
         }
     }

@@ -1,10 +1,10 @@
 //! Types of the route table.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use raftmq_remoting::body::DataVersion;
 
-use super::ConnectionId;
+use super::{ConnectionId, Declared};
 
 /// Identity of a registered broker, as in RocketMQ: a process may be a broker of several clusters.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +23,7 @@ impl Place {
 }
 
 /// The queues of a topic on one broker name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Queues {
     pub(crate) read_queue_nums: u32,
     pub(crate) write_queue_nums: u32,
@@ -31,6 +31,7 @@ pub(crate) struct Queues {
     pub(crate) topic_sys_flag: i32,
     /// Whether producers choose its queues by key.
     pub(crate) is_ordered: bool,
+    pub(crate) layout: Option<Arc<Declared>>,
 }
 
 /// Registration of a broker.

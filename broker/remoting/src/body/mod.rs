@@ -2,6 +2,7 @@
 //! are left out when encoding. Maps keyed by objects, a fastjson extension, are in `object_keyed`.
 
 mod admin;
+mod catalog;
 mod client;
 mod fastjson;
 mod lenient;
@@ -16,6 +17,10 @@ pub use admin::{
     ConsumeQueueData, ConsumerConnection, GroupList, KvTable, ProducerConnection, ProducerInfo,
     ProducerTableInfo, QueryConsumeQueue, TopicList,
 };
+pub use catalog::{
+    CatalogAnswer, CatalogDifference, CatalogName, CatalogRequest, Presence, ResizeStatus,
+    TopicPatch,
+};
 pub use client::{
     CheckClientConfig, ConsumerData, ConsumerListByGroup, HeartbeatData, LockBatchRequest,
     LockBatchResponse, MessageQueue, ProducerData, SubscriptionData,
@@ -28,7 +33,8 @@ pub use pop::{
     QueryAssignmentRequest, QueryAssignmentResponse,
 };
 pub use route::{
-    BrokerData, ClusterInfo, QueueData, RegisterBrokerBody, SEND_ONLY_SUFFIX, TopicRouteData,
+    BrokerData, ClusterInfo, LAYOUT_ATTRIBUTE, LAYOUT_FIELD, QueueData, RegisterBrokerBody,
+    SEND_ONLY_SUFFIX, TopicRouteData,
 };
 pub use topic::{
     ConsumerOffsetSerializeWrapper, CustomizedRetryPolicy, DataVersion, ExponentialRetryPolicy,

@@ -10,6 +10,11 @@ use super::{TopicConfigSerializeWrapper, null_as_default};
 /// because name servers identify a broker by cluster and address.
 pub const SEND_ONLY_SUFFIX: &str = "@followers";
 
+/// The attribute with which RaftMQ registers the layout of an ordered topic: its number and queues, such as `7;a:4;b:4`.
+pub const LAYOUT_ATTRIBUTE: &str = "raftmq.layout";
+/// The header field in which RaftMQ's name servers tell the number of the layout that a route has, or 0.
+pub const LAYOUT_FIELD: &str = "layout";
+
 /// Queues of a topic on one broker name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

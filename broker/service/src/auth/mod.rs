@@ -94,7 +94,17 @@ impl AuthService {
         let directory = self.directory();
         caller.exemptions.by_address = caller.listener.is_remoting()
             && directory.accounts.plain.trusts(name, caller.address.ip());
+        // Two names that start together ask each other.
+        let is_own = || {
+            name == directory
+                .accounts
+                .own_credentials()
+                .as_ref()
+                .map(|own| &*own.access_key)
+        };
+        let is_exempt = || self.node.awaits_catalog() && is_own();
         if let Err(error) = self.check_ready()
+            && !is_exempt()
             && name.is_some_and(|name| {
                 !directory.is_from_files(name) && !self.is_needed_by_brokers(name)
             })
@@ -147,7 +157,7 @@ impl AuthService {
 
     /// Fails while this member may not know of a revocation, or its group cannot have users.
     pub fn check_ready(&self) -> Result<(), Error> {
-        if !self.has_caught_up() {
+        if !self.has_caught_up() || self.node.awaits_catalog() {
             let text = "this broker cannot check users until it has caught up with its group";
             return Err(Error::new(Cause::NotReady, text));
         }

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use raftmq_remoting::body::QueueData;
 
 use super::start_list::{ListStarts, StartList, Untold};
+use crate::cluster::NamePeers;
 
 /// The name servers with which this broker registers.
 pub trait Registry: Debug + Send + Sync {
@@ -33,6 +34,11 @@ pub trait Registry: Debug + Send + Sync {
         _topic: &'a str,
     ) -> BoxFuture<'a, BTreeMap<String, Vec<String>>> {
         Box::pin(ready(BTreeMap::new()))
+    }
+
+    /// Without these, no other broker name answers.
+    fn name_peers(&self) -> Option<&dyn NamePeers> {
+        None
     }
 
     /// Asks a broker of another name.

@@ -28,6 +28,7 @@ use super::MembershipService;
 use crate::{
     access::{Action, Authorized, Operation, Permission},
     clients::session::{ConsumerGroup, Sessions},
+    cluster::layout,
     error::{Cause, Error},
     node::Node,
     offsets::starts::Starts,
@@ -274,6 +275,11 @@ fn left(backlog: &Backlog) -> Vec<String> {
         ] {
             left.extend(is_left.then(|| what.to_owned()));
         }
+        left.extend(layout::drain_waits(
+            &state,
+            &backlog.node.config().broker_name,
+            NAMED_MAX,
+        ));
         lag::groups(&state)
     };
     let behind = groups.into_iter().filter_map(|group| {

@@ -10,6 +10,7 @@ pub mod ha;
 pub(crate) mod levels;
 mod name_holder;
 mod peers;
+mod preferred;
 mod relocation;
 mod status;
 mod successor;
@@ -87,6 +88,7 @@ impl MembershipService {
             Box::pin(drain::run(Arc::clone(&self.drain), self.backlog.clone())),
             Box::pin(successor::leave_full_disk(node(), Arc::clone(&self.peers))),
             Box::pin(clocks::run(node(), Arc::clone(&self.peers), disk)),
+            Box::pin(preferred::run(node(), Arc::clone(&self.peers))),
             Box::pin(relocation::run(node())),
             Box::pin(completion::run(node(), Arc::clone(&self.part.discovery))),
         ]

@@ -7,7 +7,7 @@ use raftmq_replica::raft::is_restored;
 use serde::{Deserialize, Serialize};
 
 use super::{GetMaster, MembershipService};
-use crate::access::Authorized;
+use crate::{access::Authorized, node::startup::Stage};
 
 /// What a broker whose group has a leader tells about that group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,5 +96,6 @@ impl MembershipService {
     /// Shows among the problems whether this broker stays out of the name servers.
     pub fn note_name_taken(&self, is_taken: bool) {
         self.node.name_is_taken.store(is_taken, Ordering::Relaxed);
+        self.node.startup.reach(Stage::Named);
     }
 }

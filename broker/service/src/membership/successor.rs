@@ -56,14 +56,21 @@ pub(super) async fn leave_full_disk(node: Arc<Node>, peers: Arc<dyn MemberPeers>
     }
 }
 
-/// Hands over to one of these members, whose clocks are right, if it can serve all that this leader can.
-pub(super) async fn leave_wrong_clock(node: &Node, peers: &dyn MemberPeers, right: &[u64]) {
+/// Returns the other voters that can serve all that this leader can.
+pub(super) async fn fit_voters(node: &Node, peers: &dyn MemberPeers) -> Vec<u64> {
     let log = node.machine.log();
     let own_bytes = log.max_physical().saturating_sub(log.min_physical());
-    let mut voters = survey(node, peers, own_bytes).await.into_iter();
-    let Some((_, voter)) =
-        voters.find(|(fitness, id)| *fitness == Fitness::Complete && right.contains(id))
-    else {
+    let voters = survey(node, peers, own_bytes).await.into_iter();
+    voters
+        .filter(|(fitness, _)| *fitness == Fitness::Complete)
+        .map(|(_, id)| id)
+        .collect()
+}
+
+/// Hands over to one of these members, whose clocks are right, if it is fit.
+pub(super) async fn leave_wrong_clock(node: &Node, peers: &dyn MemberPeers, right: &[u64]) {
+    let mut voters = fit_voters(node, peers).await.into_iter();
+    let Some(voter) = voters.find(|id| right.contains(id)) else {
         return;
     };
     match node.consensus.transfer_leader(Some(voter)).await {

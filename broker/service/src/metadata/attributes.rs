@@ -6,6 +6,7 @@ use raftmq_state::lite::{EXPIRATION, LITE};
 
 use crate::{
     catalog::{MESSAGE_TYPE, PRIORITY},
+    cluster::{PAUSE, PAUSE_SECONDS_MAX},
     dedup::{self, WINDOW_SECONDS_MAX},
     error::{Cause, Error},
 };
@@ -69,6 +70,14 @@ pub(super) fn checked_changes(
             }
             return Err(invalid(format!(
                 "value of {key} must be 0 to {WINDOW_SECONDS_MAX} seconds, not '{value}'"
+            )));
+        }
+        if key == PAUSE {
+            if matches!(value.parse(), Ok(1..=PAUSE_SECONDS_MAX)) {
+                continue;
+            }
+            return Err(invalid(format!(
+                "value of {key} must be 1 to {PAUSE_SECONDS_MAX} seconds, not '{value}'"
             )));
         }
         let known = ATTRIBUTES.iter().find(|(name, _)| name == key);

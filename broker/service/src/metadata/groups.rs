@@ -61,6 +61,9 @@ impl MetadataService {
     pub async fn put_groups(&self, request: Authorized<'_, PutGroups>) -> Result<(), Error> {
         let configs = request.into_inner().groups.into_iter().map(checked);
         let configs = configs.collect::<Result<Vec<_>, _>>()?;
+        let Some(_bypass) = self.catalog.bypass().await else {
+            return self.catalog.put_groups(&configs).await;
+        };
         let change = |config| self.node.propose(Command::ChangeGroup { config });
         try_join_all(configs.into_iter().map(change)).await?;
         Ok(())

@@ -4,14 +4,17 @@ mod attributes;
 mod deletion;
 mod groups;
 mod registration;
+mod removal;
 mod system;
 mod table;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod whole_cluster;
 
 use std::sync::Arc;
 
+pub(crate) use self::removal::Remover;
 pub use self::{
     attributes::AttributeChange,
     deletion::{DeleteGroups, DeleteTopics, ForgetRoute},
@@ -20,7 +23,9 @@ pub use self::{
     table::{Listing, Page, Table},
     topics::{GetTopic, ListTopics, PutTopics, TopicChange},
 };
-use crate::{catalog::Registry, node::Node, offsets::commits::OffsetCommits};
+use crate::{
+    catalog::Registry, cluster::CatalogService, node::Node, offsets::commits::OffsetCommits,
+};
 
 /// Manages topics and consumer groups.
 #[derive(Debug)]
@@ -28,6 +33,8 @@ pub struct MetadataService {
     node: Arc<Node>,
     commits: Arc<OffsetCommits>,
     registry: Arc<dyn Registry>,
+    catalog: Arc<CatalogService>,
+    remover: Remover,
 }
 
 impl MetadataService {
@@ -35,8 +42,14 @@ impl MetadataService {
         node: Arc<Node>,
         commits: Arc<OffsetCommits>,
         registry: Arc<dyn Registry>,
+        catalog: Arc<CatalogService>,
     ) -> Self {
         Self {
+            remover: Remover {
+                node: Arc::clone(&node),
+                commits: Arc::clone(&commits),
+            },
+            catalog,
             node,
             commits,
             registry,

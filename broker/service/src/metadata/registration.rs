@@ -10,7 +10,7 @@ use super::{
     table::{Table, data_version},
     topics::all_topics,
 };
-use crate::{catalog::PERM_READ_WRITE, node::Node};
+use crate::{catalog::PERM_READ_WRITE, cluster::layout, node::Node};
 
 impl MetadataService {
     /// Returns all topics to register. Changes made while they are read may or may not be included; the version is
@@ -61,9 +61,10 @@ fn allowed_perm(node: &Node, state: &State) -> i32 {
 /// Returns the configuration to register, with permissions limited to those of this broker.
 fn registered_config(node: &Node, state: &State, config: &TopicConfig) -> TopicConfig {
     let allowed = allowed_perm(node, state);
-    let mut config = config.clone();
+    let (undrained, mut config) = (config.perm & node.broker_perm(), config.clone());
     if allowed & PERM_READ_WRITE != PERM_READ_WRITE {
         config.perm &= allowed;
     }
+    layout::register(state, &node.config().broker_name, &mut config, undrained);
     config
 }

@@ -190,6 +190,13 @@ fn system_topic_configs(node: &Node) -> Vec<TopicConfig> {
     rows
 }
 
+/// Returns the topics that this broker creates, and those that it protects although it has none.
+pub(super) fn own_topics(node: &Node) -> BTreeSet<String> {
+    let own = system_topic_configs(node).into_iter();
+    let trace = node.config().trace_topic_name.clone();
+    own.map(|config| config.topic_name).chain([trace]).collect()
+}
+
 /// Refuses to change or delete a system topic.
 pub(super) fn refuse_system_topic(node: &Node, topic: &str) -> Result<(), Error> {
     let config = node.config();

@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use raftmq_remoting::{body::TopicConfig, name};
 use raftmq_state::{
     Command, State,
-    level::{LEVEL_DEDUP, LEVEL_GRPC},
+    level::{LEVEL_CATALOG, LEVEL_DEDUP, LEVEL_GRPC},
     limits::QUEUES_PER_TOPIC_MAX,
     lite::LITE,
 };
@@ -20,6 +20,7 @@ use super::{
 use crate::{
     access::{Action, Authorized, Operation, Permission},
     catalog::MESSAGE_TYPE,
+    cluster::{PAUSE, is_shared_topic},
     dedup,
     error::{Cause, Error},
     node::Node,
@@ -98,6 +99,13 @@ impl MetadataService {
         let topics = request.into_inner().topics.into_iter();
         let configs = topics.map(|wanted| checked(&self.node, wanted));
         let configs = configs.collect::<Result<Vec<_>, _>>()?;
+        let bypass = self.catalog.bypass().await;
+        let is_shared =
+            |config: &TopicConfig| bypass.is_none() && is_shared_topic(&config.topic_name);
+        let (shared, configs): (Vec<_>, Vec<_>) = configs.into_iter().partition(is_shared);
+        if self.catalog.put_topics(&shared).await? && configs.is_empty() {
+            return Ok(());
+        }
         try_join_all(configs.into_iter().map(|config| change(&self.node, config))).await?;
         self.registry.await_routes().await;
         Ok(())
@@ -148,7 +156,7 @@ pub(super) fn all_topics<F: Fn(&State, &TopicConfig) -> TopicConfig>(
 }
 
 /// Validates a change, and converts it to the form that the command needs.
-fn checked(node: &Node, wanted: TopicChange) -> Result<TopicConfig, Error> {
+pub(super) fn checked(node: &Node, wanted: TopicChange) -> Result<TopicConfig, Error> {
     check_name(node, &wanted.topic)?;
     check_level(node, &wanted.attributes)?;
     let config = TopicConfig {
@@ -176,6 +184,7 @@ fn check_level(node: &Node, changes: &[AttributeChange]) -> Result<(), Error> {
     let needs = |(key, value): &AttributeChange| match (key.as_str(), value.as_deref()?) {
         (MESSAGE_TYPE, LITE) => Some(("lite topics need", LEVEL_GRPC)),
         (dedup::WINDOW, _) => Some(("dedup.window needs", LEVEL_DEDUP)),
+        (PAUSE, _) => Some(("resize.pause needs", LEVEL_CATALOG)),
         _ => None,
     };
     let Some((what, needed)) = changes

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::{ArcSwap, Guard};
-use raftmq_config::BrokerConfig;
+use raftmq_config::{BrokerConfig, ChangeError, Properties};
 use raftmq_host::clock::Clock;
 use tokio::sync::watch;
 
@@ -22,8 +22,15 @@ pub struct LiveConfig {
     current: ArcSwap<BrokerConfig>,
     version: watch::Sender<ConfigVersion>,
     /// Serializes changes. Held during disk I/O, because a change writes the configuration file.
-    changing: Mutex<()>,
+    changing: Mutex<Option<Shared>>,
     clock: Arc<dyn Clock>,
+}
+
+/// The quotas of the catalog, and the broker's own configuration beneath them.
+#[derive(Debug)]
+struct Shared {
+    quotas: Properties,
+    own: BrokerConfig,
 }
 
 impl LiveConfig {
@@ -34,7 +41,7 @@ impl LiveConfig {
                 changes: 0,
                 changed_ms: clock.now_ms(),
             }),
-            changing: Mutex::new(()),
+            changing: Mutex::new(None),
             clock,
         }
     }
@@ -58,17 +65,38 @@ impl LiveConfig {
         &self,
         change: impl FnOnce(&BrokerConfig) -> Result<Option<BrokerConfig>, E>,
     ) -> Result<(), E> {
-        let _one = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(changed) = change(&self.current())? {
-            self.current.store(Arc::new(changed));
-            let changed_ms = self.clock.now_ms();
-            self.version.send_modify(|version| {
-                *version = ConfigVersion {
-                    changes: version.changes + 1,
-                    changed_ms,
-                };
-            });
+        let mut shared = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.load_full();
+        let own = shared.as_ref().map_or(&*current, |shared| &shared.own);
+        if let Some(mut changed) = change(own)? {
+            if let Some(shared) = &mut *shared {
+                shared.own = changed.clone();
+                // They were valid when they were shared, and depend on no other key.
+                changed = changed.with_quotas(&shared.quotas).unwrap_or(changed);
+            }
+            self.replace(changed);
         }
         Ok(())
+    }
+
+    /// Lets these quotas take the place of the broker's own. May block like [`Self::change`].
+    pub(crate) fn share(&self, quotas: Properties) -> Result<(), ChangeError> {
+        let mut shared = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = shared.as_ref().map(|shared| shared.own.clone());
+        let own = own.unwrap_or_else(|| BrokerConfig::clone(&self.current()));
+        self.replace(own.with_quotas(&quotas)?);
+        *shared = (!quotas.entries.is_empty()).then_some(Shared { quotas, own });
+        Ok(())
+    }
+
+    fn replace(&self, config: BrokerConfig) {
+        self.current.store(Arc::new(config));
+        let changed_ms = self.clock.now_ms();
+        self.version.send_modify(|version| {
+            *version = ConfigVersion {
+                changes: version.changes + 1,
+                changed_ms,
+            };
+        });
     }
 }

@@ -10,6 +10,7 @@ mod problems;
 pub mod purged;
 pub mod queries;
 mod search;
+pub(crate) mod startup;
 pub(crate) mod time;
 
 use std::{
@@ -76,6 +77,7 @@ pub struct Node {
     pub(crate) archive_is_damaged: AtomicBool,
     /// Whether another group has this broker name at the name servers.
     pub(crate) name_is_taken: AtomicBool,
+    pub(crate) startup: startup::Startup,
     branch: Mutex<branch::KnownBranch>,
     /// Which messages the other voters have purged.
     peer_logs: PeerLogs,
@@ -113,6 +115,7 @@ impl Node {
             log_differs: AtomicBool::default(),
             archive_is_damaged: AtomicBool::default(),
             name_is_taken: AtomicBool::default(),
+            startup: startup::Startup::default(),
             branch: Mutex::default(),
             peer_logs: PeerLogs::default(),
             started: Instant::now(),

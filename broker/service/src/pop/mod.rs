@@ -48,6 +48,7 @@ use crate::{
     access::Authorized,
     catalog::Registry,
     clients::ClientService,
+    cluster::CatalogService,
     filter::FilterParser,
     node::Node,
     offsets::{resets::Resets, starts::Starts},
@@ -75,6 +76,7 @@ pub struct PopParts {
 pub struct PopService {
     parts: PopParts,
     starts: Arc<Starts>,
+    catalog: Arc<CatalogService>,
     waits: Arc<PopWaits>,
     acks: Arc<Acks>,
     activity: lite::Activity,
@@ -84,12 +86,13 @@ pub struct PopService {
 }
 
 impl PopService {
-    pub(crate) fn new(parts: PopParts, starts: Arc<Starts>) -> Self {
+    pub(crate) fn new(parts: PopParts, starts: Arc<Starts>, catalog: Arc<CatalogService>) -> Self {
         let waits = Arc::<PopWaits>::default();
         Self {
             acks: Arc::new(Acks::new(Arc::clone(&parts.node), Arc::clone(&waits))),
             parts,
             starts,
+            catalog,
             waits,
             activity: lite::Activity::default(),
             leases: Leases::default(),

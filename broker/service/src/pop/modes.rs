@@ -11,12 +11,11 @@ use super::{PopService, checks::check_level};
 use crate::{
     access::{Action, Authorized, Operation, Permission},
     catalog::find_or_create_group,
+    cluster::{MODES, mode_key},
     error::{Cause, Error},
     node::Node,
 };
 
-/// Namespace of the modes in the key-value table.
-const MODES: &str = "messageRequestMode";
 const PULL: &str = "PULL";
 const POP: &str = "POP";
 
@@ -86,9 +85,12 @@ impl PopService {
             }
         }
         let value = String::from_utf8_lossy(&body::encode(&mode)).into_owned();
+        let Some(_bypass) = self.catalog.bypass().await else {
+            return self.catalog.set_mode((topic, group), &value).await;
+        };
         let command = Command::PutKv {
             namespace: MODES.to_owned(),
-            key: key_of(topic, group),
+            key: mode_key(topic, group),
             value,
         };
         node.propose(command).await?;
@@ -107,7 +109,7 @@ impl PopService {
 pub(super) fn mode_of(node: &Node, topic: &str, group: &str) -> RequestMode {
     let stored = {
         let state = node.machine.state();
-        let text = state.key_values.get(MODES, &key_of(topic, group));
+        let text = state.key_values.get(MODES, &mode_key(topic, group));
         text.and_then(decoded)
     };
     let pops = node.config().pops;
@@ -126,11 +128,6 @@ pub(super) fn mode_of(node: &Node, topic: &str, group: &str) -> RequestMode {
 fn decoded(text: &str) -> Option<MessageRequestMode> {
     // It was encoded when it was stored.
     body::decode(text.as_bytes()).ok()
-}
-
-fn key_of(topic: &str, group: &str) -> String {
-    // Neither name can contain `@`.
-    format!("{topic}@{group}")
 }
 
 /// Deletes the modes of a deleted topic or group, since the key-value table has limited room.
@@ -173,7 +170,7 @@ mod tests {
         for (topic, group) in [("there", "g"), ("there", "h"), ("gone", "g")] {
             commands.push(Command::PutKv {
                 namespace: MODES.to_owned(),
-                key: key_of(topic, group),
+                key: mode_key(topic, group),
                 value: "{}".to_owned(),
             });
         }

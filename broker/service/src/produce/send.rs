@@ -13,7 +13,7 @@ use raftmq_remoting::{
     properties::{PROPERTY_REAL_QUEUE_ID, PROPERTY_REAL_TOPIC, PROPERTY_UNIQ_KEY},
 };
 use raftmq_replica::proposer::{Outcome, SubmitError};
-use raftmq_state::Reply;
+use raftmq_state::{Reject, Reply};
 use tokio::time::Instant;
 
 use super::{
@@ -23,8 +23,9 @@ use super::{
     prepared::{Preparation, Prepared, Summary},
 };
 use crate::{
-    access::{Authorized, Caller, Operation},
+    access::{Authorized, Caller, Listener, Operation},
     catalog::ensure_topic_for_send,
+    cluster::layout::{self, Sender},
     dedup::{self, Keys, Ticket, Verdict},
     error::{Cause, Error},
     leader::Attempt,
@@ -265,12 +266,23 @@ impl ProduceService {
         checks::check_name(request.topic)?;
         let (queues, has_window, drained) = {
             let state = node.machine.state();
-            let topic = state.topic(request.topic);
+            let (topic, own) = (state.topic(request.topic), &config.broker_name);
+            // The gRPC front end has checked that, with what it knows of the layout.
+            if caller.listener != Listener::Grpc {
+                let sender = if request.is_one_way {
+                    Sender::OneWay
+                } else {
+                    Sender::Client
+                };
+                layout::check(&state, own, (request.topic, request.queue_id), sender)?;
+            }
             let has_window = topic.is_some_and(|topic| dedup::window_ms(&topic.config).is_some());
             (
                 topic.map(|topic| Queues::of(&topic.config)),
                 has_window,
-                state.drain(),
+                state
+                    .drain()
+                    .filter(|_| !layout::has_keys_to_move(&state, own, request.topic)),
             )
         };
         checks::check_drain(&config.broker_name, drained, request.topic)?;
@@ -327,6 +339,9 @@ impl ProduceService {
                 physical_offsets,
             },
             Reply::Done if messages == 0 => Stored::Nothing,
+            Reply::Rejected {
+                reason: Reject::StaleDelivery,
+            } => return Err(layout::being_resized(&summary.topic)),
             Reply::Rejected { reason } => return Err(Error::rejected(reason, &summary.topic)),
             Reply::Locked(_) | Reply::Popped { .. } | Reply::Done => {
                 return Err(Error::new(Cause::Internal, "unexpected reply"));

@@ -38,6 +38,7 @@ pub use self::{
 use crate::{
     access::{Authorized, Caller},
     clients::session::Sessions,
+    cluster::layout,
     context::Context,
     error::Error,
     filter::{FilterParser, selected_at_a_time},
@@ -58,6 +59,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a slave waits for a message before it sends the consumer to the master. RocketMQ's does
 /// so at once, and a consumer that still comes back then polls in a busy loop.
 const SENT_BACK_AFTER: Duration = Duration::from_secs(1);
+/// How long a pull waits while its topic is being resized. The next one tells how far its consumer has come.
+const COMMIT_AWAITED_AFTER: Duration = Duration::from_millis(100);
 /// Delay before answering a consumer that this replica cannot serve while there is no leader.
 const NO_LEADER_PAUSE: Duration = Duration::from_millis(200);
 /// Messages tested against a selector for one pull if none matches. The consumer is then told where to continue.
@@ -169,6 +172,9 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             at_slave: config.is_slave(),
             allowance,
         };
+        if layout::awaits_commits(&service.parts.node.machine.state(), pull.topic) {
+            call.suspend = call.suspend.min(COMMIT_AWAITED_AFTER);
+        }
         if call.sends_back() {
             call.suspend = call.suspend.min(SENT_BACK_AFTER);
         }

@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use raftmq_auth::Secret;
 use raftmq_config::{ChangeError, Entry, Properties};
+use raftmq_state::catalog::Kind;
 use tokio::sync::Notify;
 
 pub use self::equal_keys::{BrokerName, SettingsPeers};
@@ -130,6 +131,21 @@ impl SettingsService {
         let UpdateConfig { mut wanted } = request.into_inner();
         // Tools write back what they were shown, which must not replace a secret in the file.
         wanted.entries.retain(|entry| entry.value != Secret::MASK);
+        for Entry { key, value, .. } in &wanted.entries {
+            let shared = self
+                .node
+                .machine
+                .state()
+                .catalog
+                .value(Kind::Quota, key)
+                .map(str::to_owned);
+            if shared.is_some_and(|shared| shared != *value) {
+                let text = format!(
+                    "{key} is set for the whole cluster; `raftmq cluster quota` changes it"
+                );
+                return Err(Error::new(Cause::Forbidden, text));
+            }
+        }
         let node = Arc::clone(&self.node);
         let update = self.updates.run(move || {
             change_config(&node, &wanted)?;

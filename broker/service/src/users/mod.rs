@@ -1,4 +1,4 @@
-//! Manages the users of this broker name, and their policies.
+//! Manages users and their policies.
 
 mod requests;
 mod store;
@@ -14,6 +14,7 @@ pub use self::requests::{
 use crate::{
     access::Authorized,
     auth::AuthService,
+    cluster::CatalogService,
     error::{Cause, Error},
     node::Node,
 };
@@ -23,15 +24,21 @@ use crate::{
 pub struct UserService {
     node: Arc<Node>,
     auth: Arc<AuthService>,
+    catalog: Arc<CatalogService>,
     /// Held during a change, so that changes of one leader do not conflict.
     changing: Mutex<()>,
 }
 
 impl UserService {
-    pub(crate) fn new(node: Arc<Node>, auth: Arc<AuthService>) -> Self {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        auth: Arc<AuthService>,
+        catalog: Arc<CatalogService>,
+    ) -> Self {
         Self {
             node,
             auth,
+            catalog,
             changing: Mutex::default(),
         }
     }

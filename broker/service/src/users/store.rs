@@ -39,7 +39,12 @@ impl UserService {
         // A deposed leader must not report that a user is revoked already.
         self.node.confirm_leader().await?;
         self.auth.check_level()?;
+        let bypass = self.catalog.bypass().await;
         self.seed().await?;
+        let basis = match bypass {
+            Some(_) => None,
+            None => Some(self.catalog.prepare_user(name).await?),
+        };
         let stored = self.node.machine.users().borrow().get(name).cloned();
         let present = stored
             .as_ref()
@@ -60,6 +65,11 @@ impl UserService {
         }
         let next = edit(present.clone())?;
         if next == present {
+            if let Some(basis) = basis {
+                self.catalog
+                    .set_user(name, basis, (present.as_ref(), next.as_ref()))
+                    .await?;
+            }
             return Ok(false);
         }
         if next.as_ref().is_some_and(|user| user.is_super) {
@@ -69,14 +79,17 @@ impl UserService {
         next.as_ref().map_or(Ok(()), User::check)?;
         request.record_change(&format!(
             "User:{name} {}",
-            difference(present, next.as_ref())
+            difference(present.clone(), next.as_ref())
         ));
-        self.set(
-            name,
-            stored.map_or(0, |(revision, _)| revision),
-            next.as_ref(),
-        )
-        .await?;
+        let (expected, next) = (stored.map_or(0, |(revision, _)| revision), next.as_ref());
+        match basis {
+            Some(basis) => {
+                self.catalog
+                    .set_user(name, basis, (present.as_ref(), next))
+                    .await?
+            }
+            None => self.set(name, expected, next).await?,
+        }
         Ok(true)
     }
 
@@ -95,9 +108,11 @@ impl UserService {
         }
         let is_alone =
             self.node.config().namesrv_port.is_none() && self.node.other_members().is_empty();
-        let own = accounts
-            .own_credentials()
-            .filter(|_| !is_alone && self.auth.is_needed_by_brokers(name));
+        let own = accounts.own_credentials().filter(|own| {
+            let is_shared =
+                self.auth.is_on() && own.access_key == name && self.node.shares_catalog();
+            is_shared || !is_alone && self.auth.is_needed_by_brokers(name)
+        });
         let stays_valid = |own: &Secret| {
             next.is_some_and(|user| {
                 user.is_super && !user.is_disabled && user.secrets().any(|secret| secret == own)

@@ -41,6 +41,7 @@ pub(crate) enum Tag {
     ExpireLite = 28,
     AdoptStarts = 29,
     SetBroadcast = 30,
+    ChangeCatalog = 31,
 }
 
 impl Tag {

@@ -1,6 +1,7 @@
 //! Shared by the tests: records, and a log that applies commands as a replica does.
 
 mod bytes_format;
+mod catalog;
 mod checkpoint;
 mod claims;
 mod fuzz;

@@ -2,6 +2,7 @@
 //! describes it to scripts.
 
 use std::{
+    collections::BTreeSet,
     ffi::OsString,
     fs,
     io::{self, Write as _},
@@ -58,7 +59,14 @@ const DESCRIPTION: &str = "local.json";
 pub(super) const DEFAULTS: &str = "defaults.conf";
 
 const CLUSTER_NAME: &str = "RaftCluster";
-const BROKER_NAME: &str = "RaftNode00";
+
+fn broker_name(number: usize) -> String {
+    format!("RaftNode{number:02}")
+}
+
+fn first_broker_name() -> String {
+    broker_name(0)
+}
 
 /// Contents of `local.json`: the processes and their addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +93,8 @@ pub(super) struct Description {
 pub(super) struct NodeDescription {
     /// `n1`, `n2`, ...: the `dLegerSelfId`.
     pub(super) name: String,
+    #[serde(default = "first_broker_name")]
+    pub(super) broker_name: String,
     /// `host:port` for clients.
     pub(super) address: String,
     /// `host:port` for the other brokers.
@@ -127,6 +137,58 @@ impl Description {
             is_added: true,
             ..NodeDescription::of_block(block, index, data_dir)
         })
+    }
+
+    /// Returns the broker names, sorted.
+    pub(super) fn broker_names(&self) -> Vec<String> {
+        BTreeSet::from_iter(self.nodes.iter().map(|node| node.broker_name.clone()))
+            .into_iter()
+            .collect()
+    }
+
+    /// Returns how many nodes the first broker name has.
+    pub(super) fn group_size(&self) -> usize {
+        let first = self.broker_names().into_iter().next();
+        self.nodes
+            .iter()
+            .filter(|node| Some(&node.broker_name) == first.as_ref())
+            .count()
+    }
+
+    /// Makes broker names of `size` nodes each out of the nodes of a new cluster.
+    pub(super) fn divide(&mut self, size: u16) {
+        for (place, node) in self.nodes.iter_mut().enumerate() {
+            node.broker_name = broker_name(place / usize::from(size));
+        }
+    }
+
+    /// Adds broker names of `size` nodes each, until there are `count`.
+    pub(super) async fn grow(
+        &mut self,
+        net: &dyn Net,
+        (count, size): (u16, usize),
+        data_dir: &Path,
+    ) -> Result<(), LocalError> {
+        while self.broker_names().len() < usize::from(count) {
+            let (present, mut names) = (self.broker_names(), (0..).map(broker_name));
+            let name = names
+                .find(|name| present.last() < Some(name))
+                .unwrap_or_default();
+            for _ in 0..size {
+                let mut node = self
+                    .next_node(data_dir)
+                    .ok_or_else(|| too_many_nodes(data_dir))?;
+                if let Some(address) = node.taken(net).await {
+                    return Err(LocalError::PortTaken {
+                        address,
+                        path: data_dir.to_owned(),
+                    });
+                }
+                (node.broker_name, node.is_added) = (name.clone(), false);
+                self.add_node(node);
+            }
+        }
+        Ok(())
     }
 
     /// Returns [`Self::last_number`]. Files of earlier releases lack it, but there no node was ever removed.
@@ -252,14 +314,17 @@ impl Description {
     fn broker_config(&self, node: &NodeDescription) -> String {
         let peer = |node: &NodeDescription| format!("{}-{}", node.name, node.raft_address);
         // The initial members of the group, and the node itself.
-        let first = self.nodes.iter().filter(|peer| !peer.is_added);
+        let first = self
+            .nodes
+            .iter()
+            .filter(|peer| !peer.is_added && peer.broker_name == node.broker_name);
         let own = Some(node).filter(|node| node.is_added);
         let peers: Vec<String> = first.chain(own).map(peer).collect();
         let store = node.data_dir.join("store");
         let host = Ipv4Addr::LOCALHOST.to_string();
         let settings = [
             ("brokerClusterName", CLUSTER_NAME.to_owned()),
-            ("brokerName", BROKER_NAME.to_owned()),
+            ("brokerName", node.broker_name.clone()),
             ("brokerIP1", host.clone()),
             ("bindAddress", host),
             ("listenPort", port_of(&node.address).to_owned()),
@@ -267,7 +332,7 @@ impl Description {
             ("storePathRootDir", escape(&store)),
             ("storePathCommitLog", escape(&store.join("commitlog"))),
             ("enableDLegerCommitLog", "true".to_owned()),
-            ("dLegerGroup", BROKER_NAME.to_owned()),
+            ("dLegerGroup", node.broker_name.clone()),
             ("dLegerPeers", peers.join(";")),
             ("dLegerSelfId", node.name.clone()),
             ("httpPort", port_of(&node.http_address).to_owned()),
@@ -296,6 +361,20 @@ impl Description {
     }
 }
 
+pub(super) fn refused(path: &Path, why: String) -> LocalError {
+    LocalError::Folder {
+        path: path.to_owned(),
+        source: io::Error::new(io::ErrorKind::InvalidInput, why),
+    }
+}
+
+pub(super) fn too_many_nodes(path: &Path) -> LocalError {
+    refused(
+        path,
+        format!("a local cluster can have at most {NODES_MAX} brokers under all its names"),
+    )
+}
+
 /// Returns the defaults of the node in a folder: a port keeper, so that producers do not notice the death of a broker.
 fn defaults(folder: &Path) -> String {
     let socket = folder.join("keeper");
@@ -316,6 +395,7 @@ impl NodeDescription {
         Self {
             data_dir: data_dir.join(&name),
             name,
+            broker_name: first_broker_name(),
             address: address(block, BROKER_PORT + index * BROKER_PORT_STEP),
             raft_address: address(block, RAFT_PORT + index),
             http_address: address(block, HTTP_PORT + index),

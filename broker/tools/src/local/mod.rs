@@ -7,6 +7,7 @@ mod nodes;
 mod probe;
 mod watch;
 
+use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 use std::io::{self, IsTerminal, Write as _};
 use std::path::{Path, PathBuf};
@@ -47,7 +48,10 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct LocalArgs {
     #[command(subcommand)]
     command: Option<LocalCommand>,
-    /// Brokers to run [default: 3, or as many as the data folder has].
+    /// Broker names to run. A data folder that has fewer gets more [default: 1, or as many as it has].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
+    names: Option<u16>,
+    /// Brokers of each name [default: 3, or as many as the data folder has].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: Option<u16>,
     /// Folder for data, logs and local.json [default: ~/.raftmq/local].
@@ -77,7 +81,7 @@ enum LocalCommand {
         #[arg(long, value_name = "DIR")]
         data_dir: Option<PathBuf>,
     },
-    /// Start one more node. It waits until `raftmq admin add` or the console adds it to the group.
+    /// Start one more node. It waits until `raftmq admin add` or the console adds it to the first broker name.
     Add {
         /// Folder that raftmq local runs with [default: ~/.raftmq/local].
         #[arg(long, value_name = "DIR")]
@@ -174,6 +178,35 @@ async fn tell(command: &Command, data_dir: &Path) -> Result<String, LocalError> 
     })
 }
 
+/// Returns the cluster that a folder has, or is to get.
+async fn describe(args: &LocalArgs, data_dir: &Path) -> Result<Description, LocalError> {
+    let (names, nodes) = (args.names.unwrap_or(1), args.nodes.unwrap_or(NODES_DEFAULT));
+    let Ok(old) = Description::read(data_dir) else {
+        if names * nodes > NODES_MAX {
+            return Err(layout::too_many_nodes(data_dir));
+        }
+        let mut new = Description::choose(&TcpNet, names * nodes, data_dir).await?;
+        new.divide(nodes);
+        return Ok(new);
+    };
+    let (count, size) = (old.broker_names().len(), old.group_size());
+    if args.nodes.is_some() && size != usize::from(nodes) {
+        return Err(LocalError::OtherCount {
+            path: data_dir.to_owned(),
+            old: size,
+        });
+    }
+    if args.names.is_some() && usize::from(names) < count {
+        return Err(layout::refused(
+            data_dir,
+            format!("it holds {count} broker names; use another --data-dir for fewer"),
+        ));
+    }
+    let mut description = Description::choose(&TcpNet, nodes, data_dir).await?;
+    description.grow(&TcpNet, (names, size), data_dir).await?;
+    Ok(description)
+}
+
 async fn run_cluster(args: &LocalArgs, data_dir: &Path) -> Result<(), LocalError> {
     let folder_error = |source| LocalError::Folder {
         path: data_dir.to_owned(),
@@ -183,17 +216,8 @@ async fn run_cluster(args: &LocalArgs, data_dir: &Path) -> Result<(), LocalError
         io::ErrorKind::WouldBlock => LocalError::InUse(data_dir.to_owned()),
         _ => folder_error(error),
     })?;
-    if let (Some(nodes), Ok(old)) = (args.nodes, Description::read(data_dir))
-        && old.nodes.len() != usize::from(nodes)
-    {
-        return Err(LocalError::OtherCount {
-            path: data_dir.to_owned(),
-            old: old.nodes.len(),
-        });
-    }
     let mut shutdown = shutdown_signal().map_err(LocalError::Signal)?;
-    let nodes = args.nodes.unwrap_or(NODES_DEFAULT);
-    let mut description = Description::choose(&TcpNet, nodes, data_dir).await?;
+    let mut description = describe(args, data_dir).await?;
     for node in &mut description.nodes {
         node.choose_grpc_port(&TcpNet).await;
     }
@@ -220,7 +244,7 @@ async fn run_cluster(args: &LocalArgs, data_dir: &Path) -> Result<(), LocalError
         description,
         described: None,
         servers,
-        watch: Watch::default(),
+        watches: BTreeMap::new(),
         started: Instant::now(),
         serving: false,
     };
@@ -247,7 +271,8 @@ struct Cluster {
     described: Option<Description>,
     /// The name server, then the brokers in the order of `description`.
     servers: Vec<Server>,
-    watch: Watch,
+    /// By broker name.
+    watches: BTreeMap<String, Watch>,
     started: Instant,
     /// Whether the cluster is ready and its table was printed.
     serving: bool,
@@ -352,17 +377,37 @@ impl Cluster {
         let nodes = self.description.nodes.iter().zip(&mut self.servers[1..]);
         let statuses =
             join_all(nodes.map(|(node, server)| server.status(&node.http_address))).await;
-        let mut sights = Vec::new();
-        for (server, status) in self.servers[1..].iter_mut().zip(&statuses) {
-            sights.push(Observation {
-                name: server.name.clone(),
-                ended: server.ended(),
-                pid: server.pid(),
-                status: status.clone(),
-            });
+        let mut sights = BTreeMap::<&str, Vec<Observation>>::new();
+        for ((server, status), node) in self.servers[1..]
+            .iter_mut()
+            .zip(&statuses)
+            .zip(&self.description.nodes)
+        {
+            sights
+                .entry(&node.broker_name)
+                .or_default()
+                .push(Observation {
+                    name: server.name.clone(),
+                    ended: server.ended(),
+                    pid: server.pid(),
+                    status: status.clone(),
+                });
         }
         let now_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let mut notices = self.watch.observe(now_ms, &sights);
+        let mut notices = Vec::new();
+        for (name, own) in &sights {
+            let prefix = if sights.len() > 1 {
+                format!("{name}: ")
+            } else {
+                String::new()
+            };
+            let told = self
+                .watches
+                .entry((*name).to_owned())
+                .or_default()
+                .observe(now_ms, own);
+            notices.extend(told.into_iter().map(|notice| format!("{prefix}{notice}")));
+        }
         let namesrv_ran = self.description.name_server_pid.is_some();
         if let Some(reason) = self.servers[0].ended()
             && namesrv_ran
@@ -443,7 +488,23 @@ impl Cluster {
                 &pid(node.pid),
             ]);
         }
-        let victim = self.watch.leader().unwrap_or("n1");
+        let names = description.broker_names();
+        for name in names.iter().filter(|_| names.len() > 1) {
+            let own = description
+                .nodes
+                .iter()
+                .filter(|node| node.broker_name == *name);
+            let _ = write!(
+                text,
+                "\n  {name:<13} {}",
+                Vec::from_iter(own.map(|node| &*node.name)).join(" ")
+            );
+        }
+        let victim = self
+            .watches
+            .values()
+            .find_map(Watch::leader)
+            .unwrap_or("n1");
         let _ = write!(
             text,
             "\n  clients       namesrvAddr={}\n  gRPC clients  endpoints={}\n{}  kill a node   kill -9 PID\n  \
@@ -462,7 +523,7 @@ fn print(line: impl Display) {
     let _ = super::print(line);
 }
 
-/// Returns what the startup still waits for; `None` when every broker is ready and one of them leads.
+/// Returns what the startup still waits for; `None` when every broker is ready and each broker name has a leader.
 fn waiting_for(description: &Description, statuses: &[Option<NodeStatus>]) -> Option<String> {
     let mut waiting = Vec::new();
     for (node, status) in description.nodes.iter().zip(statuses) {
@@ -477,7 +538,15 @@ fn waiting_for(description: &Description, statuses: &[Option<NodeStatus>]) -> Op
             Some(_) => {}
         }
     }
-    let led = statuses.iter().flatten().any(NodeStatus::is_leader);
+    let led = description.broker_names().iter().all(|name| {
+        let own = description
+            .nodes
+            .iter()
+            .zip(statuses)
+            .filter(|(node, _)| node.broker_name == *name);
+        own.filter_map(|(_, status)| status.as_ref())
+            .any(NodeStatus::is_leader)
+    });
     if waiting.is_empty() && !led {
         waiting.push("no leader yet".to_owned());
     }
@@ -528,7 +597,7 @@ mod tests {
             servers: vec![server("namesrv"), server("n1")],
             program: PathBuf::new(),
             files: Vec::new(),
-            watch: Watch::default(),
+            watches: BTreeMap::new(),
             started: Instant::now(),
             serving: true,
             data_dir,

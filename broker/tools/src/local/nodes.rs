@@ -66,7 +66,7 @@ impl Cluster {
         node.choose_grpc_port(&TcpNet).await;
         let written = self.description.write_config(&node);
         written.map_err(text)?;
-        let advice = self.advice(&node.http_address);
+        let advice = self.advice(&node.broker_name, &node.http_address);
         let (http, raft) = (node.http_address.clone(), node.raft_address.clone());
         let server = Server::new(&node.name, "broker", &self.program, node.config_path())
             .with_files(&self.files);
@@ -85,9 +85,9 @@ impl Cluster {
     }
 
     /// Returns the command that adds the node at an HTTP port to the group.
-    fn advice(&self, http_address: &str) -> String {
+    fn advice(&self, broker_name: &str, http_address: &str) -> String {
         let mut nodes = self.description.nodes.iter();
-        let known = nodes.find(|node| node.pid.is_some());
+        let known = nodes.find(|node| node.pid.is_some() && node.broker_name == broker_name);
         match known.map(|node| node.http_address.as_str()) {
             Some(known) if known != ADDRESS_DEFAULT => {
                 format!("raftmq admin add {http_address} --address {known}")

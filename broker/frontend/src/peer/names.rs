@@ -1,0 +1,117 @@
+//! The catalog's calls to other broker names and to the name servers.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use raftmq_config::AuthMode;
+use raftmq_remoting::{
+    LanguageCode, RemotingCommand, RequestCode, ResponseCode,
+    body::{self, LAYOUT_FIELD, PERM_WRITE, TopicRouteData},
+    request,
+};
+use raftmq_service::{
+    cluster::{Exchange, Exchanged, NamePeers, Served},
+    error::{Cause, Error},
+};
+
+use super::{envelope, registry::NameServers};
+
+/// The service gives up earlier. This only ends the call.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl NamePeers for NameServers {
+    fn exchange<'a>(
+        &'a self,
+        address: &'a str,
+        asked: &'a Exchange,
+    ) -> BoxFuture<'a, Result<Exchanged, Error>> {
+        Box::pin(async move {
+            let secret = {
+                let auth = &self.node.config().auth;
+                let own = auth.credentials().filter(|_| auth.mode() != AuthMode::Open);
+                own.map(|own| own.secret_key).unwrap_or_default()
+            };
+            let call = envelope::seal(secret.expose(), b"", asked);
+            let context = envelope::context_after(&call).to_vec();
+            let request =
+                RemotingCommand::request(RequestCode::RAFTMQ_EXCHANGE_CATALOG).with_body(call);
+            let answer = self.routes.call(address, request, EXCHANGE_TIMEOUT).await;
+            let answer = answer.map_err(|error| {
+                Error::new(Cause::OutcomeUnknown, format!("it is not reached: {error}"))
+            })?;
+            let remark = answer.remark.as_deref().unwrap_or_default();
+            match ResponseCode(answer.code) {
+                ResponseCode::SUCCESS => envelope::open(secret.expose(), &context, &answer.body)
+                    .ok_or_else(|| {
+                        Error::new(
+                            Cause::OutcomeUnknown,
+                            "its answer is damaged, or not that of the inner user",
+                        )
+                    }),
+                ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Ok(Exchanged::default()),
+                _ if answer.language == LanguageCode::JAVA => Ok(Exchanged::default()),
+                ResponseCode::GO_AWAY => Err(Error::new(Cause::OutcomeUnknown, "it is stopping")),
+                _ => Err(Error::new(
+                    Cause::Consensus,
+                    format!("it answers: {remark:.300}"),
+                )),
+            }
+        })
+    }
+
+    fn served<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Vec<(String, Served)>> {
+        Box::pin(async move {
+            let request = request::route(topic).with_ext("acceptStandardJsonOnly", "true");
+            let answers = self.routes.call_all(&request).await.into_iter();
+            let served = answers.map(|(address, answer)| match answer {
+                Ok(answer) => (address, served_by(&answer)),
+                Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
+                    (address, Served::Unknown)
+                }
+                Err(_) => (address, Served::Nothing),
+            });
+            let extra = self
+                .node
+                .config()
+                .for_extra_namesrv()
+                .map(|extra| extra.namesrv_addrs.join(";"));
+            served
+                .chain(extra.map(|addresses| (addresses, Served::Foreign)))
+                .collect()
+        })
+    }
+}
+
+fn served_by(answer: &RemotingCommand) -> Served {
+    if answer.language == LanguageCode::JAVA {
+        return Served::Foreign;
+    }
+    if answer.code != ResponseCode::SUCCESS.0 {
+        return Served::Layout(0, [].into());
+    }
+    let Some(number) = answer
+        .ext_fields
+        .get(LAYOUT_FIELD)
+        .and_then(|text| text.parse().ok())
+    else {
+        return Served::Foreign;
+    };
+    let route: TopicRouteData = body::decode(&answer.body).unwrap_or_default();
+    let is_real = |name: &String| {
+        route
+            .broker_datas
+            .iter()
+            .any(|one| one.broker_name == *name && !one.is_send_only())
+    };
+    let writable = route
+        .queue_datas
+        .iter()
+        .filter(|one| one.perm & PERM_WRITE != 0 && one.write_queue_nums > 0);
+    Served::Layout(
+        number,
+        writable
+            .map(|one| one.broker_name.clone())
+            .filter(is_real)
+            .collect(),
+    )
+}

@@ -1,0 +1,256 @@
+//! Makes this name's topics, groups and users follow its copy of the catalog.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use futures::future::join_all;
+use raftmq_state::{
+    Command, State,
+    catalog::{Deletion, Kind},
+};
+
+use super::{
+    CatalogService,
+    change::OBJECTS_MAX,
+    groups::{self, GroupRecord},
+    records::{self, Order},
+    topics::{self, TopicRecord},
+    users,
+};
+use crate::error::{Cause, Error};
+
+/// A deletion that finds a message stored later than this after it was ordered comes too late. Unit: ms.
+const LATE_MS: u64 = 2_000;
+/// How often records are applied again because a topic or user has changed meanwhile.
+const ATTEMPTS: usize = 4;
+
+type Key = (Kind, String);
+
+/// How far the tables follow the catalog. A new leader checks all records again.
+#[derive(Debug, Default)]
+pub(super) struct Applied {
+    /// The term, and whether this name had joined.
+    basis: Option<(u64, bool)>,
+    sequence: u64,
+    /// The records that this name could not follow.
+    failed: BTreeMap<Key, Error>,
+    /// Deleted topics that the name servers may still have.
+    deleted: BTreeSet<String>,
+}
+
+/// Records that are applied together have the same key.
+fn key_of(kind: Kind, name: &str) -> Key {
+    let kind = match kind {
+        Kind::Layout => Kind::Topic,
+        Kind::Revocation => Kind::User,
+        other => other,
+    };
+    (kind, name.to_owned())
+}
+
+impl CatalogService {
+    /// Applies what has changed since the last call.
+    pub(super) async fn apply(&self) -> Result<(), Error> {
+        let mut applied = self.applied.lock().await;
+        loop {
+            let (keys, sequence) = {
+                let state = self.node.machine.state();
+                let is_bound = records::is_bound(&state, &self.name);
+                let basis = self.node.serving_term().map(|term| (term, is_bound));
+                if std::mem::replace(&mut applied.basis, basis) != basis {
+                    applied.sequence = 0;
+                }
+                let (mut keys, mut last) = (BTreeSet::new(), None);
+                for (sequence, record) in state.catalog.since(applied.sequence).take(OBJECTS_MAX) {
+                    keys.insert(key_of(record.kind, &record.name));
+                    last = Some(sequence);
+                }
+                let Some(last) = last else { return Ok(()) };
+                (keys, last)
+            };
+            self.apply_keys(&mut applied, keys).await?;
+            applied.sequence = sequence;
+        }
+    }
+
+    /// Applies all changes, and fails if this name could not follow one of these records.
+    pub(super) async fn apply_here(&self, keys: &[Key]) -> Result<(), Error> {
+        self.apply().await?;
+        let mut applied = self.applied.lock().await;
+        for (kind, name) in keys {
+            // The tool that has asked for it tells the name servers.
+            if *kind == Kind::Topic {
+                applied.deleted.remove(name);
+            }
+            if let Some(error) = applied.failed.get(&key_of(*kind, name)) {
+                return Err(error.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the name servers, if these records concern them.
+    pub(super) async fn announce(&self, keys: &[Key]) {
+        if keys
+            .iter()
+            .any(|(kind, _)| matches!(kind, Kind::Topic | Kind::Layout))
+        {
+            self.registry.await_routes().await;
+        }
+    }
+
+    /// Both of the above, for a push.
+    pub(super) async fn apply_for(&self, keys: &[Key]) -> Result<(), Error> {
+        self.apply_here(keys).await?;
+        self.announce(keys).await;
+        Ok(())
+    }
+
+    /// Does what earlier calls have left. Fails while there is no room for a record.
+    pub(super) async fn apply_rest(&self) -> Result<(), Error> {
+        let (deleted, failure) = {
+            let mut applied = self.applied.lock().await;
+            let keys = applied.failed.keys().take(OBJECTS_MAX).cloned().collect();
+            self.apply_keys(&mut applied, keys).await?;
+            let failure = applied.failed.first_key_value().map(|((_, name), error)| {
+                Error::new(error.cause, format!("{name} cannot be stored: {error}"))
+            });
+            (std::mem::take(&mut applied.deleted), failure)
+        };
+        for topic in deleted {
+            if self.node.machine.state().topic(&topic).is_none() {
+                self.registry.forget_route(&topic).await;
+            }
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    async fn apply_keys(&self, applied: &mut Applied, keys: BTreeSet<Key>) -> Result<(), Error> {
+        let mut result = Ok(());
+        for _ in 0..ATTEMPTS {
+            result = self.try_keys(applied, &keys).await;
+            if !matches!(&result, Err(error) if error.cause == Cause::Conflict) {
+                break;
+            }
+        }
+        result
+    }
+
+    async fn try_keys(&self, applied: &mut Applied, keys: &BTreeSet<Key>) -> Result<(), Error> {
+        let own_topics = self.tables.own_topics();
+        let keys = keys.iter();
+        let keys = Vec::from_iter(
+            keys.filter(|(kind, name)| *kind != Kind::Topic || !own_topics.contains(name)),
+        );
+        for key in &keys {
+            applied.failed.remove(key);
+            let order = self.order_for(&self.node.machine.state(), key);
+            if let Some(order) = order {
+                if self.carry_out(key, order).await? {
+                    applied
+                        .deleted
+                        .extend((key.0 == Kind::Topic).then(|| key.1.clone()));
+                } else {
+                    let text = format!(
+                        "{} keeps topic {}, which has had messages since it was deleted",
+                        self.name, key.1
+                    );
+                    tracing::warn!("{text}");
+                    applied
+                        .failed
+                        .insert((*key).clone(), Error::new(Cause::TooLate, text));
+                }
+            }
+        }
+        let commands = {
+            let state = self.node.machine.state();
+            let of_key = |key: &&'_ Key| self.commands_for(&state, key);
+            Vec::from_iter(keys.iter().map(of_key))
+        };
+        let proposals = keys.iter().zip(commands).flat_map(|(key, commands)| {
+            commands
+                .into_iter()
+                .map(move |command| async move { (*key, self.node.propose(command).await) })
+        });
+        let proposals = Vec::from_iter(proposals);
+        for (key, result) in join_all(proposals).await {
+            match result {
+                Err(error) if error.cause == Cause::LimitReached => {
+                    applied.failed.insert(key.clone(), error);
+                }
+                result => drop(result?),
+            }
+        }
+        Ok(())
+    }
+
+    fn order_for(&self, state: &State, (kind, name): &Key) -> Option<Order> {
+        let orders = match kind {
+            Kind::Topic => records::read::<TopicRecord>(state, *kind, name)?.deletions,
+            Kind::Group => records::read::<GroupRecord>(state, *kind, name)?.deletions,
+            _ => return None,
+        };
+        records::due(state, &self.name, (*kind, name), &orders)
+    }
+
+    fn commands_for(&self, state: &State, key @ (kind, name): &Key) -> Vec<Command> {
+        match kind {
+            // An order has arrived just now. What follows it is applied with it.
+            _ if self.order_for(state, key).is_some() => Vec::new(),
+            Kind::User => Vec::from_iter(users::command(state, name)),
+            Kind::Group => Vec::from_iter(groups::command(state, &self.name, name)),
+            Kind::Mode => Vec::from_iter(groups::mode_command(state, name)),
+            Kind::Topic if records::is_bound(state, &self.name) => {
+                let prefix = groups::mode_key(name, "");
+                let modes = state.catalog.with_prefix(Kind::Mode, &prefix);
+                let modes = modes.filter_map(|mode| groups::mode_command(state, &mode.name));
+                topics::command(state, &self.name, name)
+                    .into_iter()
+                    .chain(modes)
+                    .collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// A name that was cut off may have acknowledged messages since, for a successor of the topic. It then keeps the topic,
+    /// and this returns false.
+    async fn carry_out(&self, (kind, name): &Key, order: Order) -> Result<bool, Error> {
+        let mut deletion = Deletion::new(*kind, name, order.id);
+        deletion.clean_offset = order.clean_offset;
+        let limit_ms = order.time_ms.saturating_add(LATE_MS);
+        if *kind == Kind::Topic && self.node.clock.now_ms() > limit_ms {
+            deletion.messages = Some(self.node.machine.state().messages_of(name));
+            deletion.is_declined = self.newest_message_ms(name).await? > limit_ms;
+        }
+        let is_deleted = !deletion.is_declined;
+        self.tables.remove(deletion).await.map(|()| is_deleted)
+    }
+
+    async fn newest_message_ms(&self, topic: &str) -> Result<u64, Error> {
+        let machine = Arc::clone(&self.node.machine);
+        let queues = machine.state().topic(topic).map(|one| one.queues.clone());
+        let newest = move || -> Result<u64, Error> {
+            let mut newest = 0;
+            for queue in queues
+                .iter()
+                .flatten()
+                .filter(|queue| queue.next_offset > 0)
+            {
+                let (min, end) = machine.index().bounds(queue.number);
+                if end < queue.next_offset {
+                    // It is being stored.
+                    return Ok(u64::MAX);
+                }
+                if min < end {
+                    let last = machine.index().read(queue.number, end - 1, 1)?;
+                    newest = newest.max(last.first().map_or(0, |unit| unit.store_timestamp_ms));
+                }
+            }
+            Ok(newest)
+        };
+        self.node.cold_reads.run(newest).await?
+    }
+}

@@ -1,0 +1,172 @@
+//! What the layout of an ordered topic means for the sends that this broker name takes.
+
+use raftmq_remoting::body::{LAYOUT_ATTRIBUTE, PERM_WRITE, QueueData, TopicConfig};
+use raftmq_state::{
+    State,
+    catalog::{Kind, Layout, Phase},
+};
+
+use super::{records, topics::TopicRecord};
+use crate::{
+    error::{Cause, Error},
+    node::Node,
+};
+
+/// What a sender knows of the layout.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Sender {
+    /// It has chosen the queue from a route of any age.
+    Client,
+    /// The same, and it would not learn of a refusal.
+    OneWay,
+    /// A broker has chosen the queue from the layout with this number.
+    Broker(u64),
+}
+
+/// Returns the layout of a topic, if this name has to obey one.
+fn of<'a>(state: &'a State, own: &str, topic: &str) -> Option<&'a Layout> {
+    state
+        .catalog
+        .layout(topic)
+        .filter(|_| records::is_bound(state, own))
+}
+
+pub(crate) fn being_resized(topic: &str) -> Error {
+    let text = format!(
+        "the ordered topic {topic} is being resized, and the message was not stored; send it again"
+    );
+    Error::new(Cause::ChangeInProgress, text)
+}
+
+/// Refuses a send that could overtake an earlier one with its key, or be overtaken.
+pub(crate) fn check(
+    state: &State,
+    own: &str,
+    (topic, queue_id): (&str, Option<u32>),
+    sender: Sender,
+) -> Result<(), Error> {
+    let Some(layout) = of(state, own, topic) else {
+        return Ok(());
+    };
+    match (layout.phase, sender) {
+        (Phase::Sealed, _) | (Phase::Switched, Sender::Client) => return Err(being_resized(topic)),
+        (_, Sender::Broker(number)) if number != layout.number => return Err(being_resized(topic)),
+        _ => {}
+    }
+    let count = layout.queues.get(own).copied().unwrap_or(0);
+    if queue_id.unwrap_or(0) >= count && !matches!(sender, Sender::OneWay) {
+        let text = format!(
+            "the ordered topic {topic} takes messages in {count} queues of {own}, so sending message is forbidden; the \
+             producer's route is out of date"
+        );
+        return Err(Error::new(Cause::Forbidden, text));
+    }
+    Ok(())
+}
+
+/// Whether a topic is being resized, so that pulls should bring their commits soon.
+pub(crate) fn awaits_commits(state: &State, topic: &str) -> bool {
+    let phase = state.catalog.layout(topic).map(|layout| layout.phase);
+    matches!(phase, Some(Phase::Preparing | Phase::Sealed))
+}
+
+/// Whether keys of a topic are here, and a drain moves them to other names. Until then it takes their messages.
+pub(crate) fn has_keys_to_move(state: &State, own: &str, topic: &str) -> bool {
+    let has_heir = || {
+        let record: Option<TopicRecord> = records::read(state, Kind::Topic, topic);
+        let wanted = record.map(|record| record.wanted(&records::members(state)));
+        wanted.is_some_and(|wanted| wanted.keys().any(|name| name != own))
+    };
+    of(state, own, topic).is_some_and(|layout| layout.queues.contains_key(own)) && has_heir()
+}
+
+/// Lists in words what a drain of this name waits for in the catalog.
+pub(crate) fn drain_waits(state: &State, own: &str, most: usize) -> Vec<String> {
+    let members = records::members(state);
+    if !members
+        .iter()
+        .any(|(name, member)| name != own && !member.is_draining)
+    {
+        return Vec::new();
+    }
+    let topics = state.catalog.all(Kind::Layout).map(|record| &record.name);
+    let topics = topics
+        .filter(|topic| has_keys_to_move(state, own, topic))
+        .take(most);
+    let mut waits = Vec::from_iter(
+        topics.map(|topic| format!("the keys of the ordered topic {topic} to move")),
+    );
+    if members.get(own).is_some_and(|member| !member.is_draining) {
+        waits.push("the owner of the catalog to learn of the drain".to_owned());
+    }
+    if records::owner(state).is_some_and(|(_, owner)| owner.name == own) {
+        waits.push("another broker name to take over the catalog".to_owned());
+    }
+    waits
+}
+
+/// Adds the layout to a topic as it is registered. `perm` is that of the topic within what the broker allows, drain aside.
+pub(crate) fn register(state: &State, own: &str, config: &mut TopicConfig, perm: i32) {
+    let Some(layout) = of(state, own, &config.topic_name) else {
+        return;
+    };
+    if !layout.queues.contains_key(own) {
+        config.perm &= !PERM_WRITE;
+    } else if state.drain().is_some() && has_keys_to_move(state, own, &config.topic_name) {
+        config.perm = perm;
+    }
+    if !layout
+        .queues
+        .keys()
+        .any(|name| name.contains([':', ';', ' ']))
+    {
+        let parts = layout
+            .queues
+            .iter()
+            .map(|(name, count)| format!(";{name}:{count}"));
+        let text = format!("{}{}", layout.number, String::from_iter(parts));
+        config.attributes.insert(LAYOUT_ATTRIBUTE.to_owned(), text);
+    }
+}
+
+impl Node {
+    /// Makes the writable queues of a sorted route those of the topic's layout, and returns its number. Names outside of the
+    /// catalog stay as they are.
+    pub fn lay_out(&self, topic: &str, route: &mut Vec<QueueData>) -> Option<u64> {
+        let state = self.machine.state();
+        let layout = of(&state, &self.config().broker_name, topic)?;
+        for queues in route
+            .iter_mut()
+            .filter(|one| records::is_bound(&state, &one.broker_name))
+        {
+            queues.perm &= !PERM_WRITE;
+        }
+        for (name, count) in &layout.queues {
+            let found = route.binary_search_by(|queues| queues.broker_name.cmp(name));
+            let at = found.unwrap_or_else(|at| {
+                route.insert(at, QueueData::default());
+                route[at].broker_name.clone_from(name);
+                at
+            });
+            route[at].perm |= PERM_WRITE;
+            route[at].write_queue_nums = *count;
+        }
+        Some(layout.number)
+    }
+
+    /// Checks a send whose queue another broker has chosen, by the layout with this number or else by a route.
+    pub fn check_layout(
+        &self,
+        topic: &str,
+        queue_id: Option<u32>,
+        number: Option<u64>,
+    ) -> Result<(), Error> {
+        let sender = number.map_or(Sender::Client, Sender::Broker);
+        check(
+            &self.machine.state(),
+            &self.config().broker_name,
+            (topic, queue_id),
+            sender,
+        )
+    }
+}

@@ -1,0 +1,177 @@
+//! What the records of the catalog say, and drafts of changes to them. A new field needs a new feature level.
+
+use std::{cell::OnceCell, collections::BTreeMap};
+
+use raftmq_remoting::message::body_crc;
+use raftmq_state::{
+    State,
+    catalog::{Kind, Record, Version},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+/// The broker name that numbers changes, for as long as it has this log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Owner {
+    pub name: String,
+    pub formation: String,
+}
+
+/// A broker name that has joined.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Member {
+    pub cluster: String,
+    pub formation: String,
+    pub is_draining: bool,
+}
+
+pub(super) type Members = BTreeMap<String, Member>;
+
+/// Which broker names a deletion is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reach {
+    Here,
+    Everywhere,
+}
+
+/// Tells one broker name to delete a topic or group. It is dropped once that is known to be done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Order {
+    pub id: u64,
+    /// A checksum of the formation id that the name had. A log that was restored since is not meant.
+    pub log: u32,
+    /// Unit: ms since 1970.
+    pub time_ms: u64,
+    pub clean_offset: bool,
+}
+
+/// By broker name.
+pub(super) type Orders = BTreeMap<String, Order>;
+
+pub(super) fn read<T: DeserializeOwned>(state: &State, kind: Kind, name: &str) -> Option<T> {
+    serde_json::from_str(state.catalog.value(kind, name)?).ok()
+}
+
+pub(super) fn text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("records are plain data")
+}
+
+pub(super) fn formation(state: &State) -> &str {
+    state.formation().unwrap_or_default()
+}
+
+pub(super) fn owner(state: &State) -> Option<(Version, Owner)> {
+    let owner = read(state, Kind::Owner, "")?;
+    Some((state.catalog.version(Kind::Owner, ""), owner))
+}
+
+pub(super) fn members(state: &State) -> Members {
+    let all = state.catalog.all(Kind::Member);
+    let all = all.filter(|record| is_bound(state, &record.name));
+    all.filter_map(|record| {
+        Some((
+            record.name.clone(),
+            serde_json::from_str(&record.value).ok()?,
+        ))
+    })
+    .collect()
+}
+
+/// Whether a name has ever joined this catalog. Until then it keeps its topics as they are.
+pub(super) fn is_bound(state: &State, name: &str) -> bool {
+    let lineage = state.catalog.version(Kind::Owner, "").lineage;
+    let record = state.catalog.get(Kind::Member, name);
+    record.is_some_and(|record| record.version.lineage == lineage)
+}
+
+/// Returns the deletion that this broker name has yet to deal with.
+pub(super) fn due(
+    state: &State,
+    own: &str,
+    (kind, name): (Kind, &str),
+    orders: &Orders,
+) -> Option<Order> {
+    let is_meant = |order: &&Order| order.log == body_crc(formation(state).as_bytes());
+    let order = orders.get(own).filter(is_meant)?;
+    (!state.catalog.has_done(kind, name, order.id)).then_some(*order)
+}
+
+/// Changes to this name's copy that are not numbered yet. It reads what it has set.
+#[derive(Debug)]
+pub(super) struct Draft<'a> {
+    pub state: &'a State,
+    /// The own broker name.
+    pub own: &'a str,
+    values: BTreeMap<(Kind, String), String>,
+    members: OnceCell<Members>,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(state: &'a State, own: &'a str) -> Self {
+        Self {
+            state,
+            own,
+            values: BTreeMap::new(),
+            members: OnceCell::new(),
+        }
+    }
+
+    pub(super) fn members(&self) -> &Members {
+        self.members.get_or_init(|| members(self.state))
+    }
+
+    pub(super) fn get<T: DeserializeOwned>(&self, kind: Kind, name: &str) -> Option<T> {
+        match self.values.get(&(kind, name.to_owned())) {
+            Some(value) => serde_json::from_str(value).ok(),
+            None => read(self.state, kind, name),
+        }
+    }
+
+    pub(super) fn set(&mut self, kind: Kind, name: &str, value: &impl Serialize) {
+        self.set_text(kind, name, text(value));
+    }
+
+    /// An empty text leaves a tombstone, also where there was no record.
+    pub(super) fn set_text(&mut self, kind: Kind, name: &str, value: String) {
+        self.values.insert((kind, name.to_owned()), value);
+    }
+
+    pub(super) fn remove(&mut self, kind: Kind, name: &str) {
+        match self.state.catalog.get(kind, name) {
+            Some(_) => self.set_text(kind, name, String::new()),
+            None => drop(self.values.remove(&(kind, name.to_owned()))),
+        }
+    }
+
+    /// Returns this order for each broker name that it is to reach.
+    pub(super) fn address(&self, order: Order, reach: Reach) -> Orders {
+        let others = self.members().iter();
+        let others = others.filter(|_| reach == Reach::Everywhere);
+        let logs = others.map(|(name, member)| (name.as_str(), member.formation.as_str()));
+        let to = |(name, formation): (&str, &str)| {
+            let log = body_crc(formation.as_bytes());
+            (name.to_owned(), Order { log, ..order })
+        };
+        logs.chain([(self.own, formation(self.state))])
+            .map(to)
+            .collect()
+    }
+
+    /// Returns the records that differ, each with the version that it replaces.
+    pub(super) fn finish(self) -> Vec<Record> {
+        let catalog = &self.state.catalog;
+        let differs = |((kind, name), value): &((Kind, String), String)| {
+            let present = catalog.get(*kind, name);
+            // A record of a catalog that was given up counts only once it is written again.
+            let is_foreign = *kind == Kind::Member && !is_bound(self.state, name);
+            is_foreign || present.is_none_or(|present| present.value != *value)
+        };
+        let changed = self.values.into_iter().filter(differs);
+        changed
+            .map(|((kind, name), value)| {
+                Record::new(kind, &name, catalog.version(kind, &name), value)
+            })
+            .collect()
+    }
+}

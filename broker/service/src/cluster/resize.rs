@@ -1,0 +1,501 @@
+//! The owner moves the layout of an ordered topic to the queues that are wanted, without reordering a key.
+//!
+//! ```text
+//!  Open ──► Preparing ───────────────► Sealed ─────────────────► Switched ──────────────────────► Open
+//!           the new queues exist;      no name takes sends;      gRPC sends use the new queues;
+//!           groups catch up       ◄─── groups finish, or else    others wait for their next route
+//! ```
+//!
+//! Each phase is a record, so a new leader or owner goes on from there. Only the times start again.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use raftmq_remoting::name::is_system_group;
+use raftmq_replica::{lag, machine::Machine};
+use raftmq_state::{
+    State,
+    catalog::{Kind, Layout, Phase, Version},
+};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout_at},
+};
+
+use super::{
+    CatalogService,
+    call::{Backlog, Exchange, Served},
+    records::{self, Draft, Members},
+    topics::{Counts, TopicRecord},
+};
+use crate::error::{Cause, Error};
+
+/// The attribute of a topic that says how long a seal may hold up its sends, and its highest value. Unit: seconds.
+pub(crate) const PAUSE: &str = "resize.pause";
+pub(crate) const PAUSE_SECONDS_MAX: u64 = 60;
+const PAUSE_DEFAULT: Duration = Duration::from_secs(2);
+/// The part of the pause that is left for telling the outcome.
+const TELLING_TIME: Duration = Duration::from_millis(400);
+/// Interval between looks, and between those during a seal.
+const POLL: Duration = Duration::from_secs(1);
+const SEAL_POLL: Duration = Duration::from_millis(25);
+/// Bounds of the time between two seals. It doubles with each that is lifted.
+const REST_MIN: Duration = Duration::from_secs(5);
+const REST_MAX: Duration = Duration::from_secs(80);
+/// How long after the name servers all producers have a route. Source: RocketMQ's clients ask every 30 s.
+const ROUTE_AGE_MAX: Duration = Duration::from_secs(35);
+/// How long a name server that is cut off keeps the routes of brokers. Source: RocketMQ, and its scan.
+const ROUTES_EXPIRE: Duration = Duration::from_secs(130);
+/// Topics that are looked at or sealed at a time.
+const TOPICS_AT_A_TIME: usize = 16;
+/// Most groups that a name tells of.
+const NAMED_MAX: usize = 10;
+
+/// A topic whose layout is not at rest.
+#[derive(Debug)]
+pub(super) struct Resize {
+    version: Version,
+    pub layout: Layout,
+    pub wanted: Counts,
+    pause: Duration,
+}
+
+impl Resize {
+    pub(super) fn of(state: &State, members: &Members, topic: &str) -> Option<Self> {
+        let layout = state.catalog.layout(topic)?;
+        let record: TopicRecord = records::read(state, Kind::Topic, topic)?;
+        let wanted = Some(record.wanted(members)).filter(|wanted| !wanted.is_empty());
+        let wanted = wanted.unwrap_or_else(|| layout.queues.clone());
+        let seconds = record
+            .settings
+            .attributes
+            .get(PAUSE)
+            .and_then(|text| text.parse().ok());
+        (layout.phase != Phase::Open || wanted != layout.queues).then(|| Self {
+            version: state.catalog.version(Kind::Layout, topic),
+            layout: layout.clone(),
+            wanted,
+            pause: seconds.map_or(PAUSE_DEFAULT, Duration::from_secs),
+        })
+    }
+}
+
+/// What the name servers say to a resize.
+pub(super) enum Routes {
+    /// Why the keys cannot move in order.
+    Foreign(String),
+    /// Who does not serve the layout yet.
+    Awaited(Vec<String>),
+}
+
+/// The times of one resize.
+struct Timers {
+    rest: Duration,
+    /// The number of a layout, and since when all name servers serve it.
+    served: Option<(u64, Instant)>,
+}
+
+impl CatalogService {
+    /// Resizes topics for as long as this node leads. Idle unless its name is the owner.
+    pub(super) async fn run_resizes(&self) {
+        let (mut changes, turns) = (
+            self.node.machine.metadata_changes(),
+            Semaphore::new(TOPICS_AT_A_TIME),
+        );
+        let (mut running, mut topics, mut seen) = (FuturesUnordered::new(), BTreeSet::new(), 0);
+        loop {
+            changes.borrow_and_update();
+            let due = if self.is_owner() {
+                self.changed_since(&mut seen)
+            } else {
+                seen = 0;
+                Vec::new()
+            };
+            for topic in due {
+                if topics.insert(topic.clone()) {
+                    running.push(self.resize(topic, &turns));
+                }
+            }
+            tokio::select! {
+                biased;
+                Some(topic) = running.next() => {
+                    self.known().waits.remove(&topic);
+                    topics.remove(&topic);
+                }
+                changed = changes.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    /// Returns the topics that need a resize because of a change after `seen`.
+    fn changed_since(&self, seen: &mut u64) -> Vec<String> {
+        let state = self.node.machine.state();
+        let mut topics = BTreeSet::new();
+        for (_, record) in state
+            .catalog
+            .since(std::mem::replace(seen, state.catalog.sequence()))
+        {
+            if matches!(record.kind, Kind::Member | Kind::Owner) {
+                topics.extend(state.catalog.all(Kind::Layout).map(|one| &one.name));
+                break;
+            }
+            if matches!(record.kind, Kind::Topic | Kind::Layout)
+                && state.catalog.layout(&record.name).is_some()
+            {
+                topics.insert(&record.name);
+            }
+        }
+        let members = if topics.is_empty() {
+            Members::new()
+        } else {
+            records::members(&state)
+        };
+        topics.retain(|topic| Resize::of(&state, &members, topic).is_some());
+        topics.into_iter().cloned().collect()
+    }
+
+    fn look(&self, topic: &str) -> Option<Resize> {
+        let state = self.node.machine.state();
+        Resize::of(&state, &records::members(&state), topic)
+    }
+
+    fn note_waits(&self, topic: &str, waits: Vec<String>) {
+        self.known().waits.insert(topic.to_owned(), waits);
+    }
+
+    async fn resize(&self, topic: String, turns: &Semaphore) -> String {
+        let mut timers = Timers {
+            rest: REST_MIN,
+            served: None,
+        };
+        while self.is_owner()
+            && let Some(resize) = self.look(&topic)
+        {
+            let (queues, is_wanted) =
+                (&resize.layout.queues, resize.wanted != resize.layout.queues);
+            // The semaphore is never closed. A seal is not left waiting.
+            let turn = match resize.layout.phase {
+                Phase::Sealed => None,
+                _ => turns.acquire().await.ok(),
+            };
+            let pause = match resize.layout.phase {
+                Phase::Switched => self.await_routes(&topic, &resize, &mut timers).await,
+                _ if !is_wanted => self
+                    .step(&topic, &resize, queues, Phase::Open)
+                    .await
+                    .map(|()| Duration::ZERO),
+                // Tools that go from name to name get the time to finish.
+                Phase::Open => self
+                    .step(&topic, &resize, queues, Phase::Preparing)
+                    .await
+                    .map(|()| POLL),
+                Phase::Sealed => {
+                    self.finish(&topic, &resize, Instant::now(), &mut timers)
+                        .await
+                }
+                _ => self.prepare(&topic, &resize, &mut timers).await,
+            };
+            drop(turn);
+            let pause = pause.unwrap_or_else(|error| {
+                self.note_waits(&topic, vec![format!("the catalog: {error}")]);
+                POLL / 4
+            });
+            // A change of the topic ends a long rest.
+            let (until, before) = (Instant::now() + pause, self.records_of(&keys_of(&topic)));
+            while Instant::now() < until && before == self.records_of(&keys_of(&topic)) {
+                sleep(POLL.min(until - Instant::now())).await;
+            }
+        }
+        topic
+    }
+
+    /// Replaces the layout that a resize was looking at, and tells all names.
+    async fn step(
+        &self,
+        topic: &str,
+        from: &Resize,
+        queues: &Counts,
+        phase: Phase,
+    ) -> Result<(), Error> {
+        self.write_step(topic, from, queues, phase).await?;
+        tracing::info!(topic, ?phase, ?queues, "resize");
+        let push = self.push(self.records_of(&keys_of(topic)));
+        futures::future::join(push, self.apply()).await.1
+    }
+
+    async fn write_step(
+        &self,
+        topic: &str,
+        from: &Resize,
+        queues: &Counts,
+        phase: Phase,
+    ) -> Result<(), Error> {
+        let edit = |draft: &mut Draft<'_>| {
+            let catalog = &draft.state.catalog;
+            if catalog.version(Kind::Layout, topic) != from.version {
+                return Err(Error::new(
+                    Cause::Conflict,
+                    "the topic was changed meanwhile",
+                ));
+            }
+            let is_same = *queues == from.layout.queues;
+            let number = if is_same {
+                from.layout.number
+            } else {
+                catalog.number() + 1
+            };
+            draft.set(
+                Kind::Layout,
+                topic,
+                &Layout::new(number, queues.clone(), phase),
+            );
+            Ok(())
+        };
+        self.commit(&edit).await.map(drop)
+    }
+
+    /// Seals the topic once its groups have nearly caught up. Like the following steps, it returns the time until the next.
+    async fn prepare(
+        &self,
+        topic: &str,
+        resize: &Resize,
+        timers: &mut Timers,
+    ) -> Result<Duration, Error> {
+        let mut waits = match self.routes(topic, resize.layout.number).await {
+            Routes::Awaited(waits) => waits,
+            Routes::Foreign(why) => {
+                tracing::warn!(
+                    topic,
+                    why,
+                    "the keys of an ordered topic move without waiting for its consumers"
+                );
+                self.step(topic, resize, &resize.wanted, Phase::Open)
+                    .await?;
+                return Ok(Duration::ZERO);
+            }
+        };
+        let names = BTreeSet::from_iter(resize.layout.queues.keys().chain(resize.wanted.keys()));
+        let (behind, _) = self.survey(topic, names, Some(resize.pause / 2)).await;
+        waits.extend(behind);
+        if !waits.is_empty() {
+            self.note_waits(topic, waits);
+            return Ok(POLL);
+        }
+        let began = Instant::now();
+        // The survey brings it to the names that matter, so one that is slow costs them no time.
+        self.write_step(topic, resize, &resize.layout.queues, Phase::Sealed)
+            .await?;
+        match self
+            .look(topic)
+            .filter(|sealed| sealed.layout.phase == Phase::Sealed)
+        {
+            Some(sealed) if sealed.wanted == resize.wanted => {
+                self.finish(topic, &sealed, began, timers).await
+            }
+            _ => Ok(Duration::ZERO),
+        }
+    }
+
+    /// Switches if all groups finish in time, and lifts the seal otherwise.
+    async fn finish(
+        &self,
+        topic: &str,
+        resize: &Resize,
+        began: Instant,
+        timers: &mut Timers,
+    ) -> Result<Duration, Error> {
+        let (deadline, old) = (
+            began + resize.pause.saturating_sub(TELLING_TIME),
+            &resize.layout.queues,
+        );
+        let names = BTreeSet::from_iter(old.keys().chain(resize.wanted.keys()));
+        let mut waits = vec!["all broker names to answer".to_owned()];
+        while let Ok((behind, is_unused)) =
+            timeout_at(deadline, self.survey(topic, names.clone(), None)).await
+        {
+            if behind.is_empty() {
+                // A producer gets its first route for its first message.
+                let phase = if is_unused {
+                    Phase::Open
+                } else {
+                    Phase::Switched
+                };
+                self.note_waits(topic, Vec::new());
+                self.step(topic, resize, &resize.wanted, phase).await?;
+                return Ok(Duration::ZERO);
+            }
+            waits = behind;
+            if Instant::now() + SEAL_POLL >= deadline {
+                break;
+            }
+            sleep(SEAL_POLL).await;
+        }
+        self.step(topic, resize, old, Phase::Preparing).await?;
+        let seconds = resize.pause.as_secs();
+        let late = |what| format!("{what} within a pause of {seconds} s (attribute {PAUSE})");
+        self.note_waits(topic, waits.into_iter().map(late).collect());
+        let rest = timers.rest;
+        timers.rest = REST_MAX.min(2 * rest);
+        Ok(rest)
+    }
+
+    /// Opens the topic to all producers once they have the new route.
+    async fn await_routes(
+        &self,
+        topic: &str,
+        resize: &Resize,
+        timers: &mut Timers,
+    ) -> Result<Duration, Error> {
+        let number = resize.layout.number;
+        if let Routes::Awaited(waits) = self.routes(topic, number).await
+            && !waits.is_empty()
+            && timers.served.is_none_or(|(served, _)| served != number)
+        {
+            self.note_waits(topic, waits);
+            return Ok(POLL / 4);
+        }
+        timers.served = timers.served.filter(|(served, _)| *served == number);
+        let (_, since) = *timers.served.get_or_insert((number, Instant::now()));
+        if since.elapsed() < ROUTE_AGE_MAX {
+            self.note_waits(topic, vec!["producers to fetch the new route".to_owned()]);
+            return Ok(ROUTE_AGE_MAX.saturating_sub(since.elapsed()));
+        }
+        timers.rest = REST_MIN;
+        self.step(topic, resize, &resize.layout.queues, Phase::Open)
+            .await
+            .map(|()| Duration::ZERO)
+    }
+
+    /// Asks the name servers whether they serve a layout.
+    pub(super) async fn routes(&self, topic: &str, number: u64) -> Routes {
+        let all = match self.registry.name_peers() {
+            Some(peers) => peers.served(topic).await,
+            None => Vec::new(),
+        };
+        let mut waits = Vec::new();
+        for (address, served) in &all {
+            let since = self.known().silent_servers.remove(address);
+            let is_awaited = match served {
+                Served::Foreign => {
+                    return Routes::Foreign(format!(
+                        "name server {address} is RocketMQ's or of an earlier release, or has an orderTopicConf of its own"
+                    ));
+                }
+                Served::Layout(served, names) => {
+                    let state = self.node.machine.state();
+                    if let Some(name) = names.iter().find(|name| !records::is_bound(&state, name)) {
+                        return Routes::Foreign(format!(
+                            "broker name {name} has the topic, and is not in the catalog"
+                        ));
+                    }
+                    *served < number
+                }
+                Served::Unknown => {
+                    let since = since.unwrap_or_else(Instant::now);
+                    self.known().silent_servers.insert(address.clone(), since);
+                    since.elapsed() < ROUTES_EXPIRE
+                }
+                Served::Nothing => false,
+            };
+            waits.extend(is_awaited.then(|| format!("name server {address}")));
+        }
+        if waits.is_empty()
+            && !all.is_empty()
+            && !all.iter().any(|(_, one)| matches!(one, Served::Layout(..)))
+        {
+            waits.push("a name server".to_owned());
+        }
+        Routes::Awaited(waits)
+    }
+
+    /// Brings the records of a topic to these names. Returns whom it waits for, and whether none has ever had a message. A
+    /// group is not waited for while its messages are younger than `tolerated`.
+    async fn survey(
+        &self,
+        topic: &str,
+        names: BTreeSet<&String>,
+        tolerated: Option<Duration>,
+    ) -> (Vec<String>, bool) {
+        let asked = Exchange {
+            records: self.records_of(&keys_of(topic)),
+            applies: tolerated.is_some(),
+            probe: Some(topic.to_owned()),
+            ..Exchange::default()
+        };
+        let answers = join_all(names.iter().map(|name| self.ask(name, asked.clone()))).await;
+        let (mut waits, mut groups, mut is_unused) =
+            (Vec::new(), BTreeMap::<String, Vec<&str>>::new(), true);
+        for (name, answer) in names.into_iter().zip(answers) {
+            let Some(backlog) = answer.ok().and_then(|answer| answer.backlog) else {
+                waits.push(format!("broker name {name}"));
+                continue;
+            };
+            is_unused &= backlog.is_unused;
+            for (group, age_ms) in backlog.behind {
+                if tolerated.is_none_or(|tolerated| Duration::from_millis(age_ms) > tolerated) {
+                    groups.entry(group).or_default().push(name);
+                }
+            }
+        }
+        waits.extend(
+            groups
+                .into_keys()
+                .map(|group| format!("consumer group {group} to catch up")),
+        );
+        (waits, is_unused)
+    }
+
+    pub(super) async fn backlog(&self, topic: &str) -> Result<Backlog, Error> {
+        self.commits.flush(&self.node).await;
+        let mut groups = BTreeSet::from_iter(self.sessions.groups_of_topic(topic));
+        groups.retain(|group| self.sessions.commits_offsets(group) && !is_system_group(group));
+        let (machine, topic, now_ms) = (
+            Arc::clone(&self.node.machine),
+            topic.to_owned(),
+            self.node.clock.now_ms(),
+        );
+        let count = move || {
+            let is_unused = {
+                let state = machine.state();
+                let is_owed = |group: &String| {
+                    let has_begun = state.has_started(group, &topic)
+                        || lag::parent_of(&state, group) == Some(&topic);
+                    has_begun && !state.claims.is_broadcasting(group)
+                };
+                groups.extend(lag::groups(&state).into_iter().filter(is_owed));
+                state.messages_of(&topic) == 0
+            };
+            let age = |group: String| {
+                let oldest_ms = oldest_unfinished_ms(&machine, &group, &topic)?;
+                Some((group, now_ms.saturating_sub(oldest_ms)))
+            };
+            let mut behind = Vec::from_iter(groups.into_iter().filter_map(age));
+            behind.sort_by_key(|(_, age_ms)| std::cmp::Reverse(*age_ms));
+            behind.truncate(NAMED_MAX);
+            Backlog { behind, is_unused }
+        };
+        Ok(self.node.cold_reads.run(count).await?)
+    }
+}
+
+fn keys_of(topic: &str) -> [(Kind, String); 2] {
+    [Kind::Topic, Kind::Layout].map(|kind| (kind, topic.to_owned()))
+}
+
+/// Returns when the oldest message was stored that a group has not finished. One that cannot be read counts as old.
+fn oldest_unfinished_ms(machine: &Machine, group: &str, topic: &str) -> Option<u64> {
+    let queues = lag::queues_of(machine, group, topic).into_iter();
+    let stored_ms = queues.filter_map(|queue| {
+        let first = queue.end - Some(queue.messages(machine)).filter(|count| *count > 0)?;
+        let units = machine
+            .index()
+            .read(queue.number, first, 1)
+            .unwrap_or_default();
+        Some(units.first().map_or(0, |unit| unit.store_timestamp_ms))
+    });
+    stored_ms.min()
+}

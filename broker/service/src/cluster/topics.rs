@@ -1,0 +1,442 @@
+//! Topics in the catalog. Their settings are the same everywhere; their queues and permission belong to each broker name.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raftmq_remoting::{
+    body::{PERM_WRITE, Presence, TopicConfig, TopicPatch},
+    name,
+};
+use raftmq_state::{
+    Command, State,
+    catalog::{Kind, Layout, Phase},
+    changed_attributes,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    groups,
+    records::{self, Draft, Members, Order, Orders, Reach},
+};
+use crate::{
+    catalog::{MESSAGE_TYPE, PERM_READ_WRITE},
+    error::{Cause, Error},
+};
+
+/// Queues of a new topic. Source: `mqadmin updateTopic`.
+const QUEUES_DEFAULT: u32 = 8;
+
+/// The number of queues by broker name.
+pub(super) type Counts = BTreeMap<String, u32>;
+
+/// Retries and dead letters stay with the broker name that has made them.
+pub(crate) fn is_shared_topic(topic: &str) -> bool {
+    !name::is_retry_topic(topic) && !name::is_dlq_topic(topic) && !name::is_system_topic(topic)
+}
+
+/// A topic under one broker name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Place {
+    read: u32,
+    write: u32,
+    perm: i32,
+}
+
+impl Place {
+    fn of(config: &TopicConfig) -> Self {
+        Self {
+            read: config.read_queue_nums,
+            write: config.write_queue_nums,
+            perm: config.perm,
+        }
+    }
+}
+
+/// What all broker names share.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Settings {
+    pub attributes: BTreeMap<String, String>,
+    order: bool,
+    is_multi_tag: bool,
+    sys_flag: i32,
+}
+
+impl Settings {
+    pub(super) fn of(config: &TopicConfig) -> Self {
+        Self {
+            attributes: config.attributes.clone(),
+            order: config.order,
+            is_multi_tag: config.topic_filter_type == "MULTI_TAG",
+            sys_flag: config.topic_sys_flag,
+        }
+    }
+
+    fn is_ordered(&self) -> bool {
+        let kind = self.attributes.get(MESSAGE_TYPE).map(String::as_str);
+        self.order || matches!(kind, Some("FIFO" | "LITE"))
+    }
+
+    fn change(&mut self, changes: &BTreeMap<String, String>) -> Result<(), Error> {
+        let changed = changed_attributes(Some(&self.attributes), changes.clone());
+        self.attributes = changed.map_err(|reason| Error::rejected(reason, ""))?;
+        Ok(())
+    }
+}
+
+/// The queues that are wanted. For an ordered topic, its layout follows them in its own time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct TopicRecord {
+    pub settings: Settings,
+    pub places: BTreeMap<String, Place>,
+    /// The place of every other member, present or future.
+    pub spread: Option<Place>,
+    pub deletions: Orders,
+}
+
+impl TopicRecord {
+    pub(super) fn is_live(&self) -> bool {
+        self.spread.is_some() || !self.places.is_empty()
+    }
+
+    pub(super) fn place(&self, name: &str) -> Option<Place> {
+        self.places.get(name).copied().or(self.spread)
+    }
+
+    /// Returns the queues over which keys are to be spread.
+    pub(super) fn wanted(&self, members: &Members) -> Counts {
+        let names = self.places.keys().chain(members.keys());
+        let in_service = names.filter(|name| members.get(*name).is_none_or(|one| !one.is_draining));
+        let count = |name: &String| {
+            let place = self.place(name)?;
+            (place.write > 0 && place.perm & PERM_WRITE != 0).then(|| (name.clone(), place.write))
+        };
+        in_service.filter_map(count).collect()
+    }
+
+    /// Gives each member a place of its own.
+    fn unspread(&mut self, members: &Members) {
+        if let Some(place) = self.spread.take() {
+            for name in members.keys() {
+                self.places.entry(name.clone()).or_insert(place);
+            }
+        }
+    }
+}
+
+/// When the keys of an ordered topic move.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Timing {
+    AtOnce,
+    InOrder,
+}
+
+/// Returns the record of a topic. One that has no place yet gets the settings that it has here.
+fn load(draft: &Draft<'_>, topic: &str) -> TopicRecord {
+    let mut record: TopicRecord = draft.get(Kind::Topic, topic).unwrap_or_default();
+    if !record.is_live() {
+        let local = local(draft, topic, &record);
+        record.settings = local.map(Settings::of).unwrap_or_default();
+    }
+    record
+}
+
+/// Returns this name's topic, unless it is about to be deleted.
+fn local<'a>(draft: &Draft<'a>, topic: &str, record: &TopicRecord) -> Option<&'a TopicConfig> {
+    let order = records::due(
+        draft.state,
+        draft.own,
+        (Kind::Topic, topic),
+        &record.deletions,
+    );
+    Some(&draft.state.topic(topic).filter(|_| order.is_none())?.config)
+}
+
+/// Stores a record, and the layout that goes with it.
+fn store(draft: &mut Draft<'_>, topic: &str, mut record: TopicRecord, timing: Timing) {
+    let before: TopicRecord = draft.get(Kind::Topic, topic).unwrap_or_default();
+    let present: Option<Layout> = draft.get(Kind::Layout, topic);
+    let mut queues = Counts::new();
+    if record.settings.is_ordered() {
+        let (was, wanted) = (
+            before.wanted(draft.members()),
+            record.wanted(draft.members()),
+        );
+        queues = present
+            .iter()
+            .flat_map(|layout| layout.queues.clone())
+            .collect();
+        let has_place = |name: &String| {
+            record.places.contains_key(name)
+                || draft.members().contains_key(name) && record.spread.is_some()
+        };
+        queues.retain(|name, _| has_place(name));
+        if timing == Timing::AtOnce && !wanted.is_empty() {
+            queues.retain(|name, _| wanted.contains_key(name) || !was.contains_key(name));
+            let changed = wanted
+                .iter()
+                .filter(|(name, count)| was.get(*name) != Some(count));
+            queues.extend(changed.map(|(name, count)| (name.clone(), *count)));
+        }
+        if queues.is_empty() {
+            queues = wanted;
+        }
+    }
+    if queues.is_empty() {
+        draft.remove(Kind::Layout, topic);
+    } else if present
+        .as_ref()
+        .is_none_or(|layout| layout.queues != queues)
+    {
+        let phase = present.map_or(Phase::Open, |layout| layout.phase);
+        let number = draft.state.catalog.number() + 1;
+        draft.set(Kind::Layout, topic, &Layout::new(number, queues, phase));
+    }
+    if !record.is_live() {
+        record.settings = Settings::default();
+        groups::remove_modes_of_topic(draft, topic);
+    }
+    match record == TopicRecord::default() {
+        true => draft.remove(Kind::Topic, topic),
+        false => draft.set(Kind::Topic, topic, &record),
+    }
+}
+
+/// Carries out RocketMQ's request, whose attributes are changes. Its queues and permission are for this name alone.
+pub(super) fn put_here(draft: &mut Draft<'_>, config: &TopicConfig) -> Result<(), Error> {
+    let mut record = load(draft, &config.topic_name);
+    record.settings = Settings {
+        attributes: std::mem::take(&mut record.settings.attributes),
+        ..Settings::of(config)
+    };
+    record.settings.change(&config.attributes)?;
+    if record.place(draft.own) != Some(Place::of(config)) {
+        record
+            .places
+            .insert(draft.own.to_owned(), Place::of(config));
+    }
+    store(draft, &config.topic_name, record, Timing::AtOnce);
+    Ok(())
+}
+
+/// Changes a topic under all names. The attributes of the patch are marked as changes.
+pub(super) fn patch(draft: &mut Draft<'_>, patch: &TopicPatch) -> Result<(), Error> {
+    let (topic, members) = (&patch.topic, draft.members().clone());
+    let mut record = load(draft, topic);
+    if let Some(config) = local(draft, topic, &record).filter(|_| !record.is_live()) {
+        record
+            .places
+            .insert(draft.own.to_owned(), Place::of(config));
+    }
+    let is_in_service = |name: &String| members.get(name).is_some_and(|one| !one.is_draining);
+    let exists = record.spread.is_some() || record.places.keys().any(is_in_service);
+    if !record.is_live() && patch.presence == Presence::Existing {
+        return Err(Error::topic_not_found(topic));
+    }
+    let before = record.clone();
+    record.settings.order = patch.order.unwrap_or(record.settings.order);
+    record.settings.change(&patch.attributes)?;
+    if patch.in_order && patch.presence == Presence::Existing && !record.settings.is_ordered() {
+        let text = format!(
+            "topic {topic} is not ordered; `raftmq topic update --queues` changes it at once"
+        );
+        return Err(Error::new(Cause::InvalidArgument, text));
+    }
+    let is_new = !exists && patch.presence != Presence::Existing;
+    let spread = patch
+        .spread
+        .or(is_new.then(|| !record.settings.is_ordered()));
+    place(&mut record, patch, &members, (is_new, spread))?;
+    if exists && patch.presence == Presence::New && record != before {
+        let text = format!("topic {topic} exists in the catalog; `raftmq topic update` changes it");
+        return Err(Error::new(Cause::Conflict, text));
+    }
+    let timing = if patch.in_order {
+        Timing::InOrder
+    } else {
+        Timing::AtOnce
+    };
+    store(draft, topic, record, timing);
+    Ok(())
+}
+
+/// Applies the part of a patch that is about queues and broker names.
+fn place(
+    record: &mut TopicRecord,
+    patch: &TopicPatch,
+    members: &Members,
+    (is_new, spread): (bool, Option<bool>),
+) -> Result<(), Error> {
+    let patched = |place: Place| {
+        let write = patch.write_queues.unwrap_or(place.write);
+        let least = if patch.in_order { write } else { 0 };
+        Place {
+            read: patch.read_queues.unwrap_or(place.read).max(least),
+            write,
+            perm: patch.perm.unwrap_or(place.perm),
+        }
+    };
+    let largest = record.places.values().max_by_key(|place| place.write);
+    let model = patched(record.spread.or(largest.copied()).unwrap_or(Place {
+        read: QUEUES_DEFAULT,
+        write: QUEUES_DEFAULT,
+        perm: PERM_READ_WRITE,
+    }));
+    if spread == Some(false) || patch.names.is_some() {
+        record.unspread(members);
+    }
+    record.spread = (spread == Some(true) || record.spread.is_some()).then_some(model);
+    let in_service = members.iter().filter(|(_, member)| !member.is_draining);
+    let in_service = BTreeSet::from_iter(in_service.map(|(name, _)| name.clone()));
+    let names = patch
+        .names
+        .as_ref()
+        .or((is_new && record.spread.is_none()).then_some(&in_service));
+    if let Some(stranger) = names
+        .into_iter()
+        .flatten()
+        .find(|name| !in_service.contains(*name))
+    {
+        let text = format!("broker name {stranger} is not in the catalog, or is being drained");
+        return Err(Error::new(Cause::InvalidArgument, text));
+    }
+    for name in names.into_iter().flatten() {
+        record.places.entry(name.clone()).or_insert(model);
+    }
+    let is_ordered = record.settings.is_ordered();
+    for (name, place) in &mut record.places {
+        let was_left = is_ordered && place.write == 0 && spread != Some(true);
+        let is_left = names.map_or(was_left, |names| !names.contains(name));
+        *place = match (is_left, patched(*place)) {
+            (true, _) => Place {
+                write: 0,
+                perm: patched(*place).perm,
+                ..*place
+            },
+            (false, next) if next.write == 0 && is_ordered && patch.write_queues.is_none() => {
+                Place {
+                    read: next.read.max(model.write),
+                    write: model.write,
+                    ..next
+                }
+            }
+            (false, next) => next,
+        };
+    }
+    Ok(())
+}
+
+/// Makes the present layout the wanted one. Only a drain moves it then.
+pub(super) fn cancel_resize(draft: &mut Draft<'_>, topic: &str) -> Result<(), Error> {
+    let not_ordered = || {
+        Error::new(
+            Cause::InvalidArgument,
+            format!("there is no ordered topic {topic}"),
+        )
+    };
+    let layout: Layout = draft.get(Kind::Layout, topic).ok_or_else(not_ordered)?;
+    let mut record = load(draft, topic);
+    if record.wanted(draft.members()) == layout.queues {
+        return Ok(());
+    }
+    record.unspread(draft.members());
+    for (name, place) in &mut record.places {
+        place.write = layout.queues.get(name).copied().unwrap_or(0);
+        place.read = place.read.max(place.write);
+    }
+    store(draft, topic, record, Timing::InOrder);
+    Ok(())
+}
+
+pub(super) fn delete(draft: &mut Draft<'_>, topic: &str, order: Order, reach: Reach) {
+    let mut record = load(draft, topic);
+    let is_here = record.place(draft.own).is_some() || draft.state.topic(topic).is_some();
+    let is_ordered = record
+        .deletions
+        .get(draft.own)
+        .is_some_and(|own| own.id == order.id);
+    if is_ordered || reach == Reach::Here && !is_here {
+        return;
+    }
+    record.unspread(draft.members());
+    record
+        .places
+        .retain(|name, _| reach == Reach::Here && name != draft.own);
+    record.deletions.extend(draft.address(order, reach));
+    store(draft, topic, record, Timing::AtOnce);
+}
+
+/// Drops the orders that were carried out.
+pub(super) fn drop_orders(
+    draft: &mut Draft<'_>,
+    topic: &str,
+    is_done: impl Fn(&str, &Order) -> bool,
+) {
+    if let Some(mut record) = draft.get::<TopicRecord>(Kind::Topic, topic) {
+        record.deletions.retain(|name, order| !is_done(name, order));
+        store(draft, topic, record, Timing::InOrder);
+    }
+}
+
+/// Takes a broker name out of a topic.
+pub(super) fn forget(draft: &mut Draft<'_>, topic: &str, name: &str) {
+    if let Some(mut record) = draft.get::<TopicRecord>(Kind::Topic, topic) {
+        record.places.remove(name);
+        record.deletions.remove(name);
+        store(draft, topic, record, Timing::AtOnce);
+    }
+}
+
+/// Records a topic that this name has without the catalog knowing. A name that `has_keys` has been taking keys all along.
+pub(super) fn publish(draft: &mut Draft<'_>, topic: &str, has_keys: bool) {
+    let mut record = load(draft, topic);
+    let Some(mut place) = local(draft, topic, &record).map(Place::of) else {
+        return;
+    };
+    let is_bound = records::is_bound(draft.state, draft.own);
+    if record.places.contains_key(draft.own) || is_bound && record.spread.is_some() {
+        return;
+    }
+    if !has_keys && draft.state.catalog.layout(topic).is_some() {
+        place.write = 0;
+    }
+    record.places.insert(draft.own.to_owned(), place);
+    store(draft, topic, record, Timing::AtOnce);
+}
+
+/// Returns the command that makes this name's topic what the catalog says, if it is not.
+pub(super) fn command(state: &State, own: &str, topic: &str) -> Option<Command> {
+    let record: TopicRecord =
+        records::read(state, Kind::Topic, topic).filter(TopicRecord::is_live)?;
+    let present = state.topic(topic).map(|topic| &topic.config);
+    let mut place = record.place(own).or(present.map(Place::of))?;
+    let layout = state.catalog.layout(topic);
+    if let Some(count) = layout
+        .and_then(|layout| layout.queues.get(own))
+        .filter(|count| **count != place.write)
+    {
+        // The old queues stay in use until the switch, and the new ones are there before it.
+        place.read = place.read.max(place.write).max(*count);
+        place.write = *count;
+    }
+    let settings = record.settings;
+    let config = TopicConfig {
+        attributes: settings.attributes,
+        order: settings.order,
+        perm: place.perm,
+        read_queue_nums: place.read,
+        topic_filter_type: if settings.is_multi_tag {
+            "MULTI_TAG"
+        } else {
+            "SINGLE_TAG"
+        }
+        .to_owned(),
+        topic_name: topic.to_owned(),
+        topic_sys_flag: settings.sys_flag,
+        write_queue_nums: place.write,
+    };
+    (present != Some(&config)).then_some(Command::PutTopic {
+        config,
+        only_if_absent: false,
+    })
+}

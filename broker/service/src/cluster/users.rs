@@ -1,0 +1,141 @@
+//! Users in the catalog.
+//!
+//! Locking a user out must not wait for the owner. So any name may write a revocation, which overrides the user's record
+//! until a change is made that knows of it.
+
+use raftmq_auth::User;
+use raftmq_state::{
+    Command, SetUser, State, UserRecord,
+    catalog::{Kind, Record, Version},
+};
+
+use super::{CatalogService, records::Draft};
+use crate::error::{Cause, Error};
+
+const DELETED: &str = "deleted";
+const DISABLED: &str = "disabled";
+
+/// The state of the catalog from which a change of a user is made.
+#[derive(Debug)]
+pub(crate) struct UserBasis {
+    versions: [Version; 2],
+    /// Why the owner was not reached.
+    away: Option<Error>,
+}
+
+fn versions(state: &State, name: &str) -> [Version; 2] {
+    [Kind::User, Kind::Revocation].map(|kind| state.catalog.version(kind, name))
+}
+
+fn text_of(record: &[u8]) -> String {
+    String::from_utf8_lossy(record).into_owned()
+}
+
+impl CatalogService {
+    /// Brings the stored user up to date, as far as that is possible.
+    pub(crate) async fn prepare_user(&self, name: &str) -> Result<UserBasis, Error> {
+        let away = self.reach_owner().await.err();
+        let versions = versions(&self.node.machine.state(), name);
+        self.apply().await?;
+        Ok(UserBasis { versions, away })
+    }
+
+    /// Replaces or deletes a user. It may be that already, in a copy that could not be brought up to date.
+    pub(crate) async fn set_user(
+        &self,
+        name: &str,
+        basis: UserBasis,
+        (present, next): (Option<&User>, Option<&User>),
+    ) -> Result<(), Error> {
+        if let Some(away) = basis.away {
+            let disabled = |user: &User| User {
+                is_disabled: true,
+                ..user.clone()
+            };
+            return match next {
+                None => self.revoke(name, DELETED).await,
+                Some(next) if present.map(disabled).as_ref() == Some(next) => {
+                    self.revoke(name, DISABLED).await
+                }
+                Some(_) if next == present => Ok(()),
+                Some(_) => Err(Error::new(
+                    away.cause,
+                    format!("{away}. Users can still be disabled and deleted"),
+                )),
+            };
+        }
+        if next == present {
+            return Ok(());
+        }
+        let value = next
+            .map(|user| text_of(&user.to_record()))
+            .unwrap_or_default();
+        let edit = |draft: &mut Draft<'_>| {
+            let catalog = &draft.state.catalog;
+            let is_done = catalog
+                .get(Kind::User, name)
+                .is_some_and(|record| record.value == value)
+                && catalog.value(Kind::Revocation, name).is_none();
+            if !is_done && versions(draft.state, name) != basis.versions {
+                return Err(Error::new(
+                    Cause::ChangeInProgress,
+                    "the user was changed meanwhile",
+                ));
+            }
+            draft.set_text(Kind::User, name, value.clone());
+            draft.remove(Kind::Revocation, name);
+            Ok(())
+        };
+        self.change(&edit).await?;
+        // The catalog may have said so before, of a user that the configuration has added here since.
+        let command = command(&self.node.machine.state(), name);
+        self.node.propose_all(Vec::from_iter(command)).await
+    }
+
+    async fn revoke(&self, name: &str, how: &str) -> Result<(), Error> {
+        let record = {
+            let catalog = &self.node.machine.state().catalog;
+            let owner = catalog.version(Kind::Owner, "");
+            let version = Version::from([owner.lineage, owner.epoch, catalog.number() + 1]);
+            Record::new(Kind::Revocation, name, version, how.to_owned())
+        };
+        self.merge(vec![record.clone()]).await?;
+        self.apply().await?;
+        self.push(vec![record]).await;
+        Ok(())
+    }
+}
+
+/// Records a user as it is stored here, unless the catalog has ever had it.
+pub(super) fn publish(draft: &mut Draft<'_>, name: &str) {
+    if let Some((_, record)) = draft.state.users.get(name)
+        && draft.state.catalog.get(Kind::User, name).is_none()
+    {
+        draft.set_text(Kind::User, name, text_of(&record.0));
+    }
+}
+
+/// Returns the command that makes this name's user what the catalog says, if it is not.
+pub(super) fn command(state: &State, name: &str) -> Option<Command> {
+    let stored = state.users.get(name);
+    let present = stored.map(|(_, record)| &*record.0);
+    let listed = match state.catalog.get(Kind::User, name) {
+        Some(_) => state.catalog.value(Kind::User, name).map(str::as_bytes),
+        None => present,
+    };
+    let wanted = match state.catalog.value(Kind::Revocation, name) {
+        None => listed.map(<[u8]>::to_vec),
+        Some(DISABLED) => listed.and_then(User::from_record).map(|mut user| {
+            user.is_disabled = true;
+            user.to_record()
+        }),
+        Some(_) => None,
+    };
+    (wanted.as_deref() != present).then(|| {
+        Command::SetUser(SetUser {
+            name: name.to_owned(),
+            expected: stored.map_or(0, |(revision, _)| *revision),
+            record: wanted.map(|record| UserRecord(record.into())),
+        })
+    })
+}

@@ -1,0 +1,123 @@
+"""Resizing an ordered topic, with raw requests. `growing.py` does it under the traffic of real clients."""
+
+import concurrent.futures
+import time
+
+import pytest
+
+import cluster as e2e
+import messaging
+import names
+import remoting
+from delivery import SOON, Client
+
+pytestmark = pytest.mark.e2e
+
+BUSY = 2
+
+
+def status(cluster):
+    return cluster.result("topic resize T --no-wait")
+
+
+def await_status(cluster, phase, words=""):
+    def is_there():
+        now = status(cluster)
+        return now["phase"] == phase and words in " ".join(now["waitsFor"])
+
+    e2e.await_that(f"{phase} {words}", SOON, is_there)
+
+
+def send_over_grpc(cluster, name, key, **properties):
+    message = messaging.message("T", key.encode(), properties, message_type="FIFO", message_group=key)
+    with messaging.Client(cluster[name].all_nodes[cluster[name].await_leader()]["grpcAddress"]) as client:
+        return messaging.code(client.call("SendMessage", messages=[message]))
+
+
+def with_backlog(cluster, name="a"):
+    """Creates the topic, in whose first queue under this name group g has one message left."""
+    cluster.run("topic create T --type fifo -q 2")
+    with Client(cluster[name]) as client:
+        client.group("g")
+        client.commit("g", "T", 0)
+        client.send("T", b"first")
+    time.sleep(1.2)
+
+
+def catch_up(cluster, name="a", offset=1):
+    with Client(cluster[name]) as client:
+        client.commit("g", "T", offset)
+
+
+def test_keys_move_once_a_stopped_group_has_caught_up_although_leaders_die():
+    with names.running("a", members=3) as cluster:
+        with_backlog(cluster)
+        cluster.add("b")
+        cluster.await_current()
+        assert cluster.queues("T") == "a:2"
+        cluster.run("topic resize T --queues 3 --on a,b --no-wait")
+        await_status(cluster, "preparing", "consumer group g")
+        with Client(cluster["b"]) as client:
+            assert "out of date" in client.try_send("T", b"too early")["remark"]
+        old = cluster["a"].await_leader()
+        cluster["a"].kill(old)
+        await_status(cluster, "preparing", "consumer group g")
+        assert cluster.queues("T") == cluster.queues("T", "GO") == "a:2"
+        cluster["a"].restart(old)
+        catch_up(cluster)
+        await_status(cluster, "switched")
+        cluster["a"].kill(cluster["a"].await_leader())
+        await_status(cluster, "switched", "producers")
+        assert cluster.queues("T") == cluster.queues("T", "GO") == "a:3 b:3"
+        assert {send_over_grpc(cluster, "b", f"key{number}") for number in range(12)} == {"OK"}
+        with Client(cluster["a"]) as client:
+            assert client.try_send("T", b"by an old route")["code"] == BUSY
+        assert cluster.result("topic resize T")["queues"] == {"a": 3, "b": 3}
+        with Client(cluster["b"]) as client:
+            client.send("T", b"by the new route", queueId=2)
+
+
+def test_a_seal_is_lifted_if_a_group_does_not_finish_and_loses_no_send():
+    with names.running("a") as cluster, concurrent.futures.ThreadPoolExecutor(1) as pool:
+        cluster.run("topic create T --type fifo -q 1 --attribute resize.pause=8 --attribute dedup.window=600")
+        with Client(cluster["a"]) as client:
+            client.group("g")
+            client.commit("g", "T", 0)
+            client.send("T", b"first")
+            cluster.run("topic resize T --queues 2 --no-wait")
+            await_status(cluster, "sealed")
+            assert client.try_send("T", b"second", {"DEDUP_KEY": "once"})["code"] == BUSY
+            held = pool.submit(send_over_grpc, cluster, "a", "held")
+            await_status(cluster, "preparing", "consumer group g")
+            assert held.result() == "OK"
+            client.send("T", b"second", properties={"DEDUP_KEY": "once"})
+            assert [one.body for one in client.pull("g", "T")] == [b"first", b"held", b"second"]
+        cluster.run("topic resize T --cancel")
+        assert cluster.queues("T") == "a:1"
+
+
+def test_a_drain_moves_keys_in_order_and_takes_their_messages_until_then():
+    with names.running("a", "b") as cluster:
+        with_backlog(cluster, "b")
+        address = f"--address {cluster['b'].all_nodes['n1']['httpAddress']}"
+        cluster.run(f"admin drain --notice 1s {address}")
+        e2e.await_that("the drain", SOON, lambda: "ordered topic T to move" in cluster.run(f"status {address}").stdout)
+        cluster.run("cluster writable b off")
+        assert cluster.queues("T") == cluster.queues("T", "GO") == "a:2 b:2"
+        with Client(cluster["b"]) as client:
+            client.send("T", b"second")
+        catch_up(cluster, "b", 2)
+        await_status(cluster, "switched", "producers")
+        assert cluster.queues("T") == "a:2"
+
+
+def test_what_cannot_be_resized_in_order_is_refused():
+    with names.running("a") as cluster:
+        cluster.run("topic create plain")
+        cluster.run("topic create T --type fifo")
+        assert "is not ordered" in cluster.run("topic resize plain -q 2", 1).stderr
+        assert "nobody is not in the catalog" in cluster.run("topic resize T --on nobody", 1).stderr
+        cluster.run("cluster namesrv-config --set orderMessageEnable=true")
+        with remoting.Connection(cluster.name_server) as connection:
+            connection.call(100, {"namespace": "ORDER_TOPIC_CONFIG", "key": "T", "value": "a:8"})
+        assert "orderTopicConf of its own" in cluster.run("topic resize T -q 2", 1).stderr
