@@ -12,7 +12,6 @@ import delivery
 import remoting
 from delivery import SOON, Client
 
-CATALOG = 21110
 WRITE = 2
 
 
@@ -26,14 +25,18 @@ class Cluster:
     def __getitem__(self, name):
         return self.names[name]
 
-    def add(self, name, members=1, **settings):
-        """Starts a broker name, and waits until the name server lists it."""
+    def define(self, name, members=1, **settings):
         (self.folder / name).mkdir()
         settings = self.settings | {"brokerName": name, "dLegerGroup": name} | settings
         self.names[name] = configured.Brokers(self.folder / name, settings, members)
+        return self[name]
+
+    def add(self, name, members=1, **settings):
+        self.define(name, members, **settings)
         return self.start(name)
 
     def start(self, name):
+        """Starts a broker name, and waits until the name server lists it."""
         self[name].start()
         e2e.await_that(f"{name} to register", SOON, lambda: "0" in self.listed().get(name, {}))
         return self[name]

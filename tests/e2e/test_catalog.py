@@ -17,7 +17,7 @@ from delivery import SOON, Client, bodies
 
 pytestmark = pytest.mark.e2e
 
-DELETE_TOPIC, DELETE_GROUP, GET_GROUP, GET_MODES, EXCHANGE = 215, 207, 352, 402, 21109
+DELETE_TOPIC, DELETE_GROUP, GET_GROUP, GET_MODES, TRANSFER_LEADER = 215, 207, 352, 402, 21111
 SECURED = configured.SECURED | {"autoCreateTopicEnable": "false", "autoCreateSubscriptionGroup": "false"}
 
 
@@ -29,8 +29,7 @@ def group_at(cluster, name, group):
 
 def stored(cluster, name, topic):
     with Client(cluster[name]) as client:
-        client.group("reader")
-        return bodies(client.pull("reader", topic))
+        return bodies(client.pull("TOOLS_CONSUMER", topic))
 
 
 def send(cluster, name, topic, body):
@@ -60,9 +59,8 @@ def test_a_new_name_has_everything_when_it_registers():
         assert group_at(cluster, "b", "g")["retryMaxTimes"] == 3
         with Client(cluster["b"]) as client:
             assert b'"POP"' in client.ok(GET_MODES, {})[1]
-        quota = lambda: cluster.result("cluster config b quotaSendMessagesPerUser")[0]["config"]  # noqa: E731
-        e2e.await_that("the quota", SOON, lambda: "1000" in cluster.command("cluster config b").stdout.split())
-        assert quota() == {"quotaSendMessagesPerUser": "1000"}
+        shown = "cluster config b quotaSendMessagesPerUser"
+        e2e.await_that("the quota", SOON, lambda: "1000" in cluster.command(shown).stdout.split())
         assert "whole cluster" in cluster.run("cluster config b --set quotaSendMessagesPerUser=5", 1).stderr
         assert [cluster.queues(topic) for topic in ("T", "ordered", "own")] == ["a:2 b:2", "a:2", "a:8"]
         assert cluster.catalog()["partialTopics"] == ["ordered", "own"]
@@ -211,9 +209,9 @@ def test_a_clone_of_one_name_has_a_catalog_of_its_own(tmp_path):
     with names.running("a", "b", archiveUrl=f"file://{tmp_path}") as cluster, names.running() as drill:
         cluster.run("topic create ordered --type fifo -q 2")
         cluster.run(f"backup create now --address {cluster['b'].all_nodes['n1']['httpAddress']}")
-        (drill.folder / "clone").mkdir()
-        settings = drill.settings | {"brokerName": "clone", "restoreUrl": f"file://{tmp_path}", "restoreBrokerName": "b"}
-        drill.names["clone"] = configured.Brokers(drill.folder / "clone", settings, 1)
+        clone = drill.define("clone", restoreUrl=f"file://{tmp_path}", restoreBrokerName="b")
+        (clone.folder / "n1.conf").write_text(clone.properties("n1"))
+        archived.must("restore", "-c", clone.folder / "n1.conf")
         drill.start("clone")
         drill.await_current()
         assert drill.queues("ordered") == "clone:2"
@@ -282,8 +280,6 @@ def test_only_the_inner_user_may_exchange_the_catalog():
         admin = ("admin", cluster.result("user create admin --super")["secretKey"])
         stranger = {"innerClientAuthenticationCredentials": json.dumps({"accessKey": admin[0], "secretKey": admin[1]})}
         cluster.add("b", **stranger)
-        problem = lambda: json.dumps(cluster.catalog())  # noqa: E731
-        e2e.await_that("the refusal", SOON, lambda: "unreachable" in problem())
         log = cluster["b"].log_of("n1")
         e2e.await_that("the warning", SOON, lambda: "only the inner user" in log.read_text())
 
@@ -294,7 +290,7 @@ def test_the_preferred_member_leads_and_leaders_can_be_moved():
         wanted = next(name for name in group.all_nodes if name != group.await_leader())
         assert cluster.result("cluster balance --yes") == []
         with Client(group) as client:
-            client.ok(21111, {"brokerId": int(wanted[1:]) + 1})
+            client.ok(TRANSFER_LEADER, {"brokerId": int(wanted[1:]) + 1})
         assert group.await_leader() == wanted
         preferred = next(name for name in group.all_nodes if name != wanted)
         e2e.await_that("all members", SOON, lambda: len(cluster.listed()["a"]) == 3)

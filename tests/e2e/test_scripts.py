@@ -78,6 +78,7 @@ RELEASE = [
     alone("restart_time.py 1"),
     # Some examples need RocketMQ's default port, which the documents use too.
     alone("java_examples.py"),
+    "growing.py",
     "dead_machine.py keepalived 3",
     "dead_machine.py haproxy 3",
     "java_failover.py 3 --client client49 --spread 3",
@@ -105,6 +106,7 @@ RELEASE = [
 BENCH = [
     "security_cost.py",
     "dedup_cost.py",
+    "catalog_cost.py",
     "archive_cost.py cost",
     "archive_cost.py lag",
     "archive_cost.py restore",

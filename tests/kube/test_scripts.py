@@ -32,6 +32,7 @@ BED = [
     "modes.py",
     "slaves.py",
     "groups.py",
+    "resizing.py",
     "topics.py",
     "users.py",
     "listeners.py",

@@ -1,9 +1,10 @@
 //! A life under the user's rule: each acknowledged message reaches every group or its dead letters, with its bytes.
 //!
 //! The first broker name has three members, which suffer the usual faults and changed bytes on their links. The second
-//! has one, gets the topic later, and is drained and removed at the end.
+//! has one, gets the topic later, and is drained and removed at the end. An ordered topic moves between them meanwhile.
 
 mod consumer;
+mod ordered;
 mod scene;
 mod staff;
 
@@ -86,8 +87,9 @@ impl Life {
         let mut second = Node::new(SECOND, settings, shared, random.number());
         second.waits = false;
         let name_servers = cluster.nodes.iter().chain([&second]).map(Node::name_server);
+        let name_servers = Vec::from_iter(name_servers);
         let lines = vec![
-            format!("namesrvAddr={}", Vec::from_iter(name_servers).join(";")),
+            format!("namesrvAddr={}", name_servers.join(";")),
             "messageDelayLevel=1s 1s 1s 2s 5s".to_owned(),
         ];
         second.lines = vec![
@@ -101,6 +103,7 @@ impl Life {
             scene: Arc::new(Scene::new(
                 Arc::clone(&cluster.clients_net),
                 [cluster.nodes[0].client_address(), second.client_address()],
+                name_servers,
             )),
             cluster,
             second: Some(second),
@@ -164,6 +167,9 @@ impl Life {
         self.spawn(|scene, client, random| {
             staff::administrate(scene, client, random, second_after)
         });
+        self.spawn(ordered::administrate);
+        self.spawn(ordered::produce);
+        self.spawn(ordered::consume);
         for name in 0..NAMES.len() {
             self.spawn(|scene, client, random| staff::produce(scene, client, random, name));
             self.spawn(|scene, client, _| consumer::read_dead_letters(scene, client, name));
@@ -260,6 +266,12 @@ impl Life {
         self.step_until(DELIVERED_MS, |life| life.scene.owed(|_| true).is_none());
         if let Some(owed) = self.scene.owed(|_| true) {
             return Err(format!("D1: {owed}"));
+        }
+        if !self.step_until(DELIVERED_MS, |life| life.scene.facts().ordered.has_all()) {
+            return Err(format!(
+                "D5: not all have arrived: {:?}",
+                self.scene.facts().ordered
+            ));
         }
         for group in 0..GROUPS {
             if !self.step_until(DELIVERED_MS, |life| life.lag(group, 0) == Ok(0)) {

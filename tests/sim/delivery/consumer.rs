@@ -24,7 +24,11 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A topic and a queue id.
 type Queue<'a> = (&'a str, u64);
 
-fn about(code: RequestCode, group: &str, (topic, queue_id): Queue<'_>) -> RemotingCommand {
+pub(super) fn about(
+    code: RequestCode,
+    group: &str,
+    (topic, queue_id): Queue<'_>,
+) -> RemotingCommand {
     RemotingCommand::request(code)
         .with_ext("consumerGroup", group)
         .with_ext("topic", topic)
@@ -35,7 +39,7 @@ pub(super) fn commit(group: &str, queue: Queue<'_>, offset: u64) -> RemotingComm
     about(RequestCode::UPDATE_CONSUMER_OFFSET, group, queue).with_ext("commitOffset", offset)
 }
 
-fn number(answer: &RemotingCommand, field: &str) -> Option<u64> {
+pub(super) fn number(answer: &RemotingCommand, field: &str) -> Option<u64> {
     answer.ext_fields.get(field)?.parse().ok()
 }
 

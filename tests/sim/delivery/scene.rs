@@ -70,12 +70,14 @@ pub(super) struct Facts {
     settled: [BTreeSet<MessageId>; GROUPS],
     /// What administrators and consumers have done, by kind.
     done: BTreeMap<String, u64>,
-    problems: Vec<String>,
+    pub ordered: super::ordered::Progress,
+    pub problems: Vec<String>,
 }
 
 #[derive(Debug)]
 pub(super) struct Scene {
     net: Arc<dyn Net>,
+    pub name_servers: Vec<String>,
     facts: Mutex<Facts>,
 }
 
@@ -85,7 +87,11 @@ pub(super) fn body_of(id: MessageId) -> Vec<u8> {
 }
 
 impl Scene {
-    pub(super) fn new(net: Arc<dyn Net>, addresses: [String; 2]) -> Self {
+    pub(super) fn new(
+        net: Arc<dyn Net>,
+        addresses: [String; 2],
+        name_servers: Vec<String>,
+    ) -> Self {
         let facts = Mutex::new(Facts {
             names: addresses.map(|address| Route { address, queues: 0 }),
             modes: [Mode::Stopped; GROUPS],
@@ -94,9 +100,14 @@ impl Scene {
             acknowledged: BTreeMap::new(),
             settled: Default::default(),
             done: BTreeMap::new(),
+            ordered: Default::default(),
             problems: Vec::new(),
         });
-        Self { net, facts }
+        Self {
+            net,
+            name_servers,
+            facts,
+        }
     }
 
     pub(super) fn facts(&self) -> MutexGuard<'_, Facts> {

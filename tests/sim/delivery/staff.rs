@@ -16,7 +16,7 @@ const QUEUES_MAX: u64 = 6;
 /// Longest pause of a producer, and of an administrator. Unit: ms.
 const PAUSE_MS: (u64, u64) = (800, 30_000);
 
-async fn insist(
+pub(super) async fn insist(
     scene: &Scene,
     client: &mut Client,
     name: usize,
@@ -42,7 +42,7 @@ async fn set_queues(scene: &Scene, client: &mut Client, name: usize, queues: u64
     scene.facts().names[name].queues = queues;
 }
 
-fn create_group(group: &str) -> RemotingCommand {
+pub(super) fn create_group(group: &str) -> RemotingCommand {
     let config = format!(r#"{{"groupName":"{group}"}}"#);
     RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).with_body(config)
 }
@@ -55,7 +55,23 @@ pub(super) async fn open(scene: Arc<Scene>, mut client: Client) {
         let commit = super::consumer::commit(&group, (TOPIC, 0), 0);
         insist(&scene, &mut client, 0, commit).await;
     }
+    super::ordered::open(&scene, &mut client).await;
     scene.facts().is_producing = true;
+}
+
+pub(super) fn send((topic, queue_id): (&str, u64), id: u64, body: Vec<u8>) -> RemotingCommand {
+    let mut request = RemotingCommand::request(RequestCode::SEND_MESSAGE_V2)
+        .with_ext("e", queue_id)
+        .with_ext("i", format!("UNIQ_KEY\u{1}{id:032X}\u{2}"))
+        .with_body(body);
+    let names = [("a", "producers"), ("b", topic), ("c", "TBW102")];
+    for (key, value) in names
+        .into_iter()
+        .chain(["d", "f", "g", "h"].map(|key| (key, "0")))
+    {
+        request = request.with_ext(key, value);
+    }
+    request
 }
 
 pub(super) async fn produce(
@@ -74,17 +90,7 @@ pub(super) async fn produce(
         if queues == 0 {
             continue;
         }
-        let mut request = RemotingCommand::request(RequestCode::SEND_MESSAGE_V2)
-            .with_ext("e", random.below(queues))
-            .with_ext("i", format!("UNIQ_KEY\u{1}{id:032X}\u{2}"))
-            .with_body(body_of(id));
-        let names = [("a", "producers"), ("b", TOPIC), ("c", "TBW102")];
-        for (key, value) in names
-            .into_iter()
-            .chain(["d", "f", "g", "h"].map(|key| (key, "0")))
-        {
-            request = request.with_ext(key, value);
-        }
+        let request = send((TOPIC, random.below(queues)), id, body_of(id));
         if scene.ask(&mut client, name, request).await.is_some() {
             scene.facts().acknowledged.insert(id, name);
         }

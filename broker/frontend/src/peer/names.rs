@@ -51,8 +51,12 @@ impl NamePeers for NameServers {
                 ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Ok(Exchanged::default()),
                 _ if answer.language == LanguageCode::JAVA => Ok(Exchanged::default()),
                 ResponseCode::GO_AWAY => Err(Error::new(Cause::OutcomeUnknown, "it is stopping")),
-                _ => Err(Error::new(
-                    Cause::Consensus,
+                code => Err(Error::new(
+                    if code == ResponseCode::SYSTEM_ERROR {
+                        Cause::Conflict
+                    } else {
+                        Cause::Consensus
+                    },
                     format!("it answers: {remark:.300}"),
                 )),
             }

@@ -31,6 +31,8 @@ impl<F: Fn(&mut Draft<'_>) -> Result<(), Error> + Send + Sync> Edit for F {}
 /// The records that a change has written, each with the value that it had before.
 type Replaced = Vec<Record>;
 
+pub(super) const HAS_OTHER_LOG: &str =
+    "it has another log now, and has not heard all other names yet";
 pub(super) const UNCHANGED: &str = "nothing was changed, because ";
 
 fn owner_away(name: &str, why: &str) -> Error {
@@ -174,6 +176,7 @@ impl CatalogService {
         };
         match self.pull(owner, asked).await {
             Ok(answer) => Ok(answer.is_written),
+            Err(error) if error.cause == Cause::Consensus => Err(owner_away(owner, &error.text)),
             Err(error) => {
                 let text =
                     format!("outcome unknown: broker name {owner} owns the catalog, and {error}");
@@ -205,11 +208,16 @@ impl CatalogService {
                 continue;
             }
             if owner.name == self.name && !self.is_owner() {
-                let why = "it has another log now, and has not heard all other names yet";
-                return Err(owner_away(&owner.name, why));
+                return Err(owner_away(&owner.name, HAS_OTHER_LOG));
             }
             return Ok((version, owner.name));
         }
+    }
+
+    /// Whether this name is the owner, with another log.
+    pub(super) fn is_heir(&self) -> bool {
+        let owner = records::owner(&self.node.machine.state());
+        owner.is_some_and(|(_, owner)| owner.name == self.name) && !self.is_owner()
     }
 
     pub(super) fn is_owner(&self) -> bool {
@@ -241,8 +249,7 @@ impl CatalogService {
         }
         self.inform(owner).await;
         if !self.is_owner() {
-            let text = "it has another log now, and has not heard all other names yet";
-            return Err(Error::new(Cause::Consensus, text));
+            return Err(Error::new(Cause::Consensus, HAS_OTHER_LOG));
         }
         let write = Command::Catalog(CatalogChange::Write { owner, records });
         match self.node.propose(write).await {

@@ -78,6 +78,9 @@ impl CatalogService {
             trouble: self.known().trouble.clone(),
             ..Exchanged::default()
         };
+        if answer.trouble.is_none() && self.is_heir() {
+            answer.trouble = Some(super::change::HAS_OTHER_LOG.to_owned());
+        }
         let is_outside = matches!(answer.standing, Standing::Off | Standing::Undecided);
         if asked.must_join && is_outside {
             self.intend(Intent::Join).await?;

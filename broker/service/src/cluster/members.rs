@@ -175,14 +175,10 @@ impl CatalogService {
 
     /// Keeps what the catalog says of this name true.
     pub(super) async fn keep_membership(&self) -> Result<(), Error> {
-        let is_heir = || {
-            let owner = records::owner(&self.node.machine.state());
-            owner.is_some_and(|(_, owner)| owner.name == self.name) && !self.is_owner()
-        };
-        if is_heir() {
+        if self.is_heir() {
             self.check_claim(Kind::Owner)?;
             self.hear_all().await?;
-            if is_heir() {
+            if self.is_heir() {
                 self.crown(&self.name, self.next_epoch()).await?;
                 self.known().claimed.insert(Kind::Owner);
             }

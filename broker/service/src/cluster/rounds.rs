@@ -67,7 +67,7 @@ impl CatalogService {
 
     async fn lead(&self) {
         let (node, began, mut done) = (&self.node, Instant::now(), Done::default());
-        let mut changes = node.machine.metadata_changes();
+        let (mut changes, mut told) = (node.machine.metadata_changes(), None);
         while node.machine.is_new() {
             sleep(SET_UP_POLL).await;
         }
@@ -82,8 +82,11 @@ impl CatalogService {
             node.startup.reach(Stage::Joined);
             let resizes = self.known().waits.len();
             node.metrics.set_catalog_waits(trouble.is_some(), resizes);
-            let before = std::mem::replace(&mut self.known().trouble, trouble.clone());
-            if let Some(trouble) = trouble.as_ref().filter(|_| trouble != before && !is_eager) {
+            self.known().trouble.clone_from(&trouble);
+            if !is_eager
+                && std::mem::replace(&mut told, trouble.clone()) != trouble
+                && let Some(trouble) = &trouble
+            {
                 tracing::warn!(trouble, "this broker name may not have the newest catalog");
             }
             tokio::select! {

@@ -1,0 +1,119 @@
+"""Java, Go and gRPC producers that number the messages of their keys, and a consumer group of each kind.
+
+A producer repeats a message until it is acknowledged, and then prints `sent TOPIC KEY NUMBER TIME_MS`. A consumer
+prints `got TOPIC KEY NUMBER`. Repeats are allowed; a number that first arrives before its predecessor is not.
+"""
+
+import contextlib
+import itertools
+import threading
+import time
+
+import clients
+import cluster as e2e
+import java
+import sdks
+
+ORDERED, OTHER = "ordered", "other"
+KINDS = ("java", "go", "grpc")
+# The groups of the ordered topic are named like the kinds.
+GROUPS = [*KINDS, *(f"{kind}-other" for kind in KINDS)]
+KEYS = 12
+# Unit: seconds.
+ARRIVAL_TIMEOUT, PAUSE = 180, 0.02
+
+
+class Traffic(contextlib.ExitStack):
+    def __init__(self, folder, name_server, endpoints, credentials):
+        super().__init__()
+        self.folder, self.programs, self.stopping = folder, {}, threading.Event()
+        self.arguments = [name_server, *credentials, ORDERED, OTHER]
+        self.grpc_sent, self.grpc_consumers = [], []
+        java.prepare()
+        self.go = clients.go_program("go-2.1.2", [clients.COMPAT / "go/keys/main.go"])
+        options = {"endpoints": endpoints, "timeout": 3, "user": credentials[0], "secret": credentials[1]}
+        self.driver = self.enter_context(sdks.running_driver("sdk52", folder, **options))
+        self.callback(self.stop_all)
+
+    def start(self, kind, group):
+        """Starts the consumers of a group, or with the group "-" a producer."""
+        name, arguments = f"{kind}{group}", [*self.arguments, group]
+        if kind == "java":
+            self.programs[name] = java.program(self.folder, name, "client55", "compat.Keys", *arguments, heap="128m")
+        else:
+            self.programs[name] = java.Program(self.folder, name, [self.go, *arguments])
+
+    def begin(self):
+        """Returns once every group has had a message of every producer in both topics."""
+        for kind, group in itertools.product(KINDS[:2], ("own", "-")):
+            self.start(kind, kind if group == "own" else group)
+        for topic, group in ((ORDERED, "grpc"), (OTHER, "grpc-other")):
+            self.grpc_consumers.append(self.driver.consumer("push", topic, group))
+            thread = threading.Thread(target=self.produce_over_grpc, args=(self.driver.producer(topic), topic))
+            thread.start()
+            self.callback(thread.join)
+        self.callback(self.stopping.set)
+        streams = set(itertools.product((ORDERED, OTHER), KINDS))
+        has_all = lambda kind: {(t, key.rstrip("0123456789")) for t, key, _ in self.got(kind)} == streams  # noqa: E731
+        e2e.await_that("the first messages", ARRIVAL_TIMEOUT, lambda: all(map(has_all, KINDS)))
+        # A group is owed what was sent after it began, which takes it a first commit in each queue.
+        time.sleep(6)
+        self.begun_ms = time.time() * 1000
+
+    def produce_over_grpc(self, producer, topic):
+        count = 0
+        while not self.stopping.wait(PAUSE):
+            key, number = f"grpc{count % KEYS}", count // KEYS
+            with contextlib.suppress(sdks.Failed):
+                producer.send(topic, f"{topic} {key} {number}", order=key if topic == ORDERED else None)
+                self.grpc_sent.append((topic, key, number, time.time() * 1000))
+                count += 1
+
+    def lines(self, name, word):
+        rows = (line.split() for line in self.programs[name].text().rpartition("\n")[0].splitlines())
+        return [(row[1], row[2], *map(int, row[3:])) for row in rows if row[:1] == [word]]
+
+    def sent(self, kind):
+        return list(self.grpc_sent) if kind == "grpc" else self.lines(f"{kind}-", "sent")
+
+    def got(self, kind):
+        if kind != "grpc":
+            return self.lines(kind + kind, "got")
+        rows = [one["body"].split() for consumer in self.grpc_consumers for one in list(consumer.inbox.queue)]
+        return [(topic, key, int(number)) for topic, key, number in rows]
+
+    def longest_pause(self, kind, since, until):
+        """Returns the longest time between two acknowledgements for the ordered topic. Unit: seconds."""
+        times = [row[3] / 1000 for row in self.sent(kind) if row[0] == ORDERED and since < row[3] / 1000 < until]
+        return max(after - before for before, after in itertools.pairwise([since, *times, until]))
+
+    def await_sends(self):
+        """Waits until every producer has sent to the ordered topic again."""
+        since = time.time() * 1000
+        has_sent = lambda kind: any(row[0] == ORDERED and row[3] > since for row in self.sent(kind))  # noqa: E731
+        e2e.await_that("all producers to send", ARRIVAL_TIMEOUT, lambda: all(map(has_sent, KINDS)))
+
+    def stop_all(self):
+        for program in self.programs.values():
+            program.stop()
+
+    def check(self, checks):
+        """Stops the producers, and checks what has arrived."""
+        self.await_sends()
+        self.stopping.set()
+        for kind in KINDS[:2]:
+            self.programs[f"{kind}-"].stop()
+        time.sleep(1)
+        owed = {row[:3] for kind in KINDS for row in self.sent(kind) if row[3] > self.begun_ms}
+        for kind in KINDS:
+            with contextlib.suppress(e2e.Broken):
+                e2e.await_that("all messages", ARRIVAL_TIMEOUT, lambda kind=kind: owed <= set(self.got(kind)))
+            got = self.got(kind)
+            missing = sorted(owed - set(got))
+            checks.check(not missing, f"the {kind} consumers get all {len(owed)} messages", (len(missing), missing[:3]))
+            highest, early = {}, []
+            for topic, key, number in dict.fromkeys(row for row in got if row[0] == ORDERED and row in owed):
+                early += [(topic, key, number)] * (number < highest.get(key, 0))
+                highest[key] = max(number, highest.get(key, 0))
+            checks.check(not early, f"the {kind} consumer gets each key in order", (len(early), early[:3]))
+            print(f"{kind}: {len(got) - len(set(got))} repeats")

@@ -1,0 +1,108 @@
+#!/usr/bin/env python3
+"""resizing.py: a secured and archived RaftCluster grows from one group to three and shrinks to two, under the traffic
+of `keyed_traffic.py`. Leaders are killed, and the Java group is stopped for a while. Runs only in the bed."""
+
+import json
+import pathlib
+import sys
+import time
+
+import control_plane
+import mq
+import operators
+from addresses import host
+from application import Resource, User
+from mq import e2e
+
+# isort: split
+import remoting
+from keyed_traffic import GROUPS, KINDS, ORDERED, OTHER, Traffic
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+from support import s3, s3_faults
+
+NAMESPACE = "resizing"
+# Unit: seconds.
+CHANGE_TIMEOUT = 400
+
+
+def set_groups(cluster, *groups):
+    cluster.client.patch(cluster.path, {"spec": {"groups": list(groups)}})
+
+
+def queues(cluster, credentials):
+    with remoting.Connection(cluster.name_server(), credentials=credentials) as connection:
+        route = json.loads(connection.call(remoting.GET_ROUTE, {"topic": ORDERED, "acceptStandardJsonOnly": "true"})[1])
+    return " ".join(f"{one['brokerName']}:{one['writeQueueNums']}" for one in route["queueDatas"] if one["perm"] & 2)
+
+
+def await_condition(topic, reason, words=""):
+    def holds():
+        ready = topic.status().get("conditions", [{}])[0]
+        return ready.get("reason") == reason and words in ready["message"]
+
+    e2e.await_that(f"the topic to say {reason} {words}", CHANGE_TIMEOUT, holds)
+
+
+def kill_leader(group):
+    group.signal(group.await_leader())
+    time.sleep(1)
+    group.await_caught_up()
+
+
+def change(checks, cluster, topic, traffic, credentials):
+    traffic.programs["javajava"].stop()
+    set_groups(cluster, {"name": "a"}, {"name": "b"}, {"name": "c"})
+    cluster.await_ready(CHANGE_TIMEOUT)
+    topic.change(readQueueNums=5, writeQueueNums=5)
+    await_condition(topic, "Resizing", "consumer group java ")
+    kill_leader(cluster.groups()["a"])
+    checks.check(queues(cluster, credentials) == "a:4", "a stopped group holds up the resize, and is named")
+    traffic.start("java", "java")
+    await_condition(topic, "Resizing", "producers")
+    kill_leader(cluster.groups()["b"])
+    await_condition(topic, "Applied")
+    checks.check(queues(cluster, credentials) == "a:5 b:5 c:5", "the topic has grown", queues(cluster, credentials))
+    traffic.await_sends()
+
+    set_groups(cluster, {"name": "a"}, {"name": "b"}, {"name": "c", "drain": True})
+    kill_leader(cluster.groups()["c"])
+    is_drained = lambda: cluster.status()["groups"][2].get("drain") == "Drained"  # noqa: E731
+    e2e.await_that("the drain", CHANGE_TIMEOUT, is_drained)
+    set_groups(cluster, {"name": "a"}, {"name": "b"})
+    cluster.await_ready(CHANGE_TIMEOUT)
+    await_condition(topic, "Applied")
+    checks.check(queues(cluster, credentials) == "a:5 b:5", "the topic has shrunk", queues(cluster, credentials))
+
+
+def run(checks):
+    with (
+        e2e.temporary_folder() as folder,
+        s3.seaweedfs(folder) as server,
+        s3_faults.proxy(server, host=control_plane.NODE_IP) as bucket,
+        operators.running() as running,
+    ):
+        mq.delete_namespace(running.client, NAMESPACE)
+        mq.make_namespace(running.client, NAMESPACE)
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "bucket"}, "stringData": bucket.credentials}
+        running.client.apply(f"/api/v1/namespaces/{NAMESPACE}/secrets/bucket", secret)
+        spec = {"auth": {}, "backup": {"url": bucket.url("mq"), "credentialsSecretName": "bucket"}}
+        cluster = mq.RaftCluster(NAMESPACE, "orders").make(["a"], spec=spec).await_ready(CHANGE_TIMEOUT)
+        sizes = {"readQueueNums": 4, "writeQueueNums": 4}
+        topic = Resource(cluster, "RaftTopic", ORDERED, **sizes, attributes={"message.type": "FIFO"}).await_reason()
+        Resource(cluster, "RaftTopic", OTHER, **sizes).await_reason()
+        for group in GROUPS:
+            Resource(cluster, "RaftGroup", group, consumeMessageOrderly=group == KINDS[2]).await_reason()
+        rights = [{"topics": [ORDERED, OTHER], "actions": ["Pub", "Sub"]}, {"groups": GROUPS, "actions": ["Sub"]}]
+        credentials = User(cluster, "shop", permissions=rights).await_reason().security()["credentials"]
+        service = cluster.client.get(f"/api/v1/namespaces/{NAMESPACE}/services/orders-grpc")["spec"]
+        endpoints = f"{host(service['clusterIP'])}:{service['ports'][0]['port']}"
+        with Traffic(folder, cluster.name_server(), endpoints, credentials) as traffic:
+            traffic.begin()
+            change(checks, cluster, topic, traffic, credentials)
+            traffic.check(checks)
+        mq.delete_namespace(cluster.client, NAMESPACE)
+
+
+if __name__ == "__main__":
+    e2e.main(run)
