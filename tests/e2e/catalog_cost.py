@@ -27,11 +27,11 @@ def fill(client, first, end):
 
 
 def cpu_seconds(cluster):
-    return sum(brokers.metric("n1", "raftmq_process_cpu_seconds_total") for brokers in cluster.names.values())
+    return sum(brokers.metric("n1", "process_cpu_seconds_total") for brokers in cluster.names.values())
 
 
 def measure(checks, cluster, client, topics):
-    """Returns the times and the CPU time of changes at a name that is not the owner. Each is answered once all have it."""
+    """Returns the median time of changes at a name that is not the owner. Each is answered once all have it."""
     times, before = [], cpu_seconds(cluster)
     for number in range(CHANGES):
         begun = time.monotonic()
@@ -42,7 +42,7 @@ def measure(checks, cluster, client, topics):
     windows = {cluster.config(name, f"topic{CHANGES - 1}")["attributes"]["dedup.window"] for name in cluster.names}
     checks.check(windows == {str(topics)}, f"{topics} topics: every name has the change when it is answered", windows)
     middle = statistics.median(times)
-    print(f"{topics} topics: {1000 * middle:.0f} ms, at most {1000 * max(times):.0f} ms; {1000 * cpu:.0f} ms of CPU time")
+    print(f"{topics} topics: {1000 * middle:.0f} ms, at most {1000 * max(times):.0f}; CPU time {1000 * cpu:.0f} ms")
     checks.speed(max(times) < CHANGE_MAX, f"{topics} topics: a change is everywhere within {CHANGE_MAX} s", max(times))
     return middle
 
@@ -72,7 +72,7 @@ def run(checks):
         before = cpu_seconds(cluster)
         time.sleep(IDLE)
         idle = (cpu_seconds(cluster) - before) / IDLE / count
-        memory = cluster[others[0]].metric("n1", "raftmq_process_resident_memory_bytes") / 2**20
+        memory = cluster[others[0]].metric("n1", "process_resident_memory_bytes") / 2**20
         print(f"an idle broker takes {100 * idle:.2f} % of a core and {memory:.0f} MiB")
 
 

@@ -75,7 +75,10 @@ def shrink(checks, cluster):
 
 
 def run(checks):
-    with e2e.temporary_folder() as bucket, names.running(**configured.SECURED, archiveUrl=f"file://{bucket}") as cluster:
+    with (
+        e2e.temporary_folder() as bucket,
+        names.running(**configured.SECURED, archiveUrl=f"file://{bucket}") as cluster,
+    ):
         cluster.add("a", 3)
         cluster.run(f"topic create {ORDERED} --type fifo --queues 4")
         cluster.run(f"topic create {OTHER} --queues 4")
@@ -88,7 +91,8 @@ def run(checks):
         for name in "bc":
             cluster.define(name, 3)
         # These include the brokers that come later, as a name in DNS would.
-        endpoints = ";".join(node["grpcAddress"] for brokers in cluster.names.values() for node in brokers.all_nodes.values())
+        nodes = [node for brokers in cluster.names.values() for node in brokers.all_nodes.values()]
+        endpoints = ";".join(node["grpcAddress"] for node in nodes)
         with Traffic(cluster.folder, cluster.name_server, endpoints, shop) as traffic:
             traffic.begin()
             grow(checks, cluster, traffic)

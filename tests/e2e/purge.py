@@ -47,6 +47,8 @@ MAY_BE_ZERO = {
     "raftmq_group_lag_seconds",
     "raftmq_group_members",
     "raftmq_group_retries_total",
+    # Covered by test_catalog.py.
+    "raftmq_catalog_waits",
     # These brokers have no archive; test_archive_restore.py covers its metrics.
     "raftmq_archive_failures_total",
     "raftmq_archive_gaps",

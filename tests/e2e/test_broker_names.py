@@ -1,4 +1,4 @@
-"""Several broker names without a catalog: commands say which one they missed, and the keys of ordered topics stay put."""
+"""Broker names without a catalog: commands say which one they missed, and the keys of ordered topics stay put."""
 
 import contextlib
 import json

@@ -138,6 +138,8 @@ def test_without_the_owner_traffic_goes_on_and_users_can_be_locked_out():
         cluster.kill("a")
         assert cluster.lets_in("b", leaver, "T")
         send(cluster, "b", "created_by_a_send", b"x")
+        e2e.await_that("the metric", SOON, lambda: cluster["b"].metric("n1", "raftmq_catalog_waits") == 1)
+        assert "may not have the newest catalog" in cluster.run("cluster catalog", 1).stderr
         assert "a owns the catalog" in cluster.run("topic create U --timeout 1s", 1).stderr
         assert "can still be disabled" in cluster.run("user rotate suspect --now --timeout 1s", 1).stderr
         cluster.run("user delete leaver --yes")
@@ -215,6 +217,8 @@ def test_a_clone_of_one_name_has_a_catalog_of_its_own(tmp_path):
         drill.start("clone")
         drill.await_current()
         assert drill.queues("ordered") == "clone:2"
+        # Its original may have met the other name, which could still be restored beside it.
+        drill.command("cluster forget a --yes")
         drill.run("topic create own")
         assert not cluster.config("a", "own")
 

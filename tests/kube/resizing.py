@@ -84,7 +84,8 @@ def run(checks):
     ):
         mq.delete_namespace(running.client, NAMESPACE)
         mq.make_namespace(running.client, NAMESPACE)
-        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "bucket"}, "stringData": bucket.credentials}
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "bucket"}}
+        secret["stringData"] = bucket.credentials
         running.client.apply(f"/api/v1/namespaces/{NAMESPACE}/secrets/bucket", secret)
         spec = {"auth": {}, "backup": {"url": bucket.url("mq"), "credentialsSecretName": "bucket"}}
         cluster = mq.RaftCluster(NAMESPACE, "orders").make(["a"], spec=spec).await_ready(CHANGE_TIMEOUT)

@@ -571,7 +571,7 @@ tests:
           - exp_labels: {severity: warning, namespace: prod, raftmq_cluster: c, broker: a}
             exp_annotations:
               summary: prod/a misses another broker name
-              description: Its lag is not counted, and it gets no changes.
+              description: Its lag is not counted, and sends of ordered topics may fail.
               runbook: broker/docs/monitoring.md#raftmqbrokernamedown
       - eval_time: 15m
         alertname: RaftmqUsersDiffer
@@ -581,6 +581,21 @@ tests:
               summary: prod/a has other users or rules than another broker name
               description: A revoked user may still work, or a consumer may be locked out.
               runbook: broker/docs/monitoring.md#raftmqusersdiffer
+
+  - name: the catalog; a resize that ends soon is no alert
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_catalog_waits{namespace="prod", raftmq_cluster="c", broker="a", what="changes"}', values: '1x20'}
+      - {series: 'raftmq_catalog_waits{namespace="prod", raftmq_cluster="c", broker="a", what="resizes"}', values: '0x17 1x3'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RaftmqCatalogWaits
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: prod, raftmq_cluster: c, broker: a, what: changes}
+            exp_annotations:
+              summary: prod/a waits with changes of the catalog
+              description: It may lack a change, or an ordered topic keeps its old queues.
+              runbook: broker/docs/monitoring.md#raftmqcatalogwaits
 
   - name: problems that brokers report; deliberate ones and short ones are no alert
     interval: 1m

@@ -14,7 +14,7 @@ use raftmq_remoting::RemotingCommand;
 use raftmq_remoting::RequestCode;
 use raftmq_remoting::body::{self, QueueData, RegisterBrokerBody, TopicConfig, TopicRouteData};
 
-use super::{register_body, route_table::is_ordered};
+use super::register_body;
 use raftmq_host::limits::{NAMESRV_PLAIN_REGISTRATION_BYTES_MAX, NAMESRV_TOPIC_CHANGES_KEPT};
 
 /// Least size of a topic in a plain registration, besides its name and attributes. Unit: bytes.
@@ -176,7 +176,7 @@ pub(super) fn topic_request(broker_name: &str, config: &TopicConfig) -> Remoting
     };
     let request = RemotingCommand::request(RequestCode::REGISTER_TOPIC_IN_NAMESRV)
         .with_ext("topic", config.topic_name.as_str())
-        .with_ext(register_body::ORDERED, is_ordered(config))
+        .with_ext(register_body::ORDERED, config.is_ordered())
         .with_body(body::encode(&route));
     match config.attributes.get(body::LAYOUT_ATTRIBUTE) {
         Some(layout) => request.with_ext(body::LAYOUT_FIELD, layout),

@@ -10,7 +10,7 @@ use raftmq_remoting::body::{self, DataVersion};
 use raftmq_remoting::{RemotingCommand, ResponseCode};
 
 use super::requests::Reject;
-use super::route_table::{ConnectionId, Declared, Queues, Registration, is_ordered};
+use super::route_table::{ConnectionId, Declared, Queues, Registration};
 use raftmq_host::limits::{
     NAMESRV_EXTERNAL_ADDRESSES_MAX, NAMESRV_NAME_BYTES_MAX, NAMESRV_REGISTER_INFLATED_BYTES_MAX,
     NAMESRV_TOPICS_PER_BROKER_MAX,
@@ -148,7 +148,7 @@ fn parse(body: &[u8]) -> Result<(DataVersion, Topics), Reject> {
                 write_queue_nums: config.write_queue_nums,
                 perm: config.perm,
                 topic_sys_flag: config.topic_sys_flag,
-                is_ordered: is_ordered(&config),
+                is_ordered: config.is_ordered(),
                 layout: config
                     .attributes
                     .get(body::LAYOUT_ATTRIBUTE)
@@ -222,7 +222,8 @@ pub(super) fn deflate(body: &body::RegisterBrokerBody) -> io::Result<Vec<u8>> {
         let layout = config.attributes.get(body::LAYOUT_ATTRIBUTE);
         let layout = layout.map(|text| (body::LAYOUT_ATTRIBUTE, text.as_str()));
         let attributes = BTreeMap::from_iter(
-            is_ordered(config)
+            config
+                .is_ordered()
                 .then_some((ORDERED, "true"))
                 .into_iter()
                 .chain(layout),

@@ -19,7 +19,7 @@ use raftmq_host::limits::{
 };
 
 pub(crate) use self::declared::Declared;
-pub(crate) use self::layouts::{Asker, Layouts, is_ordered};
+pub(crate) use self::layouts::{Asker, Layouts};
 pub(crate) use self::parts::{
     Broker, Place, Queues, RegisterError, Registered, Registration, Route,
 };

@@ -6,6 +6,7 @@ use super::*;
 
 const QUEUES: Queues = Queues {
     is_ordered: false,
+    layout: None,
     read_queue_nums: 4,
     write_queue_nums: 4,
     perm: 6,

@@ -198,7 +198,9 @@ async fn show(context: &mut Context, entry: &str) -> Result<(), CliError> {
         note("This cluster has no catalog; `raftmq cluster catalog enable` gives it one.");
         return Ok(());
     }
-    let is_late = |one: &&CatalogName| one.state == "unreachable" || one.problem.is_some();
+    let is_late = |one: &&CatalogName| {
+        !["current", "drained", "outside"].contains(&&*one.state) || one.problem.is_some()
+    };
     match Vec::from_iter(status.names.iter().filter(is_late).map(|one| &*one.name)).join(", ") {
         late if late.is_empty() => Ok(()),
         late => Err(CliError::Failed(format!(
@@ -262,7 +264,7 @@ async fn enable(scope: &ScopeArgs, yes: bool, force: bool) -> Result<(), CliErro
         tokio::time::sleep(JOIN_POLL).await;
         // The owner tells the others once it has published its own objects.
         if late.state == "outside" {
-            context.ask_catalog(&entry, &request(false, true)).await?;
+            context.ask_catalog(&entry, &request(false, force)).await?;
         }
     }
 }

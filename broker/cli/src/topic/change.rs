@@ -202,14 +202,6 @@ impl PutArgs {
     }
 }
 
-fn is_ordered(config: &TopicConfig) -> bool {
-    config.order
-        || config
-            .attributes
-            .get(MESSAGE_TYPE)
-            .is_some_and(|kind| ["FIFO", "LITE"].contains(&kind.as_str()))
-}
-
 /// A topic that was created or changed on a broker.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -318,7 +310,7 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
             changes.push(put(&mut context, broker, &config).await?);
         }
     }
-    if is_ordered(&before) && before.write_queue_nums != after.write_queue_nums {
+    if before.is_ordered() && before.write_queue_nums != after.write_queue_nums {
         note(
             "warning: the keys of this ordered topic have moved at once; `raftmq topic resize` waits for its consumers",
         );

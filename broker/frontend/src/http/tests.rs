@@ -398,6 +398,7 @@ async fn topics_and_groups_are_changed_by_the_requests_of_tools() {
     assert_eq!(unknown.into_inner().config, None);
 
     let put = api::PutTopicRequest {
+        whole_cluster: false,
         topic: "new".to_owned(),
         config: Some(api::TopicConfig {
             perm: Some(4),

@@ -69,10 +69,10 @@ impl NamePeers for NameServers {
             let answers = self.routes.call_all(&request).await.into_iter();
             let served = answers.map(|(address, answer)| match answer {
                 Ok(answer) => (address, served_by(&answer)),
-                Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
-                    (address, Served::Unknown)
+                Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
+                    (address, Served::Nothing)
                 }
-                Err(_) => (address, Served::Nothing),
+                Err(_) => (address, Served::Unknown),
             });
             let extra = self
                 .node
@@ -100,7 +100,9 @@ fn served_by(answer: &RemotingCommand) -> Served {
     else {
         return Served::Foreign;
     };
-    let route: TopicRouteData = body::decode(&answer.body).unwrap_or_default();
+    let Ok(route) = body::decode::<TopicRouteData>(&answer.body) else {
+        return Served::Unknown;
+    };
     let is_real = |name: &String| {
         route
             .broker_datas

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_host::limits::NAMESRV_TOPIC_ROWS_MAX;
-use raftmq_remoting::body::{BrokerData, PERM_WRITE, QueueData, TopicConfig, TopicRouteData};
+use raftmq_remoting::body::{BrokerData, PERM_WRITE, QueueData, TopicRouteData};
 use serde::{Deserialize, Serialize};
 
 use super::{LEADER_BROKER_ID, Queues, Registration};
@@ -15,12 +15,6 @@ use super::{LEADER_BROKER_ID, Queues, Registration};
 /// For this long, routes keep the last master of a name that has other members. A producer that got a route without one
 /// could not send to that name until its next route. Unit: ms.
 const ELECTION_MS: u64 = 5_000;
-
-/// Whether the producers of a topic choose queues by key, as far as its settings tell.
-pub(crate) fn is_ordered(config: &TopicConfig) -> bool {
-    let kind = config.attributes.get("message.type").map(String::as_str);
-    config.order || matches!(kind, Some("FIFO" | "LITE"))
-}
 
 /// Go's client needs an address for a name whose master this name server has never seen. Nothing listens at this one.
 const NO_ADDRESS: &str = "0.0.0.0:0";

@@ -40,6 +40,7 @@ pub use topic::{
     ConsumerOffsetSerializeWrapper, CustomizedRetryPolicy, DataVersion, ExponentialRetryPolicy,
     GroupRetryPolicy, PERM_INHERIT, PERM_READ, PERM_WRITE, SubscriptionGroupConfig,
     SubscriptionGroupWrapper, TopicConfig, TopicConfigAndQueueMapping, TopicConfigSerializeWrapper,
+    is_ordered,
 };
 
 use bytes::Bytes;

@@ -76,6 +76,19 @@ impl TopicConfig {
             ..Self::default()
         }
     }
+
+    /// Whether its producers choose queues by key, as far as its settings tell.
+    #[must_use]
+    pub fn is_ordered(&self) -> bool {
+        is_ordered(self.order, &self.attributes)
+    }
+}
+
+/// Like [`TopicConfig::is_ordered`], for the flag `order` and the attributes of a topic.
+#[must_use]
+pub fn is_ordered(order: bool, attributes: &BTreeMap<String, String>) -> bool {
+    let kind = attributes.get("message.type").map(String::as_str);
+    order || matches!(kind, Some("FIFO" | "LITE"))
 }
 
 /// Response to a query for one topic (351): its configuration and, for a static topic, the mapping

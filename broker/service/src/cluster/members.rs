@@ -29,7 +29,7 @@ use crate::{
 /// Bits of a lineage that tell catalogs of the same millisecond apart.
 const LINEAGE_RANDOM_BITS: u32 = 20;
 
-fn no_name_server() -> Error {
+pub(super) fn no_name_server() -> Error {
     Error::new(Cause::Consensus, "no name server answers")
 }
 

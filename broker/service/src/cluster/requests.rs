@@ -56,7 +56,7 @@ impl CatalogService {
     ) -> Result<CatalogAnswer, Error> {
         let (mut answer, is_on) = (CatalogAnswer::default(), self.bypass().await.is_none());
         match request {
-            CatalogRequest::Status => self.status(&mut answer).await,
+            CatalogRequest::Status => self.status(&mut answer).await?,
             CatalogRequest::Resize { topic } => answer.resizes.extend(self.resize_of(topic).await),
             CatalogRequest::Enable { is_dry_run, force } => {
                 asked.require_super()?;

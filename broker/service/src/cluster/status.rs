@@ -12,6 +12,7 @@ use raftmq_state::{
 use super::{
     CatalogService,
     call::{Exchange, Exchanged, Standing},
+    members::no_name_server,
     records::{self, Member, Members},
     resize::Resize,
     topics::TopicRecord,
@@ -102,8 +103,8 @@ impl CatalogService {
         resize_status(&state, &records::members(&state), topic, &waits)
     }
 
-    pub(super) async fn status(&self, answer: &mut CatalogAnswer) {
-        let listed = self.list_names().await.unwrap_or_default();
+    pub(super) async fn status(&self, answer: &mut CatalogAnswer) -> Result<(), Error> {
+        let listed = self.list_names().await.ok_or_else(no_name_server)?;
         let members = records::members(&self.node.machine.state());
         let names = BTreeSet::from_iter(listed.keys().chain(members.keys()).chain([&self.name]));
         let looks = join_all(names.iter().map(|name| self.ask(name, Exchange::default())));
@@ -144,5 +145,6 @@ impl CatalogService {
             .take(TOPICS_MAX)
             .cloned()
             .collect();
+        Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_remoting::{
-    body::{PERM_WRITE, Presence, TopicConfig, TopicPatch},
+    body::{self, PERM_WRITE, Presence, TopicConfig, TopicPatch},
     name,
 };
 use raftmq_state::{
@@ -18,7 +18,7 @@ use super::{
     records::{self, Draft, Members, Order, Orders, Reach},
 };
 use crate::{
-    catalog::{MESSAGE_TYPE, PERM_READ_WRITE},
+    catalog::PERM_READ_WRITE,
     error::{Cause, Error},
 };
 
@@ -72,8 +72,7 @@ impl Settings {
     }
 
     fn is_ordered(&self) -> bool {
-        let kind = self.attributes.get(MESSAGE_TYPE).map(String::as_str);
-        self.order || matches!(kind, Some("FIFO" | "LITE"))
+        body::is_ordered(self.order, &self.attributes)
     }
 
     fn change(&mut self, changes: &BTreeMap<String, String>) -> Result<(), Error> {

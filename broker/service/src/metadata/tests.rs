@@ -5,7 +5,7 @@ use raftmq_state::{Command, CommitMode, OffsetCommit, State};
 
 use super::{
     Page,
-    deletion::{retry_topics_of, retry_topics_of_group},
+    removal::{retry_topics_of, retry_topics_of_group},
     system::missing,
 };
 use crate::testing::state_with;

@@ -113,3 +113,34 @@ fn a_seal_rejects_the_sends_that_follow_it_in_the_log() {
     replica.apply(4, &[layout(2, Phase::Switched), append("T", 0, "again")]);
     assert_eq!(replica.state.messages_of("T"), 2);
 }
+
+/// These are in logs on disk. They are made from the names of fields and variants, so a rename would change them.
+#[test]
+fn the_changes_of_level_11_are_frozen() {
+    let deletion = CatalogChange::Delete(Deletion::new(Kind::Topic, "T", 9));
+    let frozen = [
+        (
+            merge(Kind::Owner, "", OWNER, "a"),
+            r#"{"Merge":[{"kind":"Owner","name":"","version":[7,1,0],"value":"a"}]}"#,
+        ),
+        (
+            write(OWNER, &[("u", [0; 3])]),
+            r#"{"Write":{"owner":[7,1,0],"records":[{"kind":"User","name":"u","version":[0,0,0],"value":"x"}]}}"#,
+        ),
+        (
+            Command::Catalog(deletion),
+            r#"{"Delete":{"kind":"Topic","name":"T","id":9,"is_declined":false,"clean_offset":false,"messages":null}}"#,
+        ),
+        (
+            Command::Catalog(CatalogChange::Intend(Intent::Join)),
+            r#"{"Intend":"Join"}"#,
+        ),
+        (Command::Catalog(CatalogChange::Clear), r#""Clear""#),
+    ];
+    for (command, json) in frozen {
+        let length = u32::try_from(json.len()).unwrap().to_le_bytes();
+        let bytes = [&[31, 11, 0, 0], &length[..], json.as_bytes()].concat();
+        assert_eq!(command.encode().as_bytes(), bytes);
+        assert_eq!(Command::decode(&bytes.into()), Ok(command));
+    }
+}

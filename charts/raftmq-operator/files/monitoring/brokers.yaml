@@ -297,7 +297,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.broker }} misses another broker name"
-          description: Its lag is not counted, and it gets no changes.
+          description: Its lag is not counted, and sends of ordered topics may fail.
           runbook: broker/docs/monitoring.md#raftmqbrokernamedown
       - alert: RaftmqUsersDiffer
         expr: max by (namespace, raftmq_cluster, broker) (raftmq_other_broker_names{state="other_users"}) > 0
@@ -307,6 +307,14 @@ groups:
           summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.broker }} has other users or rules than another broker name"
           description: A revoked user may still work, or a consumer may be locked out.
           runbook: broker/docs/monitoring.md#raftmqusersdiffer
+      - alert: RaftmqCatalogWaits
+        expr: max by (namespace, raftmq_cluster, broker, what) (raftmq_catalog_waits) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.broker }} waits with {{ $labels.what }} of the catalog"
+          description: It may lack a change, or an ordered topic keeps its old queues.
+          runbook: broker/docs/monitoring.md#raftmqcatalogwaits
       - alert: RaftmqArchiveDeletionsFailing
         expr: >-
           sum by (namespace, raftmq_cluster, broker) (
