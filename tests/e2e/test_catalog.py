@@ -288,6 +288,34 @@ def test_only_the_inner_user_may_exchange_the_catalog():
         e2e.await_that("the warning", SOON, lambda: "only the inner user" in log.read_text())
 
 
+def test_a_local_cluster_of_an_earlier_release_gets_more_names():
+    with e2e.temporary_folder() as folder:
+        local = e2e.Cluster(folder)
+
+        def start(*options):
+            local.stop()
+            local.output.write_text("")
+            local.options = list(options)
+            local.start()
+
+        try:
+            start("--nodes", "1")
+            archived.must("topic", "create", "T", "-n", local.name_server())
+            local.stop()
+            description = local.description()
+            del description["nodes"][0]["brokerName"]
+            (local.data / "local.json").write_text(json.dumps(description))
+            start("--names", "3")
+            expected = ["RaftNode00", "RaftNode01", "RaftNode02"]
+
+            def holders():
+                return json.loads(archived.must("topic", "list", "-n", local.name_server(), "-o", "json").stdout)
+
+            e2e.await_that("the topic everywhere", SOON, lambda: [row["brokers"] for row in holders()] == [expected])
+        finally:
+            local.stop()
+
+
 def test_the_preferred_member_leads_and_leaders_can_be_moved():
     with names.running("a", members=3) as cluster:
         group = cluster["a"]

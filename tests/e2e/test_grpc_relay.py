@@ -30,8 +30,9 @@ NUMBERS = itertools.count()
 
 @pytest.fixture(scope="module")
 def groups():
-    """Broker name "a" has three members. "b" has one, with the name server of both."""
-    with configured.running_brokers(configured.SECURED | {"brokerName": "b"}, count=1) as other:
+    """Broker name "a" has three members. "b" has one, with the name server of both, and users of its own."""
+    without_catalog = {"brokerName": "b", "raftFeatureLevelMax": 10}
+    with configured.running_brokers(configured.SECURED | without_catalog, count=1) as other:
         settings = {"brokerName": "a", "namesrvAddr": other.name_server(), "recallMessageEnable": "true"}
         with configured.running_brokers(configured.SECURED | settings) as owner:
             yield owner, other

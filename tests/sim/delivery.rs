@@ -236,9 +236,10 @@ impl Life {
     /// Drains the second name while the groups come back one by one, and removes it once it says that it may go.
     fn drain(&mut self) -> Result<(), String> {
         for group in 0..GROUPS {
-            self.spawn(|scene, _, mut random| async move {
+            self.spawn(|scene, mut client, mut random| async move {
                 tokio::time::sleep(Duration::from_millis(random.below(ABSENT_MS))).await;
                 scene.facts().modes[group] = Mode::working(&mut random);
+                staff::delete_neighbour(&scene, &mut client, group).await;
             });
         }
         let second = self.second.as_ref().expect("it is removed below");

@@ -111,6 +111,8 @@ pub(super) enum Request {
         respells: bool,
         /// Whether the client ignores `orderTopicConf`.
         needs_masters: bool,
+        /// Whether a broker asks for the number of the layout.
+        wants_layout: bool,
     },
     ClusterInfo,
     MemberGroup {
@@ -147,6 +149,7 @@ impl Request {
         Ok(match RequestCode(command.code) {
             RequestCode::GET_ROUTEINFO_BY_TOPIC => Self::Route {
                 topic: command.ext_fields.text("topic").to_owned(),
+                wants_layout: fields.get(body::LAYOUT_FIELD).is_some(),
                 respells: keeps_dead_connections(command),
                 needs_masters: command.language == raftmq_remoting::LanguageCode::GO,
                 standard_json: command.version >= version::V4_9_4

@@ -103,6 +103,7 @@ impl State {
                 standard_json,
                 respells,
                 needs_masters,
+                wants_layout,
             } => {
                 self.check_ready(now_ms)?;
                 let asker = Asker {
@@ -110,7 +111,9 @@ impl State {
                     needs_masters,
                     now_ms,
                 };
-                self.route(&topic, standard_json, respells, asker)
+                let mut answer = self.route(&topic, standard_json, respells, asker)?;
+                answer.fields.retain(|_| wants_layout);
+                Ok(answer)
             }
             Request::ClusterInfo => Ok(Answer::json(&self.cluster_info(listener))),
             Request::MemberGroup { broker_name } => Ok(self.member_group(&broker_name, listener)),

@@ -78,7 +78,9 @@ fn command_of<'a>(mut command: &'a Command, call: &str) -> Result<&'a Command, S
 /// Returns what is wrong with a call in `command-line.md`.
 fn problem(command: &Command, call: &str) -> Option<String> {
     match command_of(command, call) {
-        Ok(command) if command.has_subcommands() => Some(format!("{call}: names no command")),
+        Ok(command) if command.is_subcommand_required_set() => {
+            Some(format!("{call}: names no command"))
+        }
         Ok(_) => None,
         Err(problem) => Some(problem),
     }

@@ -92,10 +92,11 @@ impl Authorizer for NoClients {
 
 /// Returns a request with every field that some handler requires.
 fn well_formed(code: RequestCode) -> RemotingCommand {
-    const NAMES: &str = "topic b group groupName consumerGroup producerGroup clientId key statsName statsKey username";
+    const NAMES: &str = "topic b group groupName consumerGroup producerGroup clientId key statsName statsKey username \
+        brokerName";
     const NUMBERS: &str = "queueId queueOffset offset commitOffset maxMsgNums maxNum sysFlag flag e f g h timestamp \
         bornTimestamp beginTimestamp endTimestamp delayLevel tranStateTableOffset commitLogOffset commitOrRollback \
-        readQueueNums writeQueueNums perm invisibleTime pollTime bornTime initMode";
+        readQueueNums writeQueueNums perm invisibleTime pollTime bornTime initMode brokerId";
     let body = r#"{"topic":"T","groupName":"T","consumerGroup":"T","topicConfigList":[],"groupConfigList":[],
         "topicList":["T"],"groupNameList":["T"],"mode":"POP","acks":[{"c":"T","t":"T"}]}"#;
     let mut request = RemotingCommand::request(code)
@@ -110,7 +111,8 @@ fn well_formed(code: RequestCode) -> RemotingCommand {
     }
     // Older clients are told of some refusals in other ways.
     request.version = raftmq_remoting::version::V5_0_0;
-    request.with_body(body)
+    let is_catalog = code == RequestCode::RAFTMQ_CATALOG;
+    request.with_body(if is_catalog { r#""status""# } else { body })
 }
 
 #[tokio::test(flavor = "multi_thread")]

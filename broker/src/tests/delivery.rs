@@ -330,8 +330,8 @@ async fn a_reply_reaches_whoever_waits_for_it_also_by_a_new_topic() {
 async fn who_reaches_a_limit_of_groups_is_told_what_to_do() {
     let served = started().await;
     let mut group = SubscriptionGroupConfig::new("g");
-    // Longer than a command may be: filling the table itself would take longer.
-    let long = "x".repeat(300_000);
+    // The catalog takes it, but it is longer than a command may be. Filling the table itself would take longer.
+    let long = "x".repeat(raftmq_state::limits::ATTRIBUTES_BYTES_MAX - 10);
     group.attributes.insert("+note".to_owned(), long);
     let request = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
     let request = request.with_body(body::encode(&group));

@@ -2,7 +2,7 @@
 //! keys are read at startup, so changing one of them rolls the pods.
 
 /// Sorted. Does not include keys that the operator sets itself.
-const LIVE_KEYS: [&str; 73] = [
+const LIVE_KEYS: [&str; 74] = [
     "accessMessageInMemoryMaxRatio",
     "allowRecallWhenBrokerNotWriteable",
     "autoCreateSubscriptionGroup",
@@ -47,6 +47,7 @@ const LIVE_KEYS: [&str; 73] = [
     "popFromRetryProbability",
     "popFromRetryProbabilityForPriority",
     "popPollingSize",
+    "preferredLeaderId",
     "priorityOrderAsc",
     "proxyProtocolFrom",
     "quotaConnectionsPerAddress",

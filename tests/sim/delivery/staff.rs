@@ -132,8 +132,7 @@ pub(super) async fn administrate(
                 "ModeChanged"
             }
             _ => {
-                let neighbour = format!("{}_{TOPIC}", group_name(group as u32));
-                create_and_delete(&scene, &mut client, name, &neighbour).await;
+                create_and_delete(&scene, &mut client, name, &neighbour(group as u32)).await;
                 "NeighbourDeleted"
             }
         };
@@ -141,14 +140,27 @@ pub(super) async fn administrate(
     }
 }
 
+/// Its retry topic has the name of that of this group's pops.
+fn neighbour(group: u32) -> String {
+    format!("{}_{TOPIC}", group_name(group))
+}
+
+fn delete_group(group: &str) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::DELETE_SUBSCRIPTIONGROUP)
+        .with_ext("groupName", group)
+        .with_ext("cleanOffset", true)
+}
+
+/// The catalog brings a group to both names, and RocketMQ's request deletes it under one. A drain waits for the other.
+pub(super) async fn delete_neighbour(scene: &Scene, client: &mut Client, group: usize) {
+    insist(scene, client, 1, delete_group(&neighbour(group as u32))).await;
+}
+
 /// Deletes as RocketMQ's tools do: the group, and then its retry topic.
 async fn create_and_delete(scene: &Scene, client: &mut Client, name: usize, group: &str) {
-    let delete_group = RemotingCommand::request(RequestCode::DELETE_SUBSCRIPTIONGROUP)
-        .with_ext("groupName", group)
-        .with_ext("cleanOffset", true);
     let delete_retries = RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER)
         .with_ext("topic", name::retry_topic(group));
-    for request in [create_group(group), delete_group, delete_retries] {
+    for request in [create_group(group), delete_group(group), delete_retries] {
         scene.call(client, name, request).await;
         sleep(Duration::from_secs(3)).await;
     }

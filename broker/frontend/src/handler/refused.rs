@@ -192,6 +192,7 @@ mod tests {
         let missing: Vec<RequestCode> = RequestCode::all()
             .filter(|code| !REFUSED.iter().any(|(codes, _)| codes.contains(code)))
             .filter(|code| !TO_CLIENTS.contains(code))
+            .filter(|code| !code.name().is_some_and(|name| name.starts_with("RAFTMQ_")))
             .filter(|RequestCode(code)| {
                 let request = format!("Request({code}");
                 let mut uses = text.match_indices(&request);

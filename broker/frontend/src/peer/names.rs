@@ -65,7 +65,9 @@ impl NamePeers for NameServers {
 
     fn served<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Vec<(String, Served)>> {
         Box::pin(async move {
-            let request = request::route(topic).with_ext("acceptStandardJsonOnly", "true");
+            let request = request::route(topic)
+                .with_ext("acceptStandardJsonOnly", "true")
+                .with_ext(LAYOUT_FIELD, "true");
             let answers = self.routes.call_all(&request).await.into_iter();
             let served = answers.map(|(address, answer)| match answer {
                 Ok(answer) => (address, served_by(&answer)),

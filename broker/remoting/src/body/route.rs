@@ -12,7 +12,8 @@ pub const SEND_ONLY_SUFFIX: &str = "@followers";
 
 /// The attribute with which RaftMQ registers the layout of an ordered topic: its number and queues, such as `7;a:4;b:4`.
 pub const LAYOUT_ATTRIBUTE: &str = "raftmq.layout";
-/// The header field in which RaftMQ's name servers tell the number of the layout that a route has, or 0.
+/// The header field in which RaftMQ's name servers tell the number of the layout that a route has, or 0, if the request
+/// has it too.
 pub const LAYOUT_FIELD: &str = "layout";
 
 /// Queues of a topic on one broker name.

@@ -1,3 +1,5 @@
+//! Merging copies of the catalog.
+
 use proptest::prelude::*;
 
 use super::*;
