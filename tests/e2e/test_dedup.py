@@ -261,7 +261,8 @@ def test_grpc_batches_at_a_follower_are_stored_once_and_whole_although_the_leade
                         group.kill(leader)
                     finally:
                         killed.append(leader)
-                    sent += sum(sender.result() for sender in senders)
+                        # Also after a timeout, whose cause may be a sender's error.
+                        sent += sum(sender.result() for sender in senders)
             assert topic.count() == sent
             group.restart(leader)
             group.await_ready()

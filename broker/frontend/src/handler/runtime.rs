@@ -22,8 +22,12 @@ type Rows = BTreeMap<String, String>;
 /// 28: the table shown by `mqadmin`, the dashboard and the exporter. The exporter drops a broker if
 /// any key is missing, so every key is present, even where nothing corresponds to it.
 pub(super) async fn runtime_info(broker: &Broker, request: &Request) -> Handled {
-    let asked = request.authorize(ViewCluster)?;
-    let info = broker.services.monitoring.runtime_info(asked).await?;
+    let (monitoring, view) = (&broker.services.monitoring, || {
+        request.authorize(ViewCluster)
+    });
+    let info = monitoring.runtime_info(view()?).await?;
+    // Before the rows are built: thousands of requests can wait here, and no budget counts what they hold.
+    let lag = monitoring.timer_lag(view()?).await?;
     let mut rows = Rows::new();
     put(&mut rows, "putMessageFailedTimes", failed_sends(broker));
     identity_rows(&info, &mut rows);
@@ -32,16 +36,12 @@ pub(super) async fn runtime_info(broker: &Broker, request: &Request) -> Handled 
     store_rows(&info, &mut rows);
     schedule_rows(&info, &mut rows);
     queue_rows(&info, &mut rows);
-    let (monitoring, view) = (&broker.services.monitoring, || {
-        request.authorize(ViewCluster)
-    });
     backlog_rows(broker, &monitoring.backlog(view()?), &mut rows);
     put(
         &mut rows,
         "raftFormation",
         monitoring.formation(view()?).unwrap_or_default(),
     );
-    let lag = monitoring.timer_lag(view()?).await?;
     timer_rows(lag, monitoring.flows(view()?), &mut rows);
     Ok(success(request).with_body(body::encode(&KvTable { table: rows })))
 }
