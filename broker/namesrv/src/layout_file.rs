@@ -4,19 +4,26 @@
 use std::{io, path::PathBuf};
 
 use raftmq_config::NamesrvConfig;
-use raftmq_host::process::blocking;
+use raftmq_host::process::{blocking, is_simulated};
 
 use super::{kv_config::KvFile, route_table::Layouts};
 
 #[derive(Debug)]
 pub(super) struct LayoutFile {
-    path: PathBuf,
+    /// `None` in a simulation, whose name servers would all share one file on the real disk.
+    path: Option<PathBuf>,
     written: Layouts,
 }
 
 impl LayoutFile {
     /// Reads the file. One that cannot be read only costs order, and only if a name is down now, so it stops no start.
     pub(super) fn load(config: &NamesrvConfig) -> Self {
+        if is_simulated() {
+            return Self {
+                path: None,
+                written: Layouts::default(),
+            };
+        }
         // Name servers of one machine may share a folder.
         let name = format!("ordered-topics-{}.json", config.listen_port);
         let path = config.kv_config_path.with_file_name(name);
@@ -27,7 +34,10 @@ impl LayoutFile {
             }
             Layouts::default()
         });
-        Self { path, written }
+        Self {
+            path: Some(path),
+            written,
+        }
     }
 
     pub(super) fn layouts(&self) -> &Layouts {
@@ -36,8 +46,8 @@ impl LayoutFile {
 
     /// Writes the file if it differs.
     pub(super) async fn save(&mut self, layouts: Layouts) -> io::Result<()> {
-        if layouts != self.written {
-            let (text, path) = (serde_json::to_vec_pretty(&layouts)?, self.path.clone());
+        if let Some(path) = self.path.clone().filter(|_| layouts != self.written) {
+            let text = serde_json::to_vec_pretty(&layouts)?;
             let write = move || KvFile::new(path).write(&text, 1);
             blocking(write).await.map_err(io::Error::other)??;
             self.written = layouts;
