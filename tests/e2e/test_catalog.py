@@ -2,8 +2,11 @@
 
 import contextlib
 import json
+import os
+import re
 import shutil
 import signal
+import subprocess
 import time
 
 import pytest
@@ -90,8 +93,15 @@ def test_a_name_that_was_down_catches_up_before_it_serves():
         assert (stored(cluster, "b", "again"), cluster.config("b", "gone")) == ([], None)
 
 
-def test_a_late_deletion_spares_what_was_acknowledged_after_it():
-    with names.running("a", "b") as cluster:
+@pytest.mark.parametrize("clock", ["+0d", "+3d"])
+def test_a_late_deletion_spares_what_was_acknowledged_after_it(clock):
+    library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
+    skewed = {**os.environ, "LD_PRELOAD": library, "FAKETIME": clock, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    with names.running() as cluster:
+        cluster.define("a").launch = lambda _: {"env": skewed}
+        cluster.start("a")
+        cluster.add("b")
+        cluster.await_current()
         cluster.run("topic create T -q 1")
         cluster.kill("b")
         cluster.run("topic delete T --yes")
@@ -328,3 +338,35 @@ def test_the_preferred_member_leads_and_leaders_can_be_moved():
         e2e.await_that("all members", SOON, lambda: len(cluster.listed()["a"]) == 3)
         cluster.run(f"cluster config a --set preferredLeaderId={preferred}")
         e2e.await_that("the preferred leader", SOON, lambda: group.leader() == preferred)
+
+
+def on_three_hosts(brokers):
+    """Gives each member a loopback address of its own."""
+    for name, node in brokers.all_nodes.items():
+        for key in ("address", "raftAddress", "httpAddress", "grpcAddress"):
+            node[key] = node[key].replace("127.0.0.1", f"127.0.0.{name[1:]}")
+    properties = brokers.properties
+    brokers.properties = lambda name: re.sub(
+        r"(?m)^(brokerIP1|bindAddress)=.*", rf"\1=127.0.0.{name[1:]}", properties(name)
+    )
+
+
+def test_leaders_on_one_host_are_spread_over_all():
+    with names.running() as cluster:
+        for name in "abc":
+            on_three_hosts(cluster.define(name, 3))
+            group = cluster.start(name)
+            e2e.await_that("all members", SOON, lambda name=name: len(cluster.listed()[name]) == 3)
+            if group.await_leader() != "n1":
+                with Client(group) as client:
+                    client.ok(TRANSFER_LEADER, {"brokerId": 2})
+
+        def hosts():
+            listed = [one for one in cluster.listed().values() if len(one) == 3 and "0" in one]
+            return sorted(one["0"].split(":")[0] for one in listed)
+
+        e2e.await_that("all leaders on one host", SOON, lambda: hosts() == ["127.0.0.1"] * 3)
+        assert [move["moved"] for move in cluster.result("cluster balance")] == [False, False]
+        assert [move["moved"] for move in cluster.result("cluster balance --yes")] == [True, True]
+        assert sorted(cluster[name].await_leader() for name in "abc") == ["n1", "n2", "n3"]
+        assert cluster.result("cluster balance") == []

@@ -49,6 +49,12 @@ def catch_up(cluster, name="a", offset=1):
         client.commit("g", "T", offset)
 
 
+def serve_own_order(cluster, queues):
+    cluster.run("cluster namesrv-config --set orderMessageEnable=true")
+    with remoting.Connection(cluster.name_server) as connection:
+        connection.call(100, {"namespace": "ORDER_TOPIC_CONFIG", "key": "T", "value": queues})
+
+
 def test_keys_move_once_a_stopped_group_has_caught_up_although_leaders_die():
     with names.running("a", members=3) as cluster:
         with_backlog(cluster)
@@ -75,6 +81,27 @@ def test_keys_move_once_a_stopped_group_has_caught_up_although_leaders_die():
         assert cluster.result("topic resize T")["queues"] == {"a": 3, "b": 3}
         with Client(cluster["b"]) as client:
             client.send("T", b"by the new route", queueId=2)
+
+
+def test_sends_go_on_after_a_switch_although_the_owner_is_down():
+    with names.running("a", "b") as cluster, Client(cluster["b"]) as client:
+        cluster.run("topic create T --type fifo -q 1 --broker b")
+        client.send("T", b"first")
+        cluster.run("topic resize T --queues 2 --no-wait")
+        await_status(cluster, "switched", "producers")
+        cluster.kill("a")
+        assert client.try_send("T", b"by an old route")["code"] == BUSY
+        e2e.await_that("a send", 60, lambda: client.try_send("T", b"second", queueId=1)["code"] == remoting.SUCCESS)
+
+
+def test_a_drain_waits_for_consumers_although_routes_cannot_be_checked():
+    with names.running("a", "b") as cluster:
+        with_backlog(cluster, "b")
+        serve_own_order(cluster, "a:2;b:2")
+        cluster.run(f"admin drain --notice 1s --address {cluster['b'].all_nodes['n1']['httpAddress']}")
+        await_status(cluster, "preparing", "consumer group g")
+        catch_up(cluster, "b")
+        await_status(cluster, "switched")
 
 
 def test_a_seal_is_lifted_if_a_group_does_not_finish_and_loses_no_send():
@@ -117,7 +144,5 @@ def test_what_cannot_be_resized_in_order_is_refused():
         cluster.run("topic create T --type fifo")
         assert "is not ordered" in cluster.run("topic resize plain -q 2", 1).stderr
         assert "nobody is not in the catalog" in cluster.run("topic resize T --on nobody", 1).stderr
-        cluster.run("cluster namesrv-config --set orderMessageEnable=true")
-        with remoting.Connection(cluster.name_server) as connection:
-            connection.call(100, {"namespace": "ORDER_TOPIC_CONFIG", "key": "T", "value": "a:8"})
+        serve_own_order(cluster, "a:8")
         assert "orderTopicConf of its own" in cluster.run("topic resize T -q 2", 1).stderr

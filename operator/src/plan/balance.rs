@@ -98,7 +98,12 @@ type Rank = (bool, (usize, usize));
 /// no hand-over improves the spread.
 pub(super) fn next(cluster: &ValidCluster, world: &World, groups: &[Assessment]) -> Option<Move> {
     let spec = &cluster.spec;
-    if !spec.balance_leaders || spec.paused || spec.mode == Mode::MasterSlave {
+    // The brokers would take the leadership back.
+    let has_preference = spec
+        .config
+        .get("preferredLeaderId")
+        .is_some_and(|ids| !ids.is_empty());
+    if !spec.balance_leaders || has_preference || spec.paused || spec.mode == Mode::MasterSlave {
         return None;
     }
     // A group that is being drained has little load.

@@ -220,8 +220,18 @@ impl CatalogService {
     async fn carry_out(&self, (kind, name): &Key, order: Order) -> Result<bool, Error> {
         let mut deletion = Deletion::new(*kind, name, order.id);
         deletion.clean_offset = order.clean_offset;
-        let limit_ms = order.time_ms.saturating_add(LATE_MS);
-        if *kind == Kind::Topic && self.node.clock.now_ms() > limit_ms {
+        let now_ms = self.node.clock.now_ms();
+        let has_successor = || {
+            let record: Option<TopicRecord> =
+                records::read(&self.node.machine.state(), *kind, name);
+            record.is_some_and(|record| record.place(&self.name).is_some())
+        };
+        // An order from the future shows a wrong clock. Any message may then be the successor's.
+        let limit_ms = match order.time_ms > now_ms + LATE_MS && has_successor() {
+            true => 0,
+            false => order.time_ms.saturating_add(LATE_MS),
+        };
+        if *kind == Kind::Topic && now_ms > limit_ms {
             deletion.messages = Some(self.node.machine.state().messages_of(name));
             deletion.is_declined = self.newest_message_ms(name).await? > limit_ms;
         }

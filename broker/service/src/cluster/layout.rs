@@ -1,5 +1,10 @@
 //! What the layout of an ordered topic means for the sends that this broker name takes.
 
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
 use raftmq_remoting::body::{LAYOUT_ATTRIBUTE, PERM_WRITE, QueueData, TopicConfig};
 use raftmq_state::{
     State,
@@ -23,6 +28,28 @@ pub(crate) enum Sender {
     Broker(u64),
 }
 
+/// The switched layouts that all producers know by now, as their numbers by topic. This name opens them by itself, so that
+/// its sends do not wait for an owner that is down.
+#[derive(Debug, Default)]
+pub(crate) struct Opened(Mutex<BTreeMap<String, u64>>);
+
+impl Opened {
+    fn numbers(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn has(&self, topic: &str, layout: &Layout) -> bool {
+        self.numbers().get(topic) == Some(&layout.number)
+    }
+
+    pub(super) fn add(&self, state: &State, topic: &str, layout: &Layout) {
+        let is_switched = |layout: &Layout| layout.phase == Phase::Switched;
+        let mut numbers = self.numbers();
+        numbers.retain(|topic, _| state.catalog.layout(topic).is_some_and(is_switched));
+        numbers.insert(topic.to_owned(), layout.number);
+    }
+}
+
 /// Returns the layout of a topic, if this name has to obey one.
 fn of<'a>(state: &'a State, own: &str, topic: &str) -> Option<&'a Layout> {
     state
@@ -40,7 +67,7 @@ pub(crate) fn being_resized(topic: &str) -> Error {
 
 /// Refuses a send that could overtake an earlier one with its key, or be overtaken.
 pub(crate) fn check(
-    state: &State,
+    (state, opened): (&State, &Opened),
     own: &str,
     (topic, queue_id): (&str, Option<u32>),
     sender: Sender,
@@ -49,7 +76,10 @@ pub(crate) fn check(
         return Ok(());
     };
     match (layout.phase, sender) {
-        (Phase::Sealed, _) | (Phase::Switched, Sender::Client) => return Err(being_resized(topic)),
+        (Phase::Sealed, _) => return Err(being_resized(topic)),
+        (Phase::Switched, Sender::Client) if !opened.has(topic, layout) => {
+            return Err(being_resized(topic));
+        }
         (_, Sender::Broker(number)) if number != layout.number => return Err(being_resized(topic)),
         _ => {}
     }
@@ -163,7 +193,7 @@ impl Node {
     ) -> Result<(), Error> {
         let sender = number.map_or(Sender::Client, Sender::Broker);
         check(
-            &self.machine.state(),
+            (&self.machine.state(), &self.opened),
             &self.config().broker_name,
             (topic, queue_id),
             sender,

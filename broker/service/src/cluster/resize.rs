@@ -6,7 +6,8 @@
 //!           groups catch up       ◄─── groups finish, or else    others wait for their next route
 //! ```
 //!
-//! Each phase is a record, so a new leader or owner goes on from there. Only the times start again.
+//! Each phase is a record, so a new leader or owner goes on from there. Only the times start again. The last step
+//! needs no decision, so each name also takes it for itself.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -86,7 +87,7 @@ impl Resize {
 
 /// What the name servers say to a resize.
 pub(super) enum Routes {
-    /// Why the keys cannot move in order.
+    /// Why it cannot be checked that producers get the layout.
     Foreign(String),
     /// Who does not serve the layout yet.
     Awaited(Vec<String>),
@@ -100,7 +101,7 @@ struct Timers {
 }
 
 impl CatalogService {
-    /// Resizes topics for as long as this node leads. Idle unless its name is the owner.
+    /// Resizes topics for as long as this node leads. Unless its name is the owner, it only opens them.
     pub(super) async fn run_resizes(&self) {
         let (mut changes, turns) = (
             self.node.machine.metadata_changes(),
@@ -109,13 +110,7 @@ impl CatalogService {
         let (mut running, mut topics, mut seen) = (FuturesUnordered::new(), BTreeSet::new(), 0);
         loop {
             changes.borrow_and_update();
-            let due = if self.is_owner() {
-                self.changed_since(&mut seen)
-            } else {
-                seen = 0;
-                Vec::new()
-            };
-            for topic in due {
+            for topic in self.changed_since(&mut seen) {
                 if topics.insert(topic.clone()) {
                     running.push(self.resize(topic, &turns));
                 }
@@ -158,9 +153,17 @@ impl CatalogService {
         topics.into_iter().cloned().collect()
     }
 
+    /// Returns the resize of a topic, if this name has something to do for it.
     fn look(&self, topic: &str) -> Option<Resize> {
-        let state = self.node.machine.state();
-        Resize::of(&state, &records::members(&state), topic)
+        let resize = {
+            let state = self.node.machine.state();
+            Resize::of(&state, &records::members(&state), topic)?
+        };
+        let layout = &resize.layout;
+        let is_closed_here = layout.phase == Phase::Switched
+            && layout.queues.contains_key(&self.name)
+            && !self.node.opened.has(topic, layout);
+        (is_closed_here || self.is_owner()).then_some(resize)
     }
 
     fn note_waits(&self, topic: &str, waits: Vec<String>) {
@@ -172,9 +175,7 @@ impl CatalogService {
             rest: REST_MIN,
             served: None,
         };
-        while self.is_owner()
-            && let Some(resize) = self.look(&topic)
-        {
+        while let Some(resize) = self.look(&topic) {
             let (queues, is_wanted) =
                 (&resize.layout.queues, resize.wanted != resize.layout.queues);
             // The semaphore is never closed. A seal is not left waiting.
@@ -267,16 +268,8 @@ impl CatalogService {
     ) -> Result<Duration, Error> {
         let mut waits = match self.routes(topic, resize.layout.number).await {
             Routes::Awaited(waits) => waits,
-            Routes::Foreign(why) => {
-                tracing::warn!(
-                    topic,
-                    why,
-                    "the keys of an ordered topic move without waiting for its consumers"
-                );
-                self.step(topic, resize, &resize.wanted, Phase::Open)
-                    .await?;
-                return Ok(Duration::ZERO);
-            }
+            // The consumers are still waited for. Only the producers' routes cannot be checked.
+            Routes::Foreign(_) => Vec::new(),
         };
         let names = BTreeSet::from_iter(resize.layout.queues.keys().chain(resize.wanted.keys()));
         let (behind, _) = self.survey(topic, names, Some(resize.pause / 2)).await;
@@ -363,6 +356,12 @@ impl CatalogService {
         if since.elapsed() < ROUTE_AGE_MAX {
             self.note_waits(topic, vec!["producers to fetch the new route".to_owned()]);
             return Ok(ROUTE_AGE_MAX.saturating_sub(since.elapsed()));
+        }
+        self.node
+            .opened
+            .add(&self.node.machine.state(), topic, &resize.layout);
+        if !self.is_owner() {
+            return Ok(Duration::ZERO);
         }
         timers.rest = REST_MIN;
         self.step(topic, resize, &resize.layout.queues, Phase::Open)

@@ -78,6 +78,7 @@ pub struct Node {
     /// Whether another group has this broker name at the name servers.
     pub(crate) name_is_taken: AtomicBool,
     pub(crate) startup: startup::Startup,
+    pub(crate) opened: crate::cluster::layout::Opened,
     branch: Mutex<branch::KnownBranch>,
     /// Which messages the other voters have purged.
     peer_logs: PeerLogs,
@@ -116,6 +117,7 @@ impl Node {
             archive_is_damaged: AtomicBool::default(),
             name_is_taken: AtomicBool::default(),
             startup: startup::Startup::default(),
+            opened: crate::cluster::layout::Opened::default(),
             branch: Mutex::default(),
             peer_logs: PeerLogs::default(),
             started: Instant::now(),

@@ -274,7 +274,12 @@ impl ProduceService {
                 } else {
                     Sender::Client
                 };
-                layout::check(&state, own, (request.topic, request.queue_id), sender)?;
+                layout::check(
+                    (&state, &node.opened),
+                    own,
+                    (request.topic, request.queue_id),
+                    sender,
+                )?;
             }
             let has_window = topic.is_some_and(|topic| dedup::window_ms(&topic.config).is_some());
             (

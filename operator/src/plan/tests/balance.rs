@@ -124,6 +124,9 @@ fn nobody_is_moved_who_shall_stay() {
     let mut cluster = Cluster::led_by(&[1, 1]);
     cluster.spec["balanceLeaders"] = json!(false);
     assert_eq!(cluster.settle(), 0);
+    let mut cluster = Cluster::led_by(&[1, 1]);
+    cluster.spec["config"] = json!({"preferredLeaderId": "n1"});
+    assert_eq!(cluster.settle(), 0);
     // A single group has nothing to balance.
     assert_eq!(Cluster::led_by(&[2]).settle(), 0);
     // Masters are not elected.
