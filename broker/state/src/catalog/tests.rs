@@ -65,3 +65,18 @@ fn a_secret_is_not_printed() {
     let record = Record::new(Kind::User, "ann", Version::default(), "secret".to_owned());
     assert!(!format!("{:?}", CatalogChange::Merge(vec![record])).contains("secret"));
 }
+
+/// This is in checkpoints from level 11 on.
+#[test]
+fn the_encoding_is_frozen() {
+    let numbers = |all: &[u64]| Vec::from_iter(all.iter().flat_map(|one| one.to_le_bytes()));
+    let expected = [
+        &numbers(&[1, 3])[..],
+        b"\0\x01\0\0\0\x03\x01\0\0\0u",
+        &numbers(&[7, 2, 3, 1, 0]),
+        b"\x01\0\0\0x",
+    ];
+    let mut bytes = Vec::new();
+    merged([Record::new(Kind::User, "u", [7, 2, 3].into(), "x".into())]).write(&mut bytes);
+    assert_eq!(bytes, expected.concat());
+}
