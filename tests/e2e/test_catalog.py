@@ -21,6 +21,7 @@ from delivery import SOON, Client, bodies
 pytestmark = pytest.mark.e2e
 
 DELETE_TOPIC, DELETE_GROUP, GET_GROUP, GET_MODES, TRANSFER_LEADER = 215, 207, 352, 402, 21111
+QUERY_OFFSET = 14
 SECURED = configured.SECURED | {"autoCreateTopicEnable": "false", "autoCreateSubscriptionGroup": "false"}
 
 
@@ -38,6 +39,11 @@ def stored(cluster, name, topic):
 def send(cluster, name, topic, body):
     with Client(cluster[name]) as client:
         client.send(topic, body)
+
+
+def with_clock(offset):
+    library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
+    return {**os.environ, "LD_PRELOAD": library, "FAKETIME": offset, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
 
 
 @contextlib.contextmanager
@@ -95,10 +101,8 @@ def test_a_name_that_was_down_catches_up_before_it_serves():
 
 @pytest.mark.parametrize("clock", ["+0d", "+3d"])
 def test_a_late_deletion_spares_what_was_acknowledged_after_it(clock):
-    library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
-    skewed = {**os.environ, "LD_PRELOAD": library, "FAKETIME": clock, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
     with names.running() as cluster:
-        cluster.define("a").launch = lambda _: {"env": skewed}
+        cluster.define("a").launch = lambda _: {"env": with_clock(clock)}
         cluster.start("a")
         cluster.add("b")
         cluster.await_current()
@@ -161,6 +165,92 @@ def test_without_the_owner_traffic_goes_on_and_users_can_be_locked_out():
         cluster.run("user enable suspect")
         assert all(cluster.lets_in(name, suspect, "T") for name in "abc")
         assert not cluster.config("a", "U")
+
+
+def test_a_name_that_is_behind_revokes_for_good_and_claims_no_other_change():
+    with names.running("a", "b", **SECURED) as cluster:
+        cluster.run("topic create T")
+        shop = cluster.user("shop", "T")
+        cluster.kill("a")
+        cluster.run("user disable shop")
+        cluster.start("a")
+        cluster.await_current()
+        cluster.kill("b")
+        for line in ("topic create U", "topic update U --perm r", "topic update T -q 9", "user enable shop"):
+            cluster.run(line)
+        cluster.kill("a")
+        cluster.start("b")
+        assert "a owns the catalog" in cluster.run("topic update T -q 8 --timeout 1s", 1).stderr
+        cluster.run("user delete shop --yes")
+        cluster.start("a")
+        cluster.await_current()
+        assert not any(cluster.lets_in(name, shop, "T") for name in "ab")
+        assert cluster.lets_in("b", cluster.user("shop", "T"), "T")
+
+
+def test_a_forced_owner_does_not_revive_a_user_whose_deletion_it_missed():
+    with names.running("a", "b", **SECURED) as cluster:
+        cluster.run("topic create T")
+        shop = cluster.user("shop", "T")
+        cluster.kill("b")
+        cluster.run("user delete shop --yes")
+        cluster.kill("a")
+        cluster.start("b")
+        cluster.run("cluster catalog move b --force")
+        cluster.run("acl grant shop --producer --topic U")
+        cluster.start("a")
+        cluster.await_current()
+        assert not any(cluster.lets_in(name, shop, "T") for name in "ab")
+
+
+def test_neither_a_due_message_nor_a_slow_clock_saves_a_deleted_topic():
+    with names.running() as cluster:
+        cluster.define("a").launch = lambda _: {"env": with_clock("-30")}
+        cluster.start("a")
+        cluster.add("b")
+        cluster.await_current()
+        for topic in "TU":
+            cluster.run(f"topic create {topic} -q 1")
+            send(cluster, "b", topic, b"old")
+        cluster.run("topic delete U --yes")
+        assert not cluster.config("b", "U")
+        with Client(cluster["b"]) as client:
+            client.send("T", b"delayed", properties={"TIMER_DELAY_SEC": "3"})
+        cluster.kill("b")
+        cluster.run("topic delete T --yes")
+        time.sleep(4)
+        cluster.start("b")
+        cluster.await_current()
+        assert not cluster.config("b", "T")
+
+
+def test_a_late_deletion_spares_the_offsets_of_the_next_group():
+    with names.running("a", "b") as cluster:
+        for line in ("topic create T -q 1", "group create g"):
+            cluster.run(line)
+        cluster.kill("b")
+        for line in ("group delete g --yes", "group create g"):
+            cluster.run(line)
+        cluster.kill("a")
+        cluster.start("b")
+        with Client(cluster["b"]) as client:
+            client.send("T", b"read", b"owed")
+            client.commit("g", "T", 1)
+            time.sleep(2.5)
+            cluster.start("a")
+            cluster.await_current()
+            offset = client.ok(QUERY_OFFSET, {"consumerGroup": "g", "topic": "T", "queueId": 0})[0]["extFields"]
+        assert offset["offset"] == "1"
+
+
+def test_two_clusters_at_one_name_server_keep_their_keys():
+    with names.running() as cluster:
+        for name in "ab":
+            cluster.add(name, brokerClusterName=f"of-{name}")
+        cluster.run("topic create T --type fifo -q 2")
+        assert cluster.queues("T") == "a:2 b:2"
+        cluster.kill("b")
+        assert cluster.queues("T") == cluster.queues("T", "GO") == "a:2 b:2"
 
 
 @pytest.mark.parametrize("others", ["up", "down"])

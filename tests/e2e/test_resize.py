@@ -104,6 +104,27 @@ def test_a_drain_waits_for_consumers_although_routes_cannot_be_checked():
         await_status(cluster, "switched")
 
 
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["topic update T --perm r", "topic resize T -q 4 --no-wait", "topic update T --perm rw"],
+        ["topic resize T --on a,b --no-wait", "topic update T --perm r", "topic update T --perm rw"],
+        ["topic update T --spread true"],
+        ["cluster copy a b"],
+    ],
+    ids=["closed", "reopened", "spread", "copied"],
+)
+def test_other_changes_move_no_key_past_a_backlog(lines):
+    with names.running("a") as cluster:
+        with_backlog(cluster)
+        cluster.add("b")
+        cluster.await_current()
+        for line in lines:
+            cluster.run(line)
+        await_status(cluster, "preparing", "consumer group g")
+        assert cluster.queues("T") == "a:2"
+
+
 def test_a_seal_is_lifted_if_a_group_does_not_finish_and_loses_no_send():
     with names.running("a") as cluster, concurrent.futures.ThreadPoolExecutor(1) as pool:
         cluster.run("topic create T --type fifo -q 1 --attribute resize.pause=8 --attribute dedup.window=600")

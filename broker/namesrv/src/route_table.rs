@@ -91,12 +91,12 @@ impl RouteTable {
         let Some(on) = on.filter(|on| on.values().any(|queues| queues.is_ordered)) else {
             return 0;
         };
-        let newest = Declared::newest(on);
-        let mut declared = newest.map(Declared::queues).unwrap_or_default();
+        let newest = Vec::from_iter(Declared::newest(on, &self.brokers));
+        let mut declared = BTreeMap::from_iter(newest.iter().flat_map(|layout| layout.queues()));
         declared::impose(&declared, on, route);
         declared.retain(|name, _| !on.contains_key(name));
         self.layouts.steady(topic, (route, &declared), asker);
-        newest.map_or(0, |layout| layout.number)
+        newest.iter().map(|layout| layout.number).max().unwrap_or(0)
     }
 
     /// Applies a registration. An address that held the same broker id is dropped until it

@@ -1,12 +1,14 @@
 //! `raftmq cluster copy`: copies the topics and consumer groups of one broker name to another one, with their settings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use raftmq_auth::wire::{AclInfo, user_of};
 use raftmq_client::{ClientError, put_topic};
 use raftmq_host::terminal::Progress;
-use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
+use raftmq_remoting::body::{
+    CatalogRequest, Presence, SubscriptionGroupConfig, TopicConfig, TopicPatch,
+};
 use raftmq_remoting::{RemotingCommand, RequestCode, body, name, request};
 use serde::Serialize;
 
@@ -67,6 +69,9 @@ pub(super) async fn run(args: &CopyArgs) -> Result<(), CliError> {
     let requests = requests(&mut context, &args.from).await?;
     let topics: BTreeMap<String, TopicConfig> = context.table(&args.to).await?;
     let groups: BTreeMap<String, SubscriptionGroupConfig> = context.table(&args.to).await?;
+    let theirs: BTreeMap<String, TopicConfig> = context.table(&args.from).await?;
+    let ordered = theirs.into_iter().filter(|(_, config)| config.is_ordered());
+    let ordered = BTreeSet::from_iter(ordered.map(|(topic, _)| topic));
     let (mut copied, mut bar) = (Vec::new(), Progress::new(true));
     let all = requests.len();
     for (done, (kind, name, request)) in requests.into_iter().enumerate() {
@@ -75,9 +80,23 @@ pub(super) async fn run(args: &CopyArgs) -> Result<(), CliError> {
             TOPIC => topics.contains_key(&name),
             _ => groups.contains_key(&name),
         };
-        let refusal = match is_there {
-            true => None,
-            false => put(&mut context, &args.to, &request).await?,
+        let resize = match !is_there && kind == TOPIC && ordered.contains(&name) {
+            true => resize(&mut context, &args.to, &name).await,
+            false => None,
+        };
+        let refusal = match (is_there, resize) {
+            (true, _) => None,
+            (false, Some(resize)) => {
+                note(&format!(
+                    "The keys of {name} move in order; `raftmq topic resize {name}` follows that."
+                ));
+                context
+                    .ask_catalog(&args.to, &resize)
+                    .await
+                    .err()
+                    .map(|error| error.to_string())
+            }
+            (false, None) => put(&mut context, &args.to, &request).await?,
         };
         copied.push(Copied {
             kind,
@@ -103,6 +122,29 @@ pub(super) async fn run(args: &CopyArgs) -> Result<(), CliError> {
             args.to
         ))),
     }
+}
+
+/// Returns the request that adds a broker name to an ordered topic, if that is in its catalog.
+async fn resize(context: &mut Context, broker: &str, topic: &str) -> Option<CatalogRequest> {
+    let asked = CatalogRequest::Resize {
+        topic: topic.to_owned(),
+    };
+    let status = context
+        .ask_catalog(broker, &asked)
+        .await
+        .ok()?
+        .resizes
+        .pop()?;
+    let mut patch = TopicPatch::default();
+    patch.names = Some(
+        status
+            .wanted
+            .into_keys()
+            .chain([broker.to_owned()])
+            .collect(),
+    );
+    (patch.topic, patch.presence, patch.in_order) = (status.topic, Presence::Existing, true);
+    Some(CatalogRequest::PutTopic(patch))
 }
 
 /// Names the users that are missing, since secrets cannot be read, and copies the rules of those that have none yet.

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use raftmq_host::limits::NAMESRV_KV_VALUE_BYTES_MAX;
 use raftmq_remoting::body::{PERM_WRITE, TopicRouteData};
 
-use super::Queues;
+use super::{Broker, Queues};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Declared {
@@ -34,10 +34,17 @@ impl Declared {
             .collect()
     }
 
-    pub(super) fn newest(on: &BTreeMap<String, Queues>) -> Option<&Self> {
-        on.values()
-            .filter_map(|queues| queues.layout.as_deref())
-            .max_by_key(|layout| layout.number)
+    /// Returns the newest layout of each cluster, since each has a catalog of its own.
+    pub(super) fn newest<'a>(
+        on: &'a BTreeMap<String, Queues>,
+        brokers: &'a BTreeMap<String, Broker>,
+    ) -> impl Iterator<Item = &'a Self> {
+        let mut all = Vec::from_iter(on.iter().filter_map(|(name, queues)| {
+            let cluster = brokers.get(name).map(|broker| &broker.cluster_name);
+            Some((cluster, queues.layout.as_deref()?))
+        }));
+        all.sort_by_key(|(_, layout)| layout.number);
+        BTreeMap::from_iter(all).into_values()
     }
 }
 

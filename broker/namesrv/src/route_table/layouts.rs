@@ -19,10 +19,12 @@ const ELECTION_MS: u64 = 5_000;
 /// Go's client needs an address for a name whose master this name server has never seen. Nothing listens at this one.
 const NO_ADDRESS: &str = "0.0.0.0:0";
 
-/// Returns the queues over which keys are spread, if there are any; 0 if a declared layout tells that.
-fn keyed(queues: &Queues) -> Option<u32> {
-    if queues.layout.is_some() {
-        return Some(0);
+/// Returns the queues over which keys are spread, if there are any; 0 if the layout that other names declare tells that.
+/// Those of another cluster do not.
+fn keyed(name: &str, queues: &Queues, is_one_cluster: bool) -> Option<u32> {
+    if let Some(layout) = &queues.layout {
+        let own = || layout.queues().remove(name).unwrap_or(0);
+        return Some(if is_one_cluster { 0 } else { own() });
     }
     let takes_keys = queues.is_ordered && queues.perm & PERM_WRITE != 0;
     Some(queues.write_queue_nums).filter(|count| takes_keys && *count > 0)
@@ -93,9 +95,13 @@ impl Layouts {
             .iter()
             .filter(|(_, on)| on.values().any(|queues| queues.is_ordered))
         {
+            let clusters = on
+                .keys()
+                .filter_map(|name| Some(&self.masters.get(name)?.cluster));
+            let is_one_cluster = BTreeSet::from_iter(clusters).len() < 2;
             let all = on
                 .iter()
-                .filter_map(|(name, queues)| Some((name, keyed(queues)?)));
+                .filter_map(|(name, queues)| Some((name, keyed(name, queues, is_one_cluster)?)));
             let all = Vec::from_iter(all);
             if all.len() < 2 && !self.topics.contains_key(topic) || count >= NAMESRV_TOPIC_ROWS_MAX
             {

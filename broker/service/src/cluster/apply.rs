@@ -6,6 +6,7 @@ use std::{
 };
 
 use futures::future::join_all;
+use raftmq_remoting::message::body_crc;
 use raftmq_state::{
     Command, State,
     catalog::{Deletion, Kind},
@@ -13,13 +14,17 @@ use raftmq_state::{
 
 use super::{
     CatalogService,
+    call::Exchange,
     change::OBJECTS_MAX,
     groups::{self, GroupRecord},
     records::{self, Order},
     topics::{self, TopicRecord},
     users,
 };
-use crate::error::{Cause, Error};
+use crate::{
+    error::{Cause, Error},
+    node::startup::Stage,
+};
 
 /// A deletion that finds a message stored later than this after it was ordered comes too late. Unit: ms.
 const LATE_MS: u64 = 2_000;
@@ -42,10 +47,10 @@ pub(super) struct Applied {
 
 /// Records that are applied together have the same key.
 fn key_of(kind: Kind, name: &str) -> Key {
-    let kind = match kind {
-        Kind::Layout => Kind::Topic,
-        Kind::Revocation => Kind::User,
-        other => other,
+    let (kind, name) = match kind {
+        Kind::Layout => (Kind::Topic, name),
+        Kind::Revocation => (Kind::User, users::user_of(name)),
+        other => (other, name),
     };
     (kind, name.to_owned())
 }
@@ -154,7 +159,7 @@ impl CatalogService {
                         .extend((key.0 == Kind::Topic).then(|| key.1.clone()));
                 } else {
                     let text = format!(
-                        "{} keeps topic {}, which has had messages since it was deleted",
+                        "{} keeps {}, which may have been used there since it was deleted",
                         self.name, key.1
                     );
                     tracing::warn!("{text}");
@@ -215,28 +220,62 @@ impl CatalogService {
         }
     }
 
-    /// A name that was cut off may have acknowledged messages since, for a successor of the topic. It then keeps the topic,
-    /// and this returns false.
+    /// A name that was cut off may have served a successor since. It then keeps the topic or group, and this returns false.
     async fn carry_out(&self, (kind, name): &Key, order: Order) -> Result<bool, Error> {
         let mut deletion = Deletion::new(*kind, name, order.id);
         deletion.clean_offset = order.clean_offset;
-        let now_ms = self.node.clock.now_ms();
-        let has_successor = || {
-            let record: Option<TopicRecord> =
-                records::read(&self.node.machine.state(), *kind, name);
-            record.is_some_and(|record| record.place(&self.name).is_some())
+        let (messages, has_successor) = {
+            let state = self.node.machine.state();
+            let topic = records::read::<TopicRecord>(&state, Kind::Topic, name);
+            let has_successor = match kind {
+                Kind::Topic => topic.is_some_and(|record| record.place(&self.name).is_some()),
+                _ => records::read::<GroupRecord>(&state, *kind, name)
+                    .is_some_and(|record| record.is_at(&self.name)),
+            };
+            (state.messages_of(name), has_successor)
         };
-        // An order from the future shows a wrong clock. Any message may then be the successor's.
-        let limit_ms = match order.time_ms > now_ms + LATE_MS && has_successor() {
-            true => 0,
-            false => order.time_ms.saturating_add(LATE_MS),
-        };
-        if *kind == Kind::Topic && now_ms > limit_ms {
-            deletion.messages = Some(self.node.machine.state().messages_of(name));
-            deletion.is_declined = self.newest_message_ms(name).await? > limit_ms;
+        if *kind == Kind::Topic && messages == 0 {
+            deletion.messages = Some(0);
+        } else if *kind == Kind::Topic {
+            let limit_ms = match self.age_ms(order).await {
+                Some(age_ms) => (age_ms > LATE_MS)
+                    .then(|| self.node.clock.now_ms().saturating_sub(age_ms - LATE_MS)),
+                // Any message may be the successor's.
+                None => has_successor.then_some(0),
+            };
+            if let Some(limit_ms) = limit_ms {
+                deletion.messages = Some(messages);
+                deletion.is_declined = self.newest_message_ms(name).await? > limit_ms;
+            }
+        } else if *kind == Kind::Group
+            && has_successor
+            && !self.node.startup.is_before(Stage::Joined)
+        {
+            deletion.is_declined = self
+                .age_ms(order)
+                .await
+                .is_none_or(|age_ms| age_ms > LATE_MS);
         }
         let is_deleted = !deletion.is_declined;
         self.tables.remove(deletion).await.map(|()| is_deleted)
+    }
+
+    /// Asks the name that has given an order for the time, since its clock may differ. If it is silent the own clock counts,
+    /// and `None` means that the two disagree.
+    async fn age_ms(&self, order: Order) -> Option<u64> {
+        let members = records::members(&self.node.machine.state());
+        let giver = members
+            .keys()
+            .find(|name| body_crc(name.as_bytes()) == order.by && **name != self.name);
+        let answer = match giver {
+            Some(giver) => Box::pin(self.ask(giver, Exchange::default())).await.ok(),
+            None => None,
+        };
+        let told_ms = answer
+            .map(|answer| answer.now_ms)
+            .filter(|now_ms| *now_ms > 0);
+        let now_ms = told_ms.unwrap_or_else(|| self.node.clock.now_ms());
+        (order.time_ms <= now_ms + LATE_MS).then(|| now_ms.saturating_sub(order.time_ms))
     }
 
     async fn newest_message_ms(&self, topic: &str) -> Result<u64, Error> {

@@ -94,6 +94,8 @@ pub(super) enum Standing {
 #[serde(rename_all = "camelCase", default)]
 pub struct Exchanged {
     pub(super) standing: Standing,
+    /// Unit: ms since 1970.
+    pub(super) now_ms: u64,
     pub(super) is_written: bool,
     pub(super) backlog: Option<Backlog>,
     pub(super) inventory: Inventory,

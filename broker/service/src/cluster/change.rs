@@ -120,7 +120,8 @@ impl CatalogService {
             let (writes, bases) = self.draft(edit)?;
             if writes.is_empty() {
                 if replaced.is_empty() {
-                    // A deposed leader may not know of a change.
+                    // A deposed leader may not know of a change, nor a name that does not hear the owner.
+                    owner?;
                     self.node.confirm_leader().await?;
                 }
                 return Ok(replaced);

@@ -53,6 +53,9 @@ impl CatalogService {
                 "another broker name has its address",
             ));
         }
+        if self.node.config().is_slave() {
+            return Err(raftmq_replica::raft::ChangeError::NotLeader.into());
+        }
         self.known().silent.remove(&asked.from);
         self.answer(asked.into_inner()).await
     }
@@ -75,6 +78,7 @@ impl CatalogService {
     async fn answer(&self, mut asked: Exchange) -> Result<Exchanged, Error> {
         let mut answer = Exchanged {
             standing: self.standing(),
+            now_ms: self.node.clock.now_ms(),
             trouble: self.known().trouble.clone(),
             ..Exchanged::default()
         };

@@ -26,6 +26,12 @@ pub(super) struct GroupRecord {
     pub deletions: Orders,
 }
 
+impl GroupRecord {
+    pub(super) fn is_at(&self, name: &str) -> bool {
+        self.config.is_some() && !self.absent.contains(name)
+    }
+}
+
 fn store(draft: &mut Draft<'_>, group: &str, record: &GroupRecord) {
     match *record == GroupRecord::default() {
         true => draft.remove(Kind::Group, group),

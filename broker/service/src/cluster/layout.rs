@@ -1,10 +1,5 @@
 //! What the layout of an ordered topic means for the sends that this broker name takes.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
-
 use raftmq_remoting::body::{LAYOUT_ATTRIBUTE, PERM_WRITE, QueueData, TopicConfig};
 use raftmq_state::{
     State,
@@ -14,7 +9,7 @@ use raftmq_state::{
 use super::{records, topics::TopicRecord};
 use crate::{
     error::{Cause, Error},
-    node::Node,
+    node::{Node, opened::Opened},
 };
 
 /// What a sender knows of the layout.
@@ -26,28 +21,6 @@ pub(crate) enum Sender {
     OneWay,
     /// A broker has chosen the queue from the layout with this number.
     Broker(u64),
-}
-
-/// The switched layouts that all producers know by now, as their numbers by topic. This name opens them by itself, so that
-/// its sends do not wait for an owner that is down.
-#[derive(Debug, Default)]
-pub(crate) struct Opened(Mutex<BTreeMap<String, u64>>);
-
-impl Opened {
-    fn numbers(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn has(&self, topic: &str, layout: &Layout) -> bool {
-        self.numbers().get(topic) == Some(&layout.number)
-    }
-
-    pub(super) fn add(&self, state: &State, topic: &str, layout: &Layout) {
-        let is_switched = |layout: &Layout| layout.phase == Phase::Switched;
-        let mut numbers = self.numbers();
-        numbers.retain(|topic, _| state.catalog.layout(topic).is_some_and(is_switched));
-        numbers.insert(topic.to_owned(), layout.number);
-    }
 }
 
 /// Returns the layout of a topic, if this name has to obey one.

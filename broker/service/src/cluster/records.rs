@@ -41,7 +41,9 @@ pub(super) struct Order {
     pub id: u64,
     /// A checksum of the formation id that the name had. A log that was restored since is not meant.
     pub log: u32,
-    /// Unit: ms since 1970.
+    /// A checksum of the broker name that has given it.
+    pub by: u32,
+    /// By the clock of that name. Unit: ms since 1970.
     pub time_ms: u64,
     pub clean_offset: bool,
 }
@@ -175,3 +177,7 @@ impl<'a> Draft<'a> {
             .collect()
     }
 }
+
+#[cfg(test)]
+#[path = "records_test.rs"]
+mod tests;

@@ -6,6 +6,7 @@ use raftmq_host::process::random_number;
 use raftmq_remoting::body::{
     CatalogAnswer, CatalogRequest, Presence, SubscriptionGroupConfig, TopicConfig, TopicPatch,
 };
+use raftmq_remoting::message::body_crc;
 use raftmq_state::catalog::Kind;
 
 use super::{
@@ -192,6 +193,7 @@ impl CatalogService {
             let order = Order {
                 id: random_number().max(1),
                 log: 0,
+                by: body_crc(self.name.as_bytes()),
                 time_ms: self.node.clock.now_ms(),
                 clean_offset,
             };

@@ -102,13 +102,22 @@ impl TopicRecord {
         self.places.get(name).copied().or(self.spread)
     }
 
-    /// Returns the queues over which keys are to be spread.
+    /// Returns the queues over which keys are to be spread. Closing a topic under all its names changes nothing of that.
     pub(super) fn wanted(&self, members: &Members) -> Counts {
+        let open = self.with_perm(members, PERM_WRITE);
+        if open.is_empty() {
+            self.with_perm(members, 0)
+        } else {
+            open
+        }
+    }
+
+    fn with_perm(&self, members: &Members, perm: i32) -> Counts {
         let names = self.places.keys().chain(members.keys());
         let in_service = names.filter(|name| members.get(*name).is_none_or(|one| !one.is_draining));
         let count = |name: &String| {
             let place = self.place(name)?;
-            (place.write > 0 && place.perm & PERM_WRITE != 0).then(|| (name.clone(), place.write))
+            (place.write > 0 && place.perm & perm == perm).then(|| (name.clone(), place.write))
         };
         in_service.filter_map(count).collect()
     }
@@ -123,7 +132,7 @@ impl TopicRecord {
     }
 }
 
-/// When the keys of an ordered topic move.
+/// When the keys of an ordered topic move. Only a number of queues that is set outside of a resize moves them at once.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Timing {
     AtOnce,
@@ -209,12 +218,17 @@ pub(super) fn put_here(draft: &mut Draft<'_>, config: &TopicConfig) -> Result<()
         ..Settings::of(config)
     };
     record.settings.change(&config.attributes)?;
-    if record.place(draft.own) != Some(Place::of(config)) {
+    let before = record.place(draft.own);
+    if before != Some(Place::of(config)) {
         record
             .places
             .insert(draft.own.to_owned(), Place::of(config));
     }
-    store(draft, &config.topic_name, record, Timing::AtOnce);
+    let timing = match before.is_some_and(|place| place.write == config.write_queue_nums) {
+        true => Timing::InOrder,
+        false => Timing::AtOnce,
+    };
+    store(draft, &config.topic_name, record, timing);
     Ok(())
 }
 
@@ -250,7 +264,7 @@ pub(super) fn patch(draft: &mut Draft<'_>, patch: &TopicPatch) -> Result<(), Err
         let text = format!("topic {topic} exists in the catalog; `raftmq topic update` changes it");
         return Err(Error::new(Cause::Conflict, text));
     }
-    let timing = if patch.in_order {
+    let timing = if patch.in_order || patch.write_queues.is_none() && !is_new {
         Timing::InOrder
     } else {
         Timing::AtOnce

@@ -1,9 +1,10 @@
 //! Users in the catalog.
 //!
-//! Locking a user out must not wait for the owner. So any name may write a revocation, which overrides the user's record
-//! until a change is made that knows of it.
+//! Locking a user out must not wait for the owner, nor be undone by one that has missed it. So each time leaves a revocation
+//! of its own, which any name may write. It overrides the user's record until a change is made that knows of it.
 
 use raftmq_auth::User;
+use raftmq_host::process::random_number;
 use raftmq_state::{
     Command, SetUser, State, UserRecord,
     catalog::{Kind, Record, Version},
@@ -18,13 +19,34 @@ const DISABLED: &str = "disabled";
 /// The state of the catalog from which a change of a user is made.
 #[derive(Debug)]
 pub(crate) struct UserBasis {
-    versions: [Version; 2],
+    /// The version of the user's record, and its revocations.
+    seen: (Version, Vec<Record>),
     /// Why the owner was not reached.
     away: Option<Error>,
 }
 
-fn versions(state: &State, name: &str) -> [Version; 2] {
-    [Kind::User, Kind::Revocation].map(|kind| state.catalog.version(kind, name))
+/// Names a revocation: the user, a colon, and a random number.
+fn new_revocation(user: &str) -> String {
+    format!("{user}:{:x}", random_number())
+}
+
+pub(super) fn user_of(revocation: &str) -> &str {
+    revocation
+        .rsplit_once(':')
+        .map_or(revocation, |(user, _)| user)
+}
+
+fn revocations(state: &State, user: &str) -> Vec<Record> {
+    let prefix = format!("{user}:");
+    let all = state.catalog.with_prefix(Kind::Revocation, &prefix);
+    Vec::from_iter(all.filter(|record| user_of(&record.name) == user).cloned())
+}
+
+fn seen(state: &State, user: &str) -> (Version, Vec<Record>) {
+    (
+        state.catalog.version(Kind::User, user),
+        revocations(state, user),
+    )
 }
 
 fn text_of(record: &[u8]) -> String {
@@ -35,9 +57,9 @@ impl CatalogService {
     /// Brings the stored user up to date, as far as that is possible.
     pub(crate) async fn prepare_user(&self, name: &str) -> Result<UserBasis, Error> {
         let away = self.reach_owner().await.err();
-        let versions = versions(&self.node.machine.state(), name);
+        let seen = seen(&self.node.machine.state(), name);
         self.apply().await?;
-        Ok(UserBasis { versions, away })
+        Ok(UserBasis { seen, away })
     }
 
     /// Replaces or deletes a user. It may be that already, in a copy that could not be brought up to date.
@@ -57,7 +79,6 @@ impl CatalogService {
                 Some(next) if present.map(disabled).as_ref() == Some(next) => {
                     self.revoke(name, DISABLED).await
                 }
-                Some(_) if next == present => Ok(()),
                 Some(_) => Err(Error::new(
                     away.cause,
                     format!("{away}. Users can still be disabled and deleted"),
@@ -70,20 +91,35 @@ impl CatalogService {
         let value = next
             .map(|user| text_of(&user.to_record()))
             .unwrap_or_default();
+        let is_disabled = |user: Option<&User>| user.is_some_and(|user| user.is_disabled);
+        let lock = match next {
+            None => Some(DELETED),
+            Some(_) => (is_disabled(next) && !is_disabled(present)).then_some(DISABLED),
+        };
+        let lock = lock.map(|how| (new_revocation(name), how));
+        let stays = |record: &&Record| record.value == DISABLED && is_disabled(next);
+        let lifted = Vec::from_iter(basis.seen.1.iter().filter(|record| !stays(record)));
         let edit = |draft: &mut Draft<'_>| {
             let catalog = &draft.state.catalog;
+            let is_gone =
+                |record: &&Record| catalog.value(Kind::Revocation, &record.name).is_none();
             let is_done = catalog
                 .get(Kind::User, name)
                 .is_some_and(|record| record.value == value)
-                && catalog.value(Kind::Revocation, name).is_none();
-            if !is_done && versions(draft.state, name) != basis.versions {
+                && lifted.iter().all(is_gone);
+            if !is_done && seen(draft.state, name) != basis.seen {
                 return Err(Error::new(
                     Cause::ChangeInProgress,
                     "the user was changed meanwhile",
                 ));
             }
             draft.set_text(Kind::User, name, value.clone());
-            draft.remove(Kind::Revocation, name);
+            for record in &lifted {
+                draft.remove(Kind::Revocation, &record.name);
+            }
+            if let Some((key, how)) = &lock {
+                draft.set_text(Kind::Revocation, key, (*how).to_owned());
+            }
             Ok(())
         };
         self.change(&edit).await?;
@@ -97,7 +133,12 @@ impl CatalogService {
             let catalog = &self.node.machine.state().catalog;
             let owner = catalog.version(Kind::Owner, "");
             let version = Version::from([owner.lineage, owner.epoch, catalog.number() + 1]);
-            Record::new(Kind::Revocation, name, version, how.to_owned())
+            Record::new(
+                Kind::Revocation,
+                &new_revocation(name),
+                version,
+                how.to_owned(),
+            )
         };
         self.merge(vec![record.clone()]).await?;
         self.apply().await?;
@@ -123,7 +164,12 @@ pub(super) fn command(state: &State, name: &str) -> Option<Command> {
         Some(_) => state.catalog.value(Kind::User, name).map(str::as_bytes),
         None => present,
     };
-    let wanted = match state.catalog.value(Kind::Revocation, name) {
+    let revocations = revocations(state, name);
+    let strongest = revocations
+        .iter()
+        .map(|record| &*record.value)
+        .max_by_key(|how| *how == DELETED);
+    let wanted = match strongest {
         None => listed.map(<[u8]>::to_vec),
         Some(DISABLED) => listed.and_then(User::from_record).map(|mut user| {
             user.is_disabled = true;

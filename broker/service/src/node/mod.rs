@@ -5,6 +5,7 @@ mod branch;
 pub mod disk_queue;
 pub mod live_config;
 pub(crate) mod members;
+pub(crate) mod opened;
 mod peer_logs;
 mod problems;
 pub mod purged;
@@ -78,7 +79,7 @@ pub struct Node {
     /// Whether another group has this broker name at the name servers.
     pub(crate) name_is_taken: AtomicBool,
     pub(crate) startup: startup::Startup,
-    pub(crate) opened: crate::cluster::layout::Opened,
+    pub(crate) opened: opened::Opened,
     branch: Mutex<branch::KnownBranch>,
     /// Which messages the other voters have purged.
     peer_logs: PeerLogs,
@@ -117,7 +118,7 @@ impl Node {
             archive_is_damaged: AtomicBool::default(),
             name_is_taken: AtomicBool::default(),
             startup: startup::Startup::default(),
-            opened: crate::cluster::layout::Opened::default(),
+            opened: opened::Opened::default(),
             branch: Mutex::default(),
             peer_logs: PeerLogs::default(),
             started: Instant::now(),

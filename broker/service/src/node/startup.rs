@@ -1,11 +1,17 @@
 //! How far this process has come since its start, in what must be known before clients are sent to it.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use raftmq_state::catalog::Kind;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 
 use super::Node;
+
+/// Longest time for which delayed messages wait for the catalog.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
@@ -50,6 +56,14 @@ impl Node {
         !self.startup.is_informed.load(Ordering::Acquire)
             && self.is_serving()
             && self.shares_catalog()
+    }
+
+    /// Waits until a broker that has just started has carried out the deletions that it missed. A message that it delivered
+    /// before would count as sent after them.
+    pub(crate) async fn until_joined(&self) {
+        if self.startup.is_before(Stage::Joined) && self.shares_catalog() {
+            let _ = timeout(JOIN_TIMEOUT, self.startup.until(Stage::Joined)).await;
+        }
     }
 
     /// Whether other broker names are in the catalog.

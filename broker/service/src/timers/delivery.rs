@@ -149,6 +149,7 @@ pub(super) async fn run(node: Arc<Node>, upcoming: &Upcoming, disk: Arc<dyn Disk
         let serving = role.borrow_and_update().serving;
         if serving {
             node.time.until_checked().await;
+            node.until_joined().await;
         }
         let pause = match look(&node, &due, serving, messages_max).await {
             Ok(Found::Behind) => continue,

@@ -38,6 +38,7 @@ pub(super) async fn run(node: Arc<Node>) {
     let mut damaged = DamagedPlaces::default();
     loop {
         node.until_serving().await;
+        node.until_joined().await;
         node.time.until_checked().await;
         sleep(node.until_tick(check_interval(&node))).await;
         while deliver_all(&node, &mut damaged).await {}
