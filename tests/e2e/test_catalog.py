@@ -239,7 +239,7 @@ def test_a_late_deletion_spares_the_offsets_of_the_next_group():
             time.sleep(2.5)
             cluster.start("a")
             cluster.await_current()
-            offset = client.ok(QUERY_OFFSET, {"consumerGroup": "g", "topic": "T", "queueId": 0})[0]["extFields"]
+            offset = client.ok(QUERY_OFFSET, {"consumerGroup": "g", "topic": "T", "queueId": 0})[0]
         assert offset["offset"] == "1"
 
 
