@@ -220,6 +220,11 @@ def all_restored(site):
     return group, original
 
 
+def reason_of_exit(group, name):
+    """Other threads may still log after it."""
+    return [line for line in group.log_of(name).read_text().splitlines() if line.startswith("raftmq: ")][-1]
+
+
 def gives_way(group, name):
     """Waits until a broker that has just started serves, or has ended because of its rival."""
 
@@ -231,7 +236,7 @@ def gives_way(group, name):
     if not has_ended():
         return False
     assert (name, 1) in group.deaths
-    assert "has another log of the same group" in group.log_of(name).read_text().splitlines()[-1]
+    assert "has another log of the same group" in reason_of_exit(group, name)
     return True
 
 
@@ -263,7 +268,7 @@ def test_a_restored_peer_that_has_found_another_stays_down_until_it_is_chosen(al
     assert "has stored no message since" in group.log_of("n1").read_text()
 
     group.kill("n3")
-    os.remove(group.log_of("n1").read_text().split()[-1])
+    os.remove(reason_of_exit(group, "n1").split()[-1])
     group.restart("n1")
     assert not gives_way(group, "n1")
     group.restart("n3")
