@@ -119,6 +119,27 @@ def test_a_late_deletion_spares_what_was_acknowledged_after_it(clock):
         assert stored(cluster, "b", "T") == [b"for the new topic"]
 
 
+def test_a_late_deletion_spares_the_next_topic_while_only_a_third_name_tells_of_it():
+    """By its own clock, which is 10 s behind, b has stored the message before the deletion."""
+    with names.running("a", "c") as cluster:
+        cluster.define("b").launch = lambda _: {"env": with_clock("-10")}
+        cluster.start("b")
+        cluster.await_current()
+        cluster.run("topic create T -q 1")
+        cluster.kill("b")
+        cluster.run("topic delete T --yes")
+        deleted = time.monotonic()
+        cluster.run("topic create T -q 1")
+        cluster.kill("a")
+        cluster.kill("c")
+        cluster.start("b")
+        send(cluster, "b", "T", b"for the new topic")
+        time.sleep(max(0, deleted + 9 - time.monotonic()))
+        cluster.start("c")
+        e2e.await_that("b to hear of it", 40, lambda: "keeps T" in cluster["b"].log_of("n1").read_text())
+        assert stored(cluster, "b", "T") == [b"for the new topic"]
+
+
 def test_the_requests_of_mqadmin_keep_their_meaning():
     with names.running("a", "b", **SECURED) as cluster, Client(cluster["a"]) as a, Client(cluster["b"]) as b:
         b.topic("T", 2)
@@ -237,8 +258,11 @@ def test_a_late_deletion_spares_the_offsets_of_the_next_group():
             client.send("T", b"read", b"owed")
             client.commit("g", "T", 1)
             time.sleep(2.5)
-            cluster.start("a")
-            cluster.await_current()
+        cluster.kill("b")
+        cluster.start("a")
+        cluster.start("b")
+        cluster.await_current()
+        with Client(cluster["b"]) as client:
             offset = client.ok(QUERY_OFFSET, {"consumerGroup": "g", "topic": "T", "queueId": 0})[0]
         assert offset["offset"] == "1"
 

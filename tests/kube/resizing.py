@@ -5,7 +5,6 @@ of `keyed_traffic.py`. Leaders are killed, and the Java group is stopped for a w
 import json
 import pathlib
 import sys
-import time
 
 import control_plane
 import mq
@@ -45,9 +44,20 @@ def await_condition(topic, reason, words=""):
 
 
 def kill_leader(group):
-    group.signal(group.await_leader())
-    time.sleep(1)
-    group.await_caught_up()
+    """Asks the operator, since the brokers tell only those who sign in."""
+
+    def status():
+        return next((one for one in group.cluster.status()["groups"] if one["name"] == group.name), {})
+
+    leader = e2e.await_that("a leader", CHANGE_TIMEOUT, lambda: status().get("leader"))
+
+    def container():
+        return group.pods()[leader]["status"]["containerStatuses"][0]
+
+    restarts = container()["restartCount"]
+    group.signal(leader)
+    is_back = lambda: container()["restartCount"] > restarts and container()["ready"]  # noqa: E731
+    e2e.await_that(f"{leader} to be back", CHANGE_TIMEOUT, is_back)
 
 
 def change(checks, cluster, topic, traffic, credentials):

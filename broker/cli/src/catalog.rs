@@ -25,15 +25,26 @@ impl Context {
         broker: &str,
         asked: &CatalogRequest,
     ) -> Result<CatalogAnswer, CliError> {
+        self.ask_any_catalog(broker, asked).await?.ok_or_else(|| {
+            CliError::Failed(format!(
+                "{broker} runs RocketMQ or an earlier release, which has no catalog"
+            ))
+        })
+    }
+
+    /// Returns `None` only if the broker has answered that it does not know catalogs.
+    pub(crate) async fn ask_any_catalog(
+        &mut self,
+        broker: &str,
+        asked: &CatalogRequest,
+    ) -> Result<Option<CatalogAnswer>, CliError> {
         let request =
             RemotingCommand::request(RequestCode::RAFTMQ_CATALOG).with_body(body::encode(asked));
         let answered = self.cluster.ask_leader(broker, &request).await?;
         if answered.code() == ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
-            return Err(CliError::Failed(format!(
-                "{broker} runs RocketMQ or an earlier release, which has no catalog"
-            )));
+            return Ok(None);
         }
-        Ok(answered.success()?.body()?)
+        Ok(Some(answered.success()?.body()?))
     }
 
     /// Makes a change in the catalog of each cluster among these names, unless the user has chosen some names.

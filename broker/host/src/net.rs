@@ -190,6 +190,8 @@ impl Listener for TcpAcceptor {
                         });
                     }
                     Err(error) if is_listener_broken(&error) => return Err(error),
+                    // It comes from the runtime, which is shutting down.
+                    Err(error) if error.raw_os_error().is_none() => std::future::pending().await,
                     Err(error) => {
                         if let Some(count) = self.failures.count(Instant::now()) {
                             tracing::warn!(%error, count, "failed to accept connections");

@@ -66,12 +66,12 @@ pub(super) async fn run(args: &CopyArgs) -> Result<(), CliError> {
         let known = BrokerArgs::of(Some(broker.as_str()));
         context.broker_names(&known).await?;
     }
-    let requests = requests(&mut context, &args.from).await?;
+    let theirs: BTreeMap<String, TopicConfig> = context.table(&args.from).await?;
+    let ordered = theirs.iter().filter(|(_, config)| config.is_ordered());
+    let ordered = BTreeSet::from_iter(ordered.map(|(topic, _)| topic.clone()));
+    let requests = requests(&mut context, &args.from, theirs).await?;
     let topics: BTreeMap<String, TopicConfig> = context.table(&args.to).await?;
     let groups: BTreeMap<String, SubscriptionGroupConfig> = context.table(&args.to).await?;
-    let theirs: BTreeMap<String, TopicConfig> = context.table(&args.from).await?;
-    let ordered = theirs.into_iter().filter(|(_, config)| config.is_ordered());
-    let ordered = BTreeSet::from_iter(ordered.map(|(topic, _)| topic));
     let (mut copied, mut bar) = (Vec::new(), Progress::new(true));
     let all = requests.len();
     for (done, (kind, name, request)) in requests.into_iter().enumerate() {
@@ -81,20 +81,20 @@ pub(super) async fn run(args: &CopyArgs) -> Result<(), CliError> {
             _ => groups.contains_key(&name),
         };
         let resize = match !is_there && kind == TOPIC && ordered.contains(&name) {
-            true => resize(&mut context, &args.to, &name).await,
+            true => resize(&mut context, &args.to, &name).await?,
             false => None,
         };
         let refusal = match (is_there, resize) {
             (true, _) => None,
             (false, Some(resize)) => {
-                note(&format!(
-                    "The keys of {name} move in order; `raftmq topic resize {name}` follows that."
-                ));
-                context
-                    .ask_catalog(&args.to, &resize)
-                    .await
-                    .err()
-                    .map(|error| error.to_string())
+                let refusal = context.ask_catalog(&args.to, &resize).await.err();
+                if refusal.is_none() {
+                    note(&format!(
+                        "{name} takes sends at {} once its keys have moved; `raftmq topic resize {name}` follows that.",
+                        args.to
+                    ));
+                }
+                refusal.map(|error| error.to_string())
             }
             (false, None) => put(&mut context, &args.to, &request).await?,
         };
@@ -125,16 +125,18 @@ pub(super) async fn run(args: &CopyArgs) -> Result<(), CliError> {
 }
 
 /// Returns the request that adds a broker name to an ordered topic, if that is in its catalog.
-async fn resize(context: &mut Context, broker: &str, topic: &str) -> Option<CatalogRequest> {
+async fn resize(
+    context: &mut Context,
+    broker: &str,
+    topic: &str,
+) -> Result<Option<CatalogRequest>, CliError> {
     let asked = CatalogRequest::Resize {
         topic: topic.to_owned(),
     };
-    let status = context
-        .ask_catalog(broker, &asked)
-        .await
-        .ok()?
-        .resizes
-        .pop()?;
+    let answer = context.ask_any_catalog(broker, &asked).await?;
+    let Some(status) = answer.and_then(|mut answer| answer.resizes.pop()) else {
+        return Ok(None);
+    };
     let mut patch = TopicPatch::default();
     patch.names = Some(
         status
@@ -144,7 +146,7 @@ async fn resize(context: &mut Context, broker: &str, topic: &str) -> Option<Cata
             .collect(),
     );
     (patch.topic, patch.presence, patch.in_order) = (status.topic, Presence::Existing, true);
-    Some(CatalogRequest::PutTopic(patch))
+    Ok(Some(CatalogRequest::PutTopic(patch)))
 }
 
 /// Names the users that are missing, since secrets cannot be read, and copies the rules of those that have none yet.
@@ -208,8 +210,8 @@ const GROUP: &str = "group";
 async fn requests(
     context: &mut Context,
     broker: &str,
+    topics: BTreeMap<String, TopicConfig>,
 ) -> Result<Vec<(&'static str, String, RemotingCommand)>, CliError> {
-    let topics: BTreeMap<String, TopicConfig> = context.table(broker).await?;
     let groups: BTreeMap<String, SubscriptionGroupConfig> = context.table(broker).await?;
     let own = made_by_brokers(context).await?;
     let is_wanted = |topic: &String| is_of_users(topic) && !own.contains(topic);

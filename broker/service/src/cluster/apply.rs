@@ -21,10 +21,7 @@ use super::{
     topics::{self, TopicRecord},
     users,
 };
-use crate::{
-    error::{Cause, Error},
-    node::startup::Stage,
-};
+use crate::error::{Cause, Error};
 
 /// A deletion that finds a message stored later than this after it was ordered comes too late. Unit: ms.
 const LATE_MS: u64 = 2_000;
@@ -237,44 +234,37 @@ impl CatalogService {
         if *kind == Kind::Topic && messages == 0 {
             deletion.messages = Some(0);
         } else if *kind == Kind::Topic {
-            let limit_ms = match self.age_ms(order).await {
-                Some(age_ms) => (age_ms > LATE_MS)
-                    .then(|| self.node.clock.now_ms().saturating_sub(age_ms - LATE_MS)),
-                // Any message may be the successor's.
-                None => has_successor.then_some(0),
+            // Only the giver's clock can tell the messages of a successor from older ones.
+            let age_ms = match self.age_ms(order).await {
+                None if !has_successor => self.node.clock.now_ms().checked_sub(order.time_ms),
+                None => Some(u64::MAX),
+                known => known,
             };
-            if let Some(limit_ms) = limit_ms {
+            if let Some(late_ms) = age_ms.and_then(|age_ms| age_ms.checked_sub(LATE_MS)) {
+                let limit_ms = self.node.clock.now_ms().saturating_sub(late_ms);
                 deletion.messages = Some(messages);
                 deletion.is_declined = self.newest_message_ms(name).await? > limit_ms;
             }
-        } else if *kind == Kind::Group
-            && has_successor
-            && !self.node.startup.is_before(Stage::Joined)
-        {
-            deletion.is_declined = self
-                .age_ms(order)
-                .await
-                .is_none_or(|age_ms| age_ms > LATE_MS);
+        } else if has_successor {
+            // Offsets have no time, so any may be the successor's.
+            let age_ms = self.age_ms(order).await;
+            deletion.is_declined = age_ms.is_none_or(|age_ms| age_ms > LATE_MS);
         }
         let is_deleted = !deletion.is_declined;
         self.tables.remove(deletion).await.map(|()| is_deleted)
     }
 
-    /// Asks the name that has given an order for the time, since its clock may differ. If it is silent the own clock counts,
-    /// and `None` means that the two disagree.
+    /// Returns the age of an order by the clock of the name that has given it, unless that is silent or was set back.
     async fn age_ms(&self, order: Order) -> Option<u64> {
-        let members = records::members(&self.node.machine.state());
-        let giver = members
-            .keys()
-            .find(|name| body_crc(name.as_bytes()) == order.by && **name != self.name);
-        let answer = match giver {
-            Some(giver) => Box::pin(self.ask(giver, Exchange::default())).await.ok(),
-            None => None,
+        let is_giver = |name: &String| body_crc(name.as_bytes()) == order.by;
+        let now_ms = if is_giver(&self.name) {
+            self.node.clock.now_ms()
+        } else {
+            let members = records::members(&self.node.machine.state());
+            let giver = members.into_keys().find(is_giver)?;
+            let answer = Box::pin(self.ask(&giver, Exchange::default())).await;
+            answer.ok()?.now_ms
         };
-        let told_ms = answer
-            .map(|answer| answer.now_ms)
-            .filter(|now_ms| *now_ms > 0);
-        let now_ms = told_ms.unwrap_or_else(|| self.node.clock.now_ms());
         (order.time_ms <= now_ms + LATE_MS).then(|| now_ms.saturating_sub(order.time_ms))
     }
 

@@ -266,10 +266,10 @@ impl CatalogService {
         resize: &Resize,
         timers: &mut Timers,
     ) -> Result<Duration, Error> {
-        let mut waits = match self.routes(topic, resize.layout.number).await {
-            Routes::Awaited(waits) => waits,
+        let (mut waits, foreign) = match self.routes(topic, resize.layout.number).await {
+            Routes::Awaited(waits) => (waits, None),
             // The consumers are still waited for. Only the producers' routes cannot be checked.
-            Routes::Foreign(_) => Vec::new(),
+            Routes::Foreign(why) => (Vec::new(), Some(why)),
         };
         let names = BTreeSet::from_iter(resize.layout.queues.keys().chain(resize.wanted.keys()));
         let (behind, _) = self.survey(topic, names, Some(resize.pause / 2)).await;
@@ -277,6 +277,9 @@ impl CatalogService {
         if !waits.is_empty() {
             self.note_waits(topic, waits);
             return Ok(POLL);
+        }
+        if let Some(why) = foreign {
+            tracing::warn!(topic, "keys may be reordered when they move: {why}");
         }
         let began = Instant::now();
         // The survey brings it to the names that matter, so one that is slow costs them no time.
