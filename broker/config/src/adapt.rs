@@ -62,6 +62,14 @@ impl BrokerConfig {
             let text = "metricsExporterType has no effect unless it is PROM: metrics are served at httpPort";
             report.warn("metricsExporterType", text.to_owned());
         }
+        if matches!(self.broker_permission, 3 | 5 | 7) {
+            self.broker_permission -= 1;
+            let text = format!(
+                "a broker inherits no permission; {} is used",
+                self.broker_permission
+            );
+            report.warn("brokerPermission", text);
+        }
         self.retention.order_ratios(report);
         if self.enable_dledger_commit_log {
             self.reset_ha(report);

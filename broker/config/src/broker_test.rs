@@ -113,8 +113,8 @@ fn a_bad_value_is_an_error_that_tells_the_legal_ones() {
             "slaveReadEnable must be true or false, not 'yes'",
         ),
         (
-            "brokerPermission=5",
-            "brokerPermission must be 2 (write), 4 (read) or 6 (both), not '5'",
+            "brokerPermission=9",
+            "brokerPermission must be 2 (write), 4 (read) or 6 (both), not '9'",
         ),
         (
             "namesrvAddr=a:1;b",

@@ -1,12 +1,14 @@
 //! Converts a properties file of any RocketMQ release: reports what becomes of each key, and writes
 //! an equivalent file. Uses the same tables and checks as a start.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::keys::{self, Table};
 use super::older_keys::renamed;
 use super::properties::{LogicalLine, escape, logical_lines, natural_lines};
-use super::{BrokerConfig, ConfigError, Entry, HostInfo, NamesrvConfig, Properties, Report};
+use super::{
+    BrokerConfig, ConfigError, Entry, HostInfo, NamesrvConfig, Properties, Report, controller,
+};
 
 /// Precedes the reason in the warning about a known key that has no effect in this particular file.
 const IDLE: &str = " has no effect here: ";
@@ -66,6 +68,51 @@ impl Conversion {
     pub fn load(path: &Path, kind: FileKind) -> Result<Self, ConfigError> {
         let (text, name) = (super::read(path)?, path.display().to_string());
         Self::of(&text, &name, kind, &HostInfo::of_this_machine())
+    }
+
+    /// Reads and converts several files. Those of a group in Controller mode become those of a Raft group.
+    ///
+    /// # Errors
+    /// As [`Self::load`].
+    pub fn load_all(paths: &[PathBuf], kind: FileKind) -> Result<Vec<Self>, ConfigError> {
+        let read = |path: &PathBuf| Ok((super::read(path)?, path.display().to_string()));
+        let files = paths.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        Self::of_all(&files, kind, &HostInfo::of_this_machine())
+    }
+
+    /// `files` are texts with their names.
+    fn of_all(
+        files: &[(String, String)],
+        kind: FileKind,
+        host_info: &HostInfo,
+    ) -> Result<Vec<Self>, ConfigError> {
+        let parsed = files
+            .iter()
+            .map(|(text, name)| Properties::parse(text, name));
+        let parsed = parsed.collect::<Result<Vec<_>, _>>()?;
+        let convert = |(at, (text, name)): (usize, &(String, String))| {
+            let member = controller::as_member(&parsed, at).filter(|_| kind == FileKind::Broker);
+            let (lines, words) = member.unzip();
+            let mut new = Self::of(
+                &(text.clone() + &lines.unwrap_or_default()),
+                name,
+                kind,
+                host_info,
+            )?;
+            let mode = new
+                .keys
+                .iter_mut()
+                .find(|one| one.key == "enableControllerMode");
+            match (mode, words) {
+                (Some(mode), Some(words)) => (mode.fate, mode.words) = (Fate::Changed, words),
+                (Some(mode), None) if mode.fate == Fate::Refused => {
+                    mode.words += ", or convert the files of all members together, each with brokerName and brokerIP1";
+                }
+                _ => {}
+            }
+            Ok(new)
+        };
+        files.iter().enumerate().map(convert).collect()
     }
 
     /// Converts the text of a file called `name`.
@@ -236,6 +283,32 @@ mod tests {
 
     fn convert(text: &str) -> Conversion {
         Conversion::of(text, "f", FileKind::Broker, &HostInfo::of_test()).unwrap()
+    }
+
+    #[test]
+    fn the_files_of_a_group_in_controller_mode_make_a_raft_group() {
+        let file = |name: &str, more: &str| {
+            let text = format!(
+                "brokerName={name}\nenableControllerMode=true\ncontrollerAddr=c:9878\nbrokerId=-1\nbrokerRole=SLAVE\n\
+                 allAckInSyncStateSet=true\nbrokerPermission=7\n{more}"
+            );
+            (text, "f".to_owned())
+        };
+        let files = [
+            file("a", "brokerIP1=10.0.0.2\n"),
+            file("b", "brokerIP1=10.0.0.9"),
+            file("a", "brokerIP1=10.0.0.1\nlistenPort=30911"),
+            file("a", "brokerIP1=10.0.0.3\nhaListenPort=4000\n"),
+        ];
+        let host = HostInfo::of_test();
+        let all = Conversion::of_all(&files, FileKind::Broker, &host).unwrap();
+        assert!(all[1].is_refused());
+        for (at, id) in [(0, 2), (2, 1), (3, 3)] {
+            let (config, _) = BrokerConfig::parse_in(&all[at].text, "new", &host).unwrap();
+            let peers = Vec::from_iter(config.raft.peers.iter().map(|peer| &*peer.address));
+            assert_eq!(peers, ["10.0.0.1:30912", "10.0.0.2:10912", "10.0.0.3:4000"]);
+            assert_eq!((config.raft.self_id, config.broker_permission), (id, 6));
+        }
     }
 
     fn fates(conversion: &Conversion) -> Vec<(&str, usize, Fate)> {

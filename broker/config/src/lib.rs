@@ -18,6 +18,7 @@ mod auth;
 mod broker;
 mod change;
 mod compare;
+mod controller;
 mod convert;
 mod extra_namesrv;
 mod field;

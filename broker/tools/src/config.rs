@@ -52,8 +52,11 @@ pub(crate) fn run(command: &ConfigCommand) -> Result<(), ConvertError> {
         false => FileKind::Broker,
     };
     let mut refused = 0;
-    for file in &args.files {
-        let conversion = Conversion::load(file, kind)?;
+    for (file, conversion) in args
+        .files
+        .iter()
+        .zip(Conversion::load_all(&args.files, kind)?)
+    {
         refused += usize::from(conversion.is_refused());
         // The report goes to standard error, so that standard output can be redirected to a file.
         let _ = write!(io::stderr(), "{}", words(file, &conversion));
