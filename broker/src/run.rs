@@ -161,7 +161,7 @@ async fn start_and_serve(
     let (net, clock, disk) = (host.net, host.clock, Arc::clone(&pinned) as Arc<dyn Disk>);
     let waiting = Waiting::new(&config, &net, tls, &shutdown);
     let mut early_http = None;
-    if restore::is_wanted(&config, &disk).await? {
+    if restore::is_wanted(&config, (&disk, &net)).await? {
         let (routes, reception) = match config.restore.from_import {
             true => {
                 let (routes, reception) =

@@ -7,22 +7,20 @@ are those of broker/debian/examples, unchanged. Needs root.
 
 import argparse
 import contextlib
-import ctypes
 import json
 import os
 import subprocess
 import time
 
+import bridge
 import cluster as e2e
 import configured
-import faults
 import java
 import java_failover
 import remoting
-from configured import run_tool
 
 EXAMPLES = e2e.REPOSITORY / "broker/debian/examples"
-NETWORK, SHARED_ADDRESS, CLIENT_ADDRESS = "192.0.2", "192.0.2.100", "192.0.2.50"
+SHARED_ADDRESS, CLIENT_ADDRESS = "192.0.2.100", "192.0.2.50"
 KEYS = {
     "keepalived": {"leaderServiceAddress": f"{SHARED_ADDRESS}:10910"},
     "haproxy": {"leaderServiceAddress": f"{SHARED_ADDRESS}:10911", "proxyProtocolFrom": SHARED_ADDRESS},
@@ -30,47 +28,11 @@ KEYS = {
 TOPIC = "dead_machine"
 # Units: messages per second; seconds.
 RATE, GAP_MAX = 200, 5
-NEW_NETWORK = 0x40000000
-LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def start(*command, log):
     with open(log, "ab") as out:
         return subprocess.Popen(command, stdout=out, stderr=out, preexec_fn=e2e.end_with_parent, process_group=0)
-
-
-class Machine:
-    """A network namespace with the interface eth0, which lasts as long as this process."""
-
-    def __init__(self, number):
-        self.address, self.cable = f"{NETWORK}.{number}", f"cable{number}"
-        self.outside = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
-        if LIBC.unshare(NEW_NETWORK) != 0:
-            raise e2e.Broken("no network namespace")
-        self.namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
-        LIBC.setns(self.outside, NEW_NETWORK)
-        path = f"/proc/{os.getpid()}/fd/{self.namespace}"
-        run_tool("ip", "link", "add", self.cable, "type", "veth", "peer", "name", "eth0", "netns", path)
-        with self.inside():
-            run_tool("ip", "link", "set", "lo", "up")
-            run_tool("ip", "link", "set", "eth0", "up")
-
-    @contextlib.contextmanager
-    def inside(self):
-        LIBC.setns(self.namespace, NEW_NETWORK)
-        try:
-            yield
-        finally:
-            LIBC.setns(self.outside, NEW_NETWORK)
-
-    def plug_in(self):
-        with self.inside():
-            run_tool("ip", "address", "flush", "dev", "eth0")
-            run_tool("ip", "address", "add", f"{self.address}/24", "dev", "eth0")
-        run_tool("ip", "link", "set", self.cable, "master", "switch", "up")
-
-    def unplug(self):
-        run_tool("ip", "link", "set", self.cable, "nomaster")
 
 
 class Brokers(configured.Brokers):
@@ -79,7 +41,7 @@ class Brokers(configured.Brokers):
     def __init__(self, folder, recipe):
         super().__init__(folder, {})
         self.recipe, self.daemons = recipe, {}
-        self.machines = {name: Machine(number) for number, name in enumerate(self.all_nodes, 1)}
+        self.machines = {name: bridge.Machine(number) for number, name in enumerate(self.all_nodes, 1)}
         for name, node in self.all_nodes.items():
             host = self.machines[name].address
             node |= {"address": f"{host}:10911", "raftAddress": f"{host}:40911", "httpAddress": f"{host}:5557"}
@@ -133,10 +95,7 @@ def run(checks):
     parser.add_argument("rounds", nargs="?", type=int, default=10)
     options = parser.parse_args()
     java.prepare()
-    faults.private_network()
-    run_tool("ip", "link", "add", "switch", "up", "address", "02:00:00:00:00:01", "type", "bridge")
-    own = SHARED_ADDRESS if options.recipe == "haproxy" else CLIENT_ADDRESS
-    run_tool("ip", "address", "add", f"{own}/24", "dev", "switch")
+    bridge.own_network(SHARED_ADDRESS if options.recipe == "haproxy" else CLIENT_ADDRESS)
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
         brokers = Brokers(folder, options.recipe)
         stack.callback(brokers.stop)

@@ -241,15 +241,51 @@ def comparable(message):
     return {**message, "physical": None}
 
 
+def compare(checks, folder, new, ledger):
+    new.kill("n1")
+    with sites.Steps(folder, new.name_servers.split(";")[1], PULLERS) as steps:
+        comparison = Comparison(checks, new, steps, ledger)
+        comparison.settings()
+        comparison.messages()
+        comparison.keys()
+        comparison.old_addresses()
+        comparison.pending_work()
+        if ledger.receipts:
+            comparison.pops()
+        comparison.sends()
+
+
+def over_the_network(checks, folder, new, options):
+    def cut_over(old):
+        receivers = ",".join(node["httpAddress"] for node in new.all_nodes.values())
+        pids = [str(program.pid) for program in old.programs.values() if not program.has_ended()]
+        arguments = ["--from", old.name_server(), "--to", receivers, "--dir", folder / "copies", "-o", "json"]
+        stop = f"kill -9 {' '.join(pids)}"
+        reports.extend(json.loads(must(e2e.binary(), "import", *arguments, "--cut-over", "--stop", stop)))
+
+    reports = []
+    new.settings["restoreFromImport"] = "true"
+    for name in new.all_nodes:
+        new.restart(name)
+    with (sites.OldPair if options.master else sites.OldGroup)(folder / "old", filling.SETTINGS) as old:
+        ledger = filling.fill(old, options.release, lambda _: None, cut_over)
+    equal(checks, {name: reports[0][name] for name in ledger.pending}, ledger.pending, "it counts the pending work")
+    new.await_ready()
+    compare(checks, folder, new, ledger)
+
+
 def run(checks):
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("release", choices=sites.SERVERS)
     parser.add_argument("--master", action="store_true", help="a master with a slave instead of a DLedger group")
     parser.add_argument("--old", type=pathlib.Path, help="keeps RocketMQ's folders here; they can be used for an hour")
+    parser.add_argument("--network", action="store_true", help="cut over with --from instead, without folders")
     options = parser.parse_args()
     sites.short_lived_jvms(options.release)
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
         new, other = (stack.enter_context(sites.NewGroup(folder / name, **filling.DELAY_LEVELS)) for name in "ab")
+        if options.network:
+            return over_the_network(checks, folder, new, options)
         ledger = filled(checks, options.old or folder / "old", other, options)
         before = file_times(ledger.stores)
         report = check_dry_run(checks, new, ledger)
@@ -258,17 +294,7 @@ def run(checks):
         import_with_kills(checks, new, ledger.stores)
         new.start_first()
         new.add_others()
-        new.kill("n1")
-        with sites.Steps(folder, new.name_servers.split(";")[1], PULLERS) as steps:
-            comparison = Comparison(checks, new, steps, ledger)
-            comparison.settings()
-            comparison.messages()
-            comparison.keys()
-            comparison.old_addresses()
-            comparison.pending_work()
-            if ledger.receipts:
-                comparison.pops()
-            comparison.sends()
+        compare(checks, folder, new, ledger)
         checks.check(file_times(ledger.stores) == before, f"RocketMQ's {len(before)} files and folders are unchanged")
 
 

@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Measures the rate and the peak memory of `raftmq import`.
 
-`raftmq bench produce --batch` fills a RocketMQ 5.5.0 master, which is then killed and imported. The rate is compared
-with that of the same load at one RaftMQ broker, which like an import writes one copy, and at a group of three. It needs
+`raftmq bench produce --batch` fills a RocketMQ 5.5.0 master, which is imported over the network, and then killed and
+imported from its folder. The first rate is compared with that of a consumer of the master. The second is compared with
+that of the same load at one RaftMQ broker, which like an import writes one copy, and at a group of three. It needs
 three times the largest size on the disk.
 """
 
@@ -40,23 +41,43 @@ def send_rate(count: int) -> float:
         return produce(group.all_nodes[group.await_leader()]["address"], "-s", SEND_SECONDS)["messagesPerSecond"]
 
 
-def fill(folder: Path, gigabytes: float) -> int:
+def over_the_network(folder: Path, name_server: str, count: int) -> tuple[float, float, float]:
+    """Returns the rates of a consumer and of an import that follows, and the peak of its resident memory in MiB."""
+    consume = ["bench", "consume", "-n", name_server, "-m", count, "--format", "json", "--interval", 0]
+    consumed = json.loads(subprocess.check_output([e2e.binary(), *map(str, consume)], timeout=1200))
+    new = configured.Brokers(folder, {"restoreFromImport": "true", "brokerName": "broker-a"}, 1)
+    with contextlib.ExitStack() as stack:
+        stack.callback(new.stop)
+        new.restart("n1")
+        command = [e2e.binary(), "import", "--from", name_server, "--to", new.all_nodes["n1"]["httpAddress"]]
+        os.sync()
+        begin = time.monotonic()
+        follower = java.Program(folder, "follow", [*command, "--dir", new.data / "copy", "--rate=0", "--follow"])
+        e2e.await_that("the import", 1200, lambda: follower.must_run() or "caught up" in follower.text())
+        seconds, peak = time.monotonic() - begin, e2e.memory_bytes(follower.pid, "VmHWM")
+        follower.kill()
+    shutil.rmtree(new.data)
+    return consumed["messagesPerSecond"], count / seconds, peak / (1 << 20)
+
+
+def fill(checks: e2e.Checks, folder: Path, gigabytes: float) -> int:
     """Returns how many messages were acknowledged."""
-    port = java.free_ports(4) + 2
-    # Nothing listens at the name server's port.
-    arguments = [
-        folder,
-        port,
-        f"127.0.0.1:{port - 1}",
-        "brokerFastFailureEnable=false",
-        "osPageCacheBusyTimeOutMills=9000",
-    ]
-    master = java.program(folder.parent, "master", "broker", *arguments, heap="1g")
+    port = java.free_ports(8) + 4
+    name_server = java.NameServer(folder.parent, port - 4, heap="256m")
+    patience = ["brokerFastFailureEnable=false", "osPageCacheBusyTimeOutMills=9000", "brokerName=broker-a"]
+    master = java.program(folder.parent, "master", "broker", folder, port, name_server.address, *patience, heap="1g")
     try:
         e2e.await_that("the master", java.JVM_TIMEOUT, lambda: master.must_run() or "boot success" in master.text())
-        return produce(f"127.0.0.1:{port}", "-m", int(gigabytes * 1e9 / (SIZE + OVERHEAD)))["messages"]
+        count = produce(f"127.0.0.1:{port}", "-m", int(gigabytes * 1e9 / (SIZE + OVERHEAD)))["messages"]
+        consumed, copied, memory = over_the_network(folder.parent, name_server.address, count)
     finally:
         master.kill()
+        name_server.process.kill()
+    figures = f"{copied:.0f} messages/s, {copied / consumed:.0%} of a consumer's, in {memory:.0f} MiB"
+    print(f"{gigabytes} GB over the network: {figures}")
+    checks.goal(copied >= 0.7 * consumed, f"{gigabytes} GB are copied at 70 % of a consumer's rate", figures)
+    checks.speed(memory <= 2 * MEMORY_MAX, f"{gigabytes} GB are copied in {2 * MEMORY_MAX} MiB", figures)
+    return count
 
 
 def timed_import(new: sites.NewGroup, store: Path) -> tuple[dict, float, float]:
@@ -87,7 +108,7 @@ def run(checks: e2e.Checks) -> None:
         with e2e.temporary_folder() as folder:
             new = sites.NewGroup(folder / "new")
             try:
-                count = fill(folder / "old", gigabytes)
+                count = fill(checks, folder / "old", gigabytes)
                 report, seconds, memory = timed_import(new, folder / "old/store")
             finally:
                 for data in (folder / "old/store", new.data):

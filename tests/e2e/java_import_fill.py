@@ -251,7 +251,7 @@ class Filler:
             self.await_saved_offsets({f"popped@{POPPERS}": {"0": 11}, f"revived@{POPPERS}": {"0": 3}})
 
 
-def fill(old, release, while_running):
+def fill(old, release, while_running, at_the_end=lambda _: None):
     """Returns the ledger of a group that was started, filled and killed."""
     old.start()
     while_running(old)
@@ -259,6 +259,7 @@ def fill(old, release, while_running):
         filler = Filler(old, release, steps)
         first = filler.leader
         filler.fill()
+        at_the_end(old)
         old.kill_all()
     # The first leader's folder, which is behind, comes first, and the last leader's last.
     places = {old.store(first): -1, old.store(filler.leader): 1}

@@ -78,6 +78,7 @@ class Traffic(contextlib.ExitStack):
 
     def got(self, kind):
         if kind != "grpc":
+            self.programs[kind + kind].must_run()
             return self.lines(kind + kind, "got")
         rows = [one["body"].split() for consumer in self.grpc_consumers for one in list(consumer.inbox.queue)]
         return [(topic, key, int(number)) for topic, key, number in rows]

@@ -73,6 +73,12 @@ const RUN: &[Run] = &[
     (
         "broker/docs/migration.md",
         "",
+        "tests/e2e/java_import_network.py",
+        "--cut-over",
+    ),
+    (
+        "broker/docs/migration-from-folders.md",
+        "",
         "tests/e2e/java_import_live.py",
         "--cut-over",
     ),

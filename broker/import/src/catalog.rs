@@ -7,17 +7,17 @@ use raftmq_remoting::{
     name,
 };
 use raftmq_state::limits::QUEUES_PER_TOPIC_MAX;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     error::ImportError,
-    java::{queues::Queues, tables::Tables},
+    java::{queues::Queues, tables::Settings},
     pending::is_bookkeeping,
     survey::{Run, Survey},
 };
 
 /// What an import copies, and what it leaves out.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     /// The folders that the log and the tables are read from.
@@ -76,7 +76,7 @@ impl Catalog {
     /// The log that was surveyed must reach as far as the consume queues.
     pub(crate) fn of(
         survey: &Survey,
-        tables: &Tables,
+        settings: &Settings,
         queues: &Queues,
         without: &[String],
     ) -> Result<Self, ImportError> {
@@ -84,8 +84,8 @@ impl Catalog {
         let unlisted = survey
             .runs
             .keys()
-            .filter(|name| !tables.topics.contains_key(*name));
-        for name in tables
+            .filter(|name| !settings.topics.contains_key(*name));
+        for name in settings
             .topics
             .keys()
             .chain(unlisted)
@@ -98,7 +98,7 @@ impl Catalog {
                     "{deleted} messages of {shown} are left out: the topic was deleted after them"
                 ));
             }
-            let Some(config) = tables
+            let Some(config) = settings
                 .topics
                 .get(name)
                 .cloned()
@@ -107,11 +107,14 @@ impl Catalog {
                 continue;
             };
             for (queue_id, end) in queues.ends.get(name).into_iter().flatten() {
-                runs.entry(*queue_id).or_insert_with(|| Run {
-                    first: end.next,
-                    next: end.next,
-                    ..Run::default()
-                });
+                runs.entry(*queue_id)
+                    .or_insert_with(|| Run::empty(end.next));
+            }
+            for (queue_id, _) in runs.iter().filter(|(_, run)| !run.jumps.is_empty()) {
+                catalog.warnings.push(format!(
+                    "RocketMQ's offsets jump in queue {queue_id} of {shown}; the earlier messages get those before the jump, \
+                     so consumers may repeat them"
+                ));
             }
             let topic = Topic {
                 config: TopicConfig {
@@ -120,7 +123,7 @@ impl Catalog {
                 },
                 runs,
             };
-            refusals.extend(flaw(&topic, tables).map(|flaw| format!("\n  {shown}: {flaw}")));
+            refusals.extend(flaw(&topic, settings).map(|flaw| format!("\n  {shown}: {flaw}")));
             catalog.topics.insert(name.clone(), topic);
         }
         match refusals.concat() {
@@ -140,6 +143,10 @@ impl Catalog {
             "{shown} has messages but no settings; it is created with {count} queues"
         ));
         Some(TopicConfig::new(name, count, PERM_READ | PERM_WRITE))
+    }
+
+    pub(crate) fn run(&self, topic: &str, queue_id: u32) -> Option<&Run> {
+        self.topics.get(topic)?.runs.get(&queue_id)
     }
 
     /// Returns what it can say of the report.
@@ -171,7 +178,11 @@ fn runs_of(name: &str, survey: &Survey, queues: &Queues) -> (BTreeMap<u32, Run>,
             .get(name)
             .is_some_and(|ends| ends.contains_key(queue_id));
         if has_folder || run.last_address >= queues.indexed {
-            runs.insert(*queue_id, run.clone());
+            let run = Run {
+                marks: Vec::new(),
+                ..run.clone()
+            };
+            runs.insert(*queue_id, run);
         } else {
             deleted += run.next.saturating_sub(run.first);
         }
@@ -180,7 +191,7 @@ fn runs_of(name: &str, survey: &Survey, queues: &Queues) -> (BTreeMap<u32, Run>,
 }
 
 /// Returns why a topic cannot be imported.
-fn flaw(topic: &Topic, tables: &Tables) -> Option<String> {
+fn flaw(topic: &Topic, settings: &Settings) -> Option<String> {
     let TopicConfig {
         topic_name,
         attributes,
@@ -201,7 +212,7 @@ fn flaw(topic: &Topic, tables: &Tables) -> Option<String> {
     let lower = topic_name.to_ascii_lowercase();
     let flaws = [
         (
-            tables.static_topics.contains(topic_name),
+            settings.static_topics.contains(topic_name),
             "it is a static topic",
         ),
         (has("cleanup.policy", "COMPACTION"), "it is compacted"),

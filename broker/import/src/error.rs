@@ -11,7 +11,7 @@ use raftmq_store::StoreError;
 /// Why an import fails. What was copied stays for the next attempt.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    /// A file of RocketMQ cannot be read, or is damaged.
+    /// A file of RocketMQ, or a running broker, cannot be read, or is damaged.
     #[error("{}: {reason}", path.display())]
     File { path: PathBuf, reason: String },
     /// The folders are intact, but cannot be imported as asked.
@@ -31,13 +31,6 @@ impl ImportError {
             path: path.to_owned(),
             reason: reason.to_string(),
         }
-    }
-
-    /// Returns the error for a new log that RocketMQ's does not continue.
-    pub(crate) fn diverged(what: impl Display) -> Self {
-        Self::Refused(format!(
-            "{what}, so RocketMQ's data is no longer what was copied; empty the new data folder, and begin again"
-        ))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The last entries of an import, when RocketMQ has stopped: settings, consumer offsets, and what is still to be
 //! delivered. Writing them again after an interruption adds only what is missing.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use raftmq_remoting::{
     body::{self, PERM_READ, PERM_WRITE, TopicConfig},
@@ -22,10 +22,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     catalog::{Catalog, Report},
+    draft::Draft,
     error::ImportError,
-    java::{log::Log, tables::Tables},
+    inventory::Inventory,
+    java::tables::Tables,
+    origin::Snapshot,
     pending::{Flight, Pending, Place, Work, due_ms, is_bookkeeping},
-    writer::{Writer, put_topic},
+    records::Records,
+    survey::Run,
+    writer::put_topic,
 };
 
 /// Namespace of the request modes in the key-value table, as in `service/src/pop/modes.rs`.
@@ -45,8 +50,9 @@ pub struct HeldLocks {
 #[derive(Debug)]
 pub(crate) struct Finale<'a> {
     catalog: &'a Catalog,
+    snapshot: &'a Snapshot,
     tables: &'a Tables,
-    log: &'a Log,
+    log: &'a dyn Records,
     /// By name, as the log stores them; `None` if they are unknown.
     pub(crate) users: Option<&'a BTreeMap<String, String>>,
     pub(crate) locks: &'a [HeldLocks],
@@ -55,19 +61,27 @@ pub(crate) struct Finale<'a> {
     offsets: BTreeMap<(&'a str, &'a str, u32), u64>,
     /// Waiting messages whose topic is not imported.
     homeless: usize,
+    /// Those whose files RocketMQ has deleted.
+    expired: usize,
+    /// Pops in order that hold their queues.
+    ordered: Vec<PopTake>,
 }
 
 impl<'a> Finale<'a> {
     pub(crate) fn of(
         catalog: &'a Catalog,
-        tables: &'a Tables,
+        snapshot: &'a Snapshot,
         pending: &Pending,
-        log: &'a Log,
     ) -> Result<Self, ImportError> {
-        let (mut work, mut homeless) = (pending.work(tables), 0);
+        let (tables, log) = (&snapshot.tables, &*snapshot.log);
+        let (mut work, mut homeless, mut expired) = (pending.work(tables), 0, 0);
         for places in [&mut work.delayed, &mut work.timers, &mut work.halves] {
             let mut kept = Vec::new();
             for place in &*places {
+                if place.address < log.start().address {
+                    expired += 1;
+                    continue;
+                }
                 let record = log.record(place.address, place.size)?;
                 let view = MessageView::new(&record)
                     .map_err(|error| log.damaged(place.address, &error.to_string()))?;
@@ -86,10 +100,7 @@ impl<'a> Finale<'a> {
         // What is not before the saved offset will be popped again anyway.
         work.flights.retain_mut(|flight| {
             let passed = offsets.get(&(&*flight.group, &*flight.topic, flight.queue_id));
-            let run = catalog
-                .topics
-                .get(&flight.topic)
-                .and_then(|topic| topic.runs.get(&flight.queue_id));
+            let run = catalog.run(&flight.topic, flight.queue_id);
             let range = run
                 .zip(passed)
                 .map_or(0..0, |(run, passed)| run.first..*passed);
@@ -97,9 +108,12 @@ impl<'a> Finale<'a> {
             !flight.offsets.is_empty()
         });
         Ok(Self {
+            ordered: ordered_pops(catalog, tables, &offsets),
             catalog,
+            snapshot,
             tables,
             log,
+            expired,
             users: None,
             locks: &[],
             work,
@@ -108,9 +122,17 @@ impl<'a> Finale<'a> {
         })
     }
 
-    pub(crate) fn report(&self) -> Report {
-        let (work, groups) = (&self.work, &self.tables.groups);
+    pub(crate) fn inventory(&self) -> Inventory {
+        let (work, groups) = (&self.work, &self.tables.settings.groups);
+        let [log_folder, tables_folder] = self.snapshot.names.clone();
+        let held = self.ordered.iter().flat_map(|take| &take.parts);
+        let held = held
+            .flat_map(|part| &part.places)
+            .flat_map(|places| places.offsets());
+        let flying = work.flights.iter().map(|flight| flight.offsets.len());
         let mut report = Report {
+            log_folder,
+            tables_folder,
             groups: groups
                 .subscription_group_table
                 .keys()
@@ -121,7 +143,7 @@ impl<'a> Finale<'a> {
             delayed_messages: work.delayed.len(),
             timer_messages: work.timers.len(),
             open_transactions: work.halves.len(),
-            popped_messages: work.flights.iter().map(|flight| flight.offsets.len()).sum(),
+            popped_messages: flying.sum::<usize>() + held.count(),
             ..self.catalog.report()
         };
         let waiting = [&work.delayed, &work.timers, &work.halves]
@@ -132,12 +154,19 @@ impl<'a> Finale<'a> {
             "{} waiting messages are left out, because their topics are",
             self.homeless
         );
+        let expired = format!(
+            "{} waiting messages are left out, because RocketMQ has deleted their files",
+            self.expired
+        );
         let warnings = [
             (self.homeless > 0, homeless.as_str()),
+            (self.expired > 0, expired.as_str()),
             (
                 self.tables.has_users && self.users.is_none(),
                 "users and permissions of ACL 2.0 are in RocksDB: only --cut-over takes them, from the running leader",
             ),
+        ];
+        let losses = [
             (
                 groups
                     .forbidden_table
@@ -153,32 +182,32 @@ impl<'a> Finale<'a> {
                 "offsets that the broker kept for broadcast consumers are left out",
             ),
         ];
-        report.warnings.extend(
-            warnings
-                .iter()
-                .filter(|(applies, _)| *applies)
-                .map(|(_, text)| (*text).to_owned()),
-        );
+        let applying = |all: &[(bool, &str)]| {
+            let all = all.iter().filter(|(applies, _)| *applies);
+            Vec::from_iter(all.map(|(_, text)| (*text).to_owned()))
+        };
         report
+            .warnings
+            .extend(self.snapshot.warnings.iter().cloned());
+        report.warnings.extend(applying(&warnings));
+        let losses = [self.snapshot.losses.clone(), applying(&losses)].concat();
+        Inventory::of(report, (self.catalog, &self.offsets), losses)
     }
 
-    /// Writes it with this store time. `delays_ms` is `messageDelayLevel`.
+    /// `delays_ms` is `messageDelayLevel`, and `store_host` the address in the ids of messages.
     pub(crate) fn write(
         &self,
-        writer: &mut Writer,
+        mut draft: Draft<'_>,
         delays_ms: &[u64],
-        time_ms: u64,
+        store_host: Option<SocketAddr>,
     ) -> Result<(), ImportError> {
-        let gone: Vec<String> = {
-            let state = writer.restorer.machine().state();
-            let names = state.topics.iter().map(|topic| &topic.config.topic_name);
-            names
-                .filter(|name| !self.catalog.topics.contains_key(*name) && !is_bookkeeping(name))
-                .cloned()
-                .collect()
-        };
+        let names = draft.state.topics.iter();
+        let names = names.map(|topic| &topic.config.topic_name);
+        let gone =
+            names.filter(|name| !self.catalog.topics.contains_key(*name) && !is_bookkeeping(name));
+        let gone = Vec::from_iter(gone.cloned());
         let deletions = gone.into_iter().map(|topic| Command::DeleteTopic { topic });
-        let stored = writer.restorer.machine().users().borrow().clone();
+        let stored = draft.state.users.clone();
         let users = self
             .users
             .into_iter()
@@ -192,20 +221,27 @@ impl<'a> Finale<'a> {
             })
         });
         for command in deletions.chain(self.settings(delays_ms.len())).chain(users) {
-            writer.push(&command.encode(), time_ms)?;
+            draft.push(&command.encode())?;
         }
-        writer.submit()?;
-        self.write_waiting(writer, delays_ms, time_ms)?;
+        draft.submit()?;
+        self.write_waiting(&mut draft, delays_ms, store_host)?;
         let offsets = self
             .offsets
             .iter()
             .map(|((group, topic, queue_id), offset)| commit((group, topic, *queue_id), *offset));
         let pops = self.work.flights.iter().flat_map(pop);
+        let ordered = self
+            .ordered
+            .iter()
+            .cloned()
+            .map(Pop::Take)
+            .map(Command::Pop);
+        let time_ms = draft.time_ms;
         let locks = self.locks.iter().filter_map(|held| lock(held, time_ms));
-        for command in pops.chain(offsets).chain(locks) {
-            writer.push(&command.encode(), time_ms)?;
+        for command in pops.chain(offsets).chain(ordered).chain(locks) {
+            draft.push(&command.encode())?;
         }
-        writer.flush()
+        draft.submit()
     }
 
     fn settings(&self, levels: usize) -> impl Iterator<Item = Command> {
@@ -223,13 +259,19 @@ impl<'a> Finale<'a> {
             .topics
             .values()
             .flat_map(|topic| [topic.widened(), topic.config.clone()]);
-        let groups = self.tables.groups.subscription_group_table.values();
+        let groups = self
+            .tables
+            .settings
+            .groups
+            .subscription_group_table
+            .values();
         let groups = groups.map(|config| Command::PutGroup {
             config: config.clone(),
             only_if_absent: false,
         });
         let modes = self
             .tables
+            .settings
             .modes
             .iter()
             .filter(|mode| self.catalog.topics.contains_key(&mode.topic));
@@ -243,9 +285,9 @@ impl<'a> Finale<'a> {
 
     fn write_waiting(
         &self,
-        writer: &mut Writer,
+        draft: &mut Draft<'_>,
         delays_ms: &[u64],
-        time_ms: u64,
+        store_host: Option<SocketAddr>,
     ) -> Result<(), ImportError> {
         let Work {
             delayed,
@@ -259,12 +301,9 @@ impl<'a> Finale<'a> {
             (TRANSACTION_HALF_TOPIC, halves),
         ] {
             // The topic has only what an interrupted attempt has written, in the same order.
-            let written: u64 = (0..)
-                .map_while(|queue_id| writer.next_offset(topic, queue_id))
-                .sum();
+            let written = draft.state.messages_of(topic);
             for place in places.iter().skip(written as usize) {
-                let command = self.waiting(*place, writer, delays_ms)?;
-                writer.push(&command, time_ms)?;
+                draft.push(&self.waiting(*place, store_host, delays_ms)?)?;
             }
         }
         Ok(())
@@ -274,7 +313,7 @@ impl<'a> Finale<'a> {
     fn waiting(
         &self,
         place: Place,
-        writer: &Writer,
+        store_host: Option<SocketAddr>,
         delays_ms: &[u64],
     ) -> Result<EncodedCommand, ImportError> {
         let bytes = self.log.record(place.address, place.size)?.into();
@@ -284,7 +323,7 @@ impl<'a> Finale<'a> {
             queue_offset: 0,
             physical_offset: 0,
             prepared_transaction_offset: 0,
-            store_host: writer.store_host.unwrap_or(old.store_host),
+            store_host: store_host.unwrap_or(old.store_host),
             ..old
         };
         let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
@@ -351,6 +390,53 @@ fn offsets<'a>(catalog: &Catalog, tables: &'a Tables) -> BTreeMap<(&'a str, &'a 
         }
     }
     offsets
+}
+
+/// Returns the pops in order whose first open message is at their group's offset. The others were saved at another time.
+fn ordered_pops(
+    catalog: &Catalog,
+    tables: &Tables,
+    offsets: &BTreeMap<(&str, &str, u32), u64>,
+) -> Vec<PopTake> {
+    let mut takes = Vec::new();
+    for (key, queues) in &tables.ordered_pops {
+        let (topic, group) = key.split_once('@').unwrap_or_default();
+        for (queue_id, pop) in queues {
+            let expected = offsets.get(&(group, topic, *queue_id)).copied();
+            let open = pop.messages().filter(|(_, is_acked)| !is_acked);
+            let open = open
+                .map(|(offset, _)| offset)
+                .filter(|offset| Some(*offset) >= expected);
+            let open = Vec::from_iter(open);
+            let next = pop
+                .messages()
+                .last()
+                .map_or(0, |(last, _)| last.saturating_add(1));
+            let fits = |run: &Run| {
+                let first = expected.unwrap_or(run.first);
+                open.first() == Some(&first)
+                    && first >= run.first
+                    && next <= run.next
+                    && run.jumps.is_empty()
+            };
+            if catalog.run(topic, *queue_id).is_some_and(fits) && open.is_sorted() {
+                takes.push(PopTake {
+                    group: group.to_owned(),
+                    popped_ms: pop.popped_ms,
+                    invisible_ms: u32::try_from(pop.invisible_ms.unwrap_or(0)).unwrap_or(u32::MAX),
+                    order: Some(pop.attempt_id.clone().unwrap_or_default()),
+                    parts: vec![PopPart {
+                        topic: topic.to_owned(),
+                        queue_id: *queue_id,
+                        expected,
+                        next,
+                        places: Places::of(open),
+                    }],
+                });
+            }
+        }
+    }
+    takes
 }
 
 fn commit((group, topic, queue_id): (&str, &str, u32), offset: u64) -> Command {

@@ -1,10 +1,18 @@
 //! The other end of `raftmq import --to`: fills the data folder of a starting broker with slices of an imported log.
 
+use std::{collections::BTreeMap, fs, io, path::PathBuf};
+
 use bytes::Bytes;
 use raftmq_replica::{checkpoint::restore, restore::Restorer};
 use raftmq_store::{Boundary, StoreError, checkpoint::Checkpoint, decode_slice};
 
-use crate::{error::ImportError, target::Target};
+use crate::{
+    error::{At as _, ImportError},
+    target::Target,
+};
+
+/// Raft addresses by node id, and the random name of their group. Without members, the broker is alone.
+type Group = (BTreeMap<u64, String>, String);
 
 /// A data folder that is being filled. After [`ImportError::Store`] it must be opened again; other errors change nothing.
 #[derive(Debug)]
@@ -33,7 +41,8 @@ impl Receiver {
             end,
         };
         if let Some(end) = end.filter(|_| was_finishing) {
-            receiver.finish(end, fresh)?;
+            let group = receiver.noted_group()?;
+            receiver.finish_among(end, &group, fresh)?;
         }
         Ok(receiver)
     }
@@ -63,6 +72,21 @@ impl Receiver {
         Ok(())
     }
 
+    /// Deletes what was received, unless the import is finished.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn discard(&mut self) -> Result<(), ImportError> {
+        if self.restorer.is_some() && self.end.is_some() {
+            self.target.discard()?;
+            (self.restorer, self.end) = (None, None);
+            // Any failure must make the broker start again, or it would count as finished.
+            let closed = |error: ImportError| StoreError::decode("the import", error.to_string());
+            self.restorer = Some(Target::open(self.target.claim().map_err(closed)?)?);
+        }
+        Ok(())
+    }
+
     /// Appends a slice if the log ends at `start`; durable on return.
     ///
     /// # Errors
@@ -85,14 +109,60 @@ impl Receiver {
     /// # Errors
     /// When the log has another end, or the disk fails.
     pub fn finish(&mut self, end: Boundary, fresh: impl Fn() -> String) -> Result<(), ImportError> {
+        self.finish_among(end, &Group::default(), fresh)
+    }
+
+    /// Like [`Self::finish`], in a group of members that all get this log and this call: their Raft addresses by node id,
+    /// and a random text.
+    ///
+    /// # Errors
+    /// Also when this broker is not among them.
+    pub fn finish_among(
+        &mut self,
+        end: Boundary,
+        group: &(BTreeMap<u64, String>, String),
+        fresh: impl Fn() -> String,
+    ) -> Result<(), ImportError> {
+        let ((members, group_id), own) = (group, self.target.destination.identity.node_id);
+        if !members.is_empty() && (!members.contains_key(&own) || group_id.is_empty()) {
+            let text = "the new group lacks this broker, or a name";
+            return Err(ImportError::Refused(text.to_owned()));
+        }
         if self.end != Some(end) {
             let text = "this broker does not have exactly the log that was imported";
             return Err(ImportError::Refused(text.to_owned()));
         }
+        let path = self.group_file();
         if let Some(restorer) = &mut self.restorer {
-            restorer.finish(&self.target.destination.address, fresh)?;
+            if restorer.note().successor.is_none() {
+                let text = serde_json::to_vec(group).map_err(io::Error::from);
+                let written = text.and_then(|text| fs::write(&path, text));
+                written
+                    .and_then(|()| fs::File::open(&path)?.sync_all())
+                    .at(&path)?;
+            }
+            match members.is_empty() {
+                true => restorer.finish(&self.target.destination.address, fresh)?,
+                false => restorer.finish_among((members, group_id), fresh())?,
+            }
+            // Nothing reads it any more.
+            let _ = fs::remove_file(path);
         }
         self.restorer = None;
         Ok(())
+    }
+
+    /// Returns the file that has the group while it is being formed.
+    fn group_file(&self) -> PathBuf {
+        self.target.destination.place.root.join("members")
+    }
+
+    fn noted_group(&self) -> Result<Group, ImportError> {
+        let path = self.group_file();
+        match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            // An earlier release has begun it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Group::default()),
+            read => read.at(&path),
+        }
     }
 }

@@ -1,29 +1,42 @@
 //! The steps of an import in their order. Nothing is written before all of RocketMQ's log has been read and accepted.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use raftmq_replica::restore::{Restorer, Vacancy};
+use raftmq_state::EntryPosition;
 use raftmq_store::{Boundary, Restoring, StoreError};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     catalog::{Catalog, Report},
+    copier::Copier,
+    draft::Draft,
     error::ImportError,
     finale::{Finale, HeldLocks},
+    inventory::Inventory,
     java::{
-        batch::each_message,
-        group::{Source, majority, stopped_members},
-        log::Cursor,
+        group::{majority, stopped_members},
         member::Member,
-        queues::Queues,
-        tables::Tables,
+        tables::Settings,
     },
-    survey::{Survey, is_message},
+    origin::{Look, Origin, Snapshot},
+    records::Cursor,
+    remote::Broker,
+    seal::{self, Head},
+    survey::Survey,
     target::Target,
-    verify::Verifier,
-    writer::Writer,
+    writer::{Writer, first_state},
 };
+
+/// Time between two comparisons of all queues while a broker is followed.
+const COMPARISON_PAUSE: Duration = Duration::from_secs(30);
+/// How often one round begins the copy again because a queue differs.
+const ATTEMPTS: usize = 3;
 
 /// What to import.
 #[derive(Debug, Clone)]
@@ -66,116 +79,33 @@ pub enum Step {
 }
 
 /// Is told the step, and how many of its bytes are done, of how many. It is called often.
-type Progress<'a> = &'a mut dyn FnMut(Step, u64, u64);
+pub(crate) type Progress<'a> = &'a mut dyn FnMut(Step, u64, u64);
 
 /// An import, which has locked its data folder.
 #[derive(Debug)]
 pub struct Import {
     options: Options,
     target: Target,
-    vacancy: Option<Vacancy>,
-    writer: Option<Writer>,
+    origin: Origin,
     survey: Survey,
-    /// How far the log was copied by this process.
-    copied: Option<Cursor>,
-    verifier: Verifier,
-    /// The topics when the copy began.
-    catalog: Catalog,
+    /// Present until the copy begins.
+    vacancy: Option<Vacancy>,
+    /// With the generation of the survey that it follows.
+    copier: Option<(Copier, u64)>,
+    /// When all queues were last found equal.
+    compared: Option<Instant>,
+    notices: Vec<String>,
 }
 
-/// What the brokers have at one moment.
-struct Snapshot {
-    source: Source,
-    tables: Tables,
-    catalog: Catalog,
-}
-
-impl Snapshot {
-    /// Reads what the first broker has committed.
-    fn of_running(
-        options: &Options,
-        survey: &mut Survey,
-        progress: Progress<'_>,
-    ) -> Result<Self, ImportError> {
-        let first = options.first()?;
-        let (tables, queues) = (Tables::read(&first.root)?, Queues::read(&first.root)?);
-        let source = Source::running(first, None, queues.indexed)?;
-        read(survey, &source, progress)?;
-        let catalog = Catalog::of(survey, &tables, &queues, &options.without)?;
-        Ok(Self {
-            source,
-            tables,
-            catalog,
-        })
-    }
-
-    fn of_stopped(
-        options: &Options,
-        survey: &mut Survey,
-        progress: Progress<'_>,
-    ) -> Result<Self, ImportError> {
-        let source = Source::stopped(&options.folders, options.group_size, survey.at)?;
-        let tables = Tables::read(&source.keeper.root)?;
-        let queues = Queues::read(&source.keeper.root)?;
-        read(survey, &source, progress)?;
-        let mut catalog = Catalog::of(survey, &tables, &queues, &options.without)?;
-        if queues.indexed > source.end {
-            let end = survey.at.unwrap_or(source.log.start());
-            let why = source
-                .log
-                .read(end, u64::MAX, |_, _| Ok(()))
-                .err()
-                .map(|error| error.to_string());
-            let text = format!(
-                "{}. The consume queues reach to {}",
-                why.unwrap_or_default(),
-                queues.indexed
-            );
-            if !options.accepts_loss {
-                return Err(ImportError::Refused(format!(
-                    "{text}; --accept-loss imports what is before the damage"
-                )));
-            }
-            catalog.warnings.push(text);
-        }
-        if !source.has_led {
-            let text = "the folder of the last leader is not among these, so consumers may repeat more messages";
-            catalog.warnings.push(text.to_owned());
-        }
-        Ok(Self {
-            source,
-            tables,
-            catalog,
-        })
-    }
-
-    fn finale<'a>(
-        &'a self,
-        survey: &Survey,
-        told: &'a LeaderState,
-    ) -> Result<(Finale<'a>, Report), ImportError> {
-        let mut finale = Finale::of(
-            &self.catalog,
-            &self.tables,
-            &survey.pending,
-            &self.source.log,
-        )?;
-        finale.users = told.users.as_ref();
-        finale.locks = &told.locks;
-        let report = Report {
-            log_folder: self.source.owner.root.display().to_string(),
-            tables_folder: self.source.keeper.root.display().to_string(),
-            ..finale.report()
-        };
-        Ok((finale, report))
-    }
-}
-
-fn read(survey: &mut Survey, source: &Source, progress: Progress<'_>) -> Result<(), ImportError> {
-    let from = survey.at.unwrap_or(source.log.start()).address;
-    survey.advance(&source.log, source.end, &mut |at| {
-        progress(Step::Read, at - from, source.end - from)
-    })
+fn finale<'a>(
+    (snapshot, catalog): (&'a Snapshot, &'a Catalog),
+    survey: &Survey,
+    told: &'a LeaderState,
+) -> Result<Finale<'a>, ImportError> {
+    let mut finale = Finale::of(catalog, snapshot, &survey.pending)?;
+    finale.users = told.users.as_ref();
+    finale.locks = &told.locks;
+    Ok(finale)
 }
 
 impl Options {
@@ -184,12 +114,51 @@ impl Options {
     /// # Errors
     /// When the import would fail because of RocketMQ's folders.
     pub fn examine(&self, progress: Progress<'_>) -> Result<Report, ImportError> {
-        let mut survey = Survey::default();
-        let snapshot = match self.first()?.is_running()? {
-            true => Snapshot::of_running(self, &mut survey, progress)?,
-            false => Snapshot::of_stopped(self, &mut survey, progress)?,
+        Ok(self
+            .rehearse(None, &LeaderState::default(), progress)?
+            .report)
+    }
+
+    /// Like [`Self::examine`], by topic and group. With a `broker` it reads that, and no folders.
+    ///
+    /// # Errors
+    /// When the import would fail because of what RocketMQ has.
+    pub fn rehearse(
+        &self,
+        broker: Option<Broker>,
+        told: &LeaderState,
+        progress: Progress<'_>,
+    ) -> Result<Inventory, ImportError> {
+        let (mut origin, look) = match broker {
+            Some(broker) => (Origin::of(broker), Look::Running),
+            None if self.first()?.is_running()? => (Origin::Folders(None), Look::Running),
+            None => (Origin::Folders(None), Look::Last),
         };
-        Ok(snapshot.finale(&survey, &LeaderState::default())?.1)
+        let mut survey = Survey::default();
+        let snapshot = origin.read((self, look), &mut survey, progress)?;
+        let catalog = self.catalog(&survey, &snapshot)?;
+        let finale = finale((&snapshot, &catalog), &survey, told)?;
+        let at = EntryPosition {
+            index: 2,
+            payload_physical_offset: 1 << 40,
+        };
+        let state = (first_state(&catalog, |run| run.next)?, at);
+        let sink = &mut |_, _| Ok(());
+        finale.write(
+            Draft::new(state, survey.newest_ms, sink),
+            &self.delays_ms,
+            None,
+        )?;
+        Ok(finale.inventory())
+    }
+
+    fn catalog(&self, survey: &Survey, snapshot: &Snapshot) -> Result<Catalog, ImportError> {
+        Catalog::of(
+            survey,
+            &snapshot.tables.settings,
+            &snapshot.queues,
+            &self.without,
+        )
     }
 
     /// Checks that the brokers are stopped, and enough to have everything.
@@ -208,7 +177,7 @@ impl Options {
         majority(&self.folders, self.group_size).map(drop)
     }
 
-    fn first(&self) -> Result<Member, ImportError> {
+    pub(crate) fn first(&self) -> Result<Member, ImportError> {
         Member::open(
             self.folders
                 .first()
@@ -245,50 +214,110 @@ impl Import {
             }
         }
         options.first()?;
+        Self::claim(options, target, Origin::Folders(None))
+    }
+
+    /// Locks the data folder for an import from a running broker. The folders and the group size do not count.
+    ///
+    /// # Errors
+    /// When it has data, or is in use.
+    pub fn begin_from(
+        broker: Broker,
+        options: Options,
+        target: Target,
+    ) -> Result<Self, ImportError> {
+        Self::claim(options, target, Origin::of(broker))
+    }
+
+    fn claim(options: Options, target: Target, origin: Origin) -> Result<Self, ImportError> {
         let vacancy = target.claim()?;
         Restoring::forget_promotion(&*target.disk, &target.destination.place.root)?;
         Ok(Self {
             options,
             target,
-            vacancy: Some(vacancy),
-            writer: None,
+            origin,
             survey: Survey::default(),
-            copied: None,
-            verifier: Verifier::default(),
-            catalog: Catalog::default(),
+            vacancy: Some(vacancy),
+            copier: None,
+            compared: None,
+            notices: Vec::new(),
         })
     }
 
+    /// Returns why the copy has begun again since the last call.
+    pub fn take_notices(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.notices)
+    }
+
+    /// Makes an import from folders take the settings of the leader, whose files may be old.
+    pub fn use_settings(&mut self, settings: Settings) {
+        if let Origin::Folders(told) = &mut self.origin {
+            *told = Some(settings);
+        }
+    }
+
     /// Copies what the first broker, which may be running, has committed since the last call. Returns the store time up to
-    /// which everything is copied.
+    /// which everything is copied. After a failure to read, the next call goes on.
     ///
     /// # Errors
-    /// When the log is damaged, or its retention has overtaken the import.
+    /// When the log cannot be read, or is damaged.
     pub fn follow(&mut self, progress: Progress<'_>) -> Result<u64, ImportError> {
-        let (source, mut writer) = match self.writer.take() {
-            Some(writer) => {
-                let source = Source::running(self.options.first()?, self.survey.at, 0)?;
-                read(&mut self.survey, &source, progress)?;
-                (source, writer)
-            }
-            None => {
-                let Snapshot {
-                    source, catalog, ..
-                } = Snapshot::of_running(&self.options, &mut self.survey, progress)?;
-                let writer = self.open(catalog, source.end)?;
-                (source, writer)
-            }
-        };
-        if writer.restorer.note().imported_end.is_some() {
-            let text = "this import was about to finish. If RocketMQ has run since, empty the new data folder; else run it without --follow";
-            return Err(ImportError::Refused(text.to_owned()));
-        }
-        self.copy(&mut writer, &source, progress)?;
-        self.writer = Some(writer);
+        let is_due = (self.compared).is_none_or(|at| at.elapsed() >= COMPARISON_PAUSE);
+        self.round(if is_due { Look::Running } else { Look::Log }, progress)?;
         Ok(self.survey.newest_ms)
     }
 
-    /// Copies the rest from the stopped brokers, and verifies each queue.
+    /// Catches up with the running broker, and makes every check of the end without writing that.
+    ///
+    /// # Errors
+    /// When the import would fail now.
+    pub fn rehearse(
+        &mut self,
+        told: &LeaderState,
+        progress: Progress<'_>,
+    ) -> Result<Inventory, ImportError> {
+        let snapshot = self.round(Look::Running, progress)?;
+        let copier = self.copier()?;
+        let finale = finale((&snapshot, &copier.catalog), &self.survey, told)?;
+        let sink = &mut |_, _| Ok(());
+        let draft = Draft::new(copier.writer.state(), self.survey.newest_ms, sink);
+        finale.write(draft, &self.options.delays_ms, self.target.store_host)?;
+        Ok(finale.inventory())
+    }
+
+    /// Reads the rest from a running broker that takes no more writes, and verifies each queue. After that,
+    /// [`Self::complete`] does not need it, also in another process. Until then, following can go on instead.
+    ///
+    /// # Errors
+    /// When the broker cannot be read, or its data cannot be imported.
+    pub fn seal(
+        &mut self,
+        told: &LeaderState,
+        progress: Progress<'_>,
+    ) -> Result<Inventory, ImportError> {
+        let broker = self.origin.broker().ok_or(StoreError::Closed)?;
+        broker.hurry(|| {
+            let snapshot = self.round(Look::Last, progress)?;
+            if snapshot.end < told.log_end {
+                return Err(broker.failed("another member has more of the log than the master"));
+            }
+            let copier = self.copier()?;
+            let finale = finale((&snapshot, &copier.catalog), &self.survey, told)?;
+            let (inventory, state) = (finale.inventory(), copier.writer.state());
+            let head = Head {
+                index: state.1.index,
+                old_end: snapshot.end,
+                report: inventory.report.clone(),
+            };
+            seal::write(&self.target.destination.place.root, &head, |sink| {
+                let draft = Draft::new(state, self.survey.newest_ms, sink);
+                finale.write(draft, &self.options.delays_ms, self.target.store_host)
+            })?;
+            Ok(inventory)
+        })
+    }
+
+    /// Copies the rest from the stopped brokers and verifies each queue, or else appends what [`Self::seal`] has made.
     ///
     /// # Errors
     /// When a broker runs, its data cannot be imported, or the disk fails.
@@ -297,11 +326,14 @@ impl Import {
         told: &LeaderState,
         progress: Progress<'_>,
     ) -> Result<Report, ImportError> {
-        let mut stopped = Snapshot::of_stopped(&self.options, &mut self.survey, progress)?;
-        if let Some(offsets) = &told.offsets {
-            stopped.tables.offsets.clone_from(offsets);
+        if self.origin.broker().is_some() {
+            return self.append_sealed();
         }
-        let ((finale, report), end) = (stopped.finale(&self.survey, told)?, stopped.source.end);
+        let mut snapshot = self.round(Look::Last, progress)?;
+        if let Some(offsets) = &told.offsets {
+            snapshot.tables.offsets.clone_from(offsets);
+        }
+        let end = snapshot.end;
         if end < told.log_end && !self.options.accepts_loss {
             return Err(ImportError::Refused(format!(
                 "these folders end at physical offset {end}, and the old leader had {}. If they are copies, copy them \
@@ -309,23 +341,45 @@ impl Import {
                 told.log_end
             )));
         }
-        let mut writer = match self.writer.take() {
-            Some(writer) => writer,
-            None => self.open(stopped.catalog.clone(), end)?,
-        };
-        let note = writer.restorer.note();
-        if note.imported_end.is_some_and(|imported| imported != end) {
-            return Err(ImportError::diverged("RocketMQ has run again"));
-        }
-        if note.successor.is_none() {
-            self.copy(&mut writer, &stopped.source, progress)?;
+        let (
+            Copier {
+                writer, catalog, ..
+            },
+            _,
+        ) = self.copier.as_mut().ok_or(StoreError::Closed)?;
+        let finale = finale((&snapshot, catalog), &self.survey, told)?;
+        if writer.restorer.note().successor.is_none() {
             writer.restorer.note_imported(end)?;
-            finale.write(&mut writer, &self.options.delays_ms, self.survey.newest_ms)?;
-            self.verifier
-                .compare(writer.restorer.machine(), &stopped.catalog)?;
+            let state = writer.state();
+            let sink = &mut |count, payload| writer.append(count, payload);
+            let draft = Draft::new(state, self.survey.newest_ms, sink);
+            finale.write(draft, &self.options.delays_ms, self.target.store_host)?;
+            writer.flush()?;
         }
-        self.writer = Some(writer);
-        Ok(report)
+        Ok(finale.inventory().report)
+    }
+
+    fn append_sealed(&mut self) -> Result<Report, ImportError> {
+        let (head, mut entries) = seal::Reader::open(&self.target.destination.place.root)?;
+        if self.copier.is_none() {
+            self.open(&Catalog::default(), Cursor::default(), 0)?;
+        }
+        let (Copier { writer, .. }, _) = self.copier.as_mut().ok_or(StoreError::Closed)?;
+        let next = writer.restorer.end()?.map_or(0, |end| end.next_index);
+        if next != head.index && writer.restorer.note().imported_end != Some(head.old_end) {
+            let text =
+                "the copy has changed since the cut-over verified it; go back, and cut over again";
+            return Err(ImportError::Refused(text.to_owned()));
+        }
+        writer.restorer.note_imported(head.old_end)?;
+        for index in head.index.. {
+            match entries.next()? {
+                Some((count, payload)) if index >= next => writer.append(count, payload)?,
+                Some(_) => {}
+                None => break,
+            }
+        }
+        writer.flush().map(|()| head.report)
     }
 
     /// After [`Self::complete`], makes the broker the only member of a new group. `fresh` returns random names.
@@ -333,12 +387,16 @@ impl Import {
     /// # Errors
     /// When the disk fails.
     pub fn form_group(self, fresh: impl Fn() -> String) -> Result<(), ImportError> {
-        let mut restorer = self.writer.ok_or(StoreError::Closed)?.restorer;
+        let mut restorer = self.copier.ok_or(StoreError::Closed)?.0.writer.restorer;
         Ok(restorer.finish(&self.target.destination.address, fresh)?)
     }
 
-    fn restorer(&self) -> Result<&Restorer, StoreError> {
-        Ok(&self.writer.as_ref().ok_or(StoreError::Closed)?.restorer)
+    pub(crate) fn restorer(&self) -> Result<&Restorer, StoreError> {
+        Ok(&self.copier()?.writer.restorer)
+    }
+
+    fn copier(&self) -> Result<&Copier, StoreError> {
+        Ok(&self.copier.as_ref().ok_or(StoreError::Closed)?.0)
     }
 
     /// Returns the address at which the new log begins, and its end; `None` until the copy has begun.
@@ -378,70 +436,121 @@ impl Import {
         Ok(Some(slice))
     }
 
-    /// Begins or continues the new log, if the disk has room for it.
-    fn open(&mut self, catalog: Catalog, old_end: u64) -> Result<Writer, ImportError> {
-        let vacancy = self.vacancy.take().ok_or(StoreError::Closed)?;
-        if vacancy.note().is_none() {
-            self.target.check_room(catalog.report().bytes)?;
+    /// Reads RocketMQ, and brings the new log as far. Unless it looks only at the log, all queues are equal then.
+    fn round(&mut self, mut look: Look, progress: Progress<'_>) -> Result<Snapshot, ImportError> {
+        let mut attempts = 1;
+        loop {
+            let snapshot = (self.origin).read((&self.options, look), &mut self.survey, progress)?;
+            if let Some(why) = self.misfit(look, &snapshot)? {
+                self.discard(why)?;
+            }
+            if self.copier.is_none() && look == Look::Log {
+                look = Look::Running;
+                continue;
+            }
+            if self.copier.is_none() && !self.survey.expire(snapshot.log.start().address) {
+                self.origin.forget(&mut self.survey);
+                continue;
+            }
+            match self.copy(look, &snapshot, progress) {
+                Ok(None) => return Ok(snapshot),
+                Ok(Some(topic)) => {
+                    let why = format!(
+                        "the copy of {} differs from RocketMQ's",
+                        topic.escape_debug()
+                    );
+                    if attempts == ATTEMPTS {
+                        return Err(ImportError::Refused(why));
+                    }
+                    attempts += 1;
+                    self.discard(&why)?;
+                }
+                Err(_) if self.origin.has_expired(&self.options, look, &*snapshot.log) => {}
+                Err(error) => return Err(error),
+            }
         }
-        self.catalog = catalog;
-        Writer::open(
-            Target::open(vacancy)?,
-            self.target.store_host,
-            &self.catalog,
-            old_end,
-        )
     }
 
-    /// Copies the messages that were surveyed, except those of topics that were deleted when the catalog was made.
-    /// Reads them back.
+    /// Returns why the new log cannot be continued with this snapshot.
+    fn misfit(&self, look: Look, snapshot: &Snapshot) -> Result<Option<&'static str>, ImportError> {
+        let note = match (&self.copier, &self.vacancy) {
+            (Some((copier, _)), _) => Some(copier.writer.restorer.note()),
+            (None, vacancy) => vacancy.as_ref().and_then(Vacancy::note),
+        };
+        let is_same_end =
+            |end| look == Look::Last && self.origin.broker().is_none() && end == snapshot.end;
+        if let Some(note) =
+            note.filter(|note| note.imported_end.is_some_and(|end| !is_same_end(end)))
+        {
+            if note.successor.is_some() {
+                let text = "this import was about to finish. If RocketMQ has run since, empty the new data folder; else run it without --follow";
+                return Err(ImportError::Refused(text.to_owned()));
+            }
+            return Ok(Some(
+                "RocketMQ has run since this import was about to finish",
+            ));
+        }
+        Ok(self.copier.as_ref().and_then(|(copier, generation)| {
+            if copier.needs() < snapshot.log.start().address {
+                Some("RocketMQ has deleted files that were not copied yet")
+            } else {
+                (*generation != self.survey.generation)
+                    .then_some("RocketMQ's log is no longer the one that was copied")
+            }
+        }))
+    }
+
+    /// Deletes the new log.
+    fn discard(&mut self, why: &str) -> Result<(), ImportError> {
+        self.notices
+            .push(format!("{why}, so the copy begins again"));
+        self.target.discard()?;
+        (self.copier, self.vacancy, self.compared) = (None, None, None);
+        self.vacancy = Some(self.target.claim()?);
+        Ok(())
+    }
+
+    /// Returns a topic whose copy differs for good.
     fn copy(
         &mut self,
-        writer: &mut Writer,
-        source: &Source,
+        look: Look,
+        snapshot: &Snapshot,
         progress: Progress<'_>,
-    ) -> Result<(), ImportError> {
-        let (from, is_first) = (
-            self.copied.unwrap_or(source.log.start()),
-            self.copied.is_none(),
-        );
-        let surveyed = self.survey.at.unwrap_or(from);
-        let (catalog, without) = (&self.catalog, &self.options.without);
-        let at = source.log.read(from, surveyed.address, |address, record| {
-            progress(
-                Step::Copy,
-                address - from.address,
-                surveyed.address - from.address,
-            );
-            // Said at once, because at the cut-over it would cost a pause.
-            if !is_first
-                && self.survey.begins_again_at(address, &record)
-                && writer.next_offset(record.topic(), record.queue_id()) > Some(0)
-            {
-                let topic = record.topic().escape_debug();
-                return Err(ImportError::diverged(format_args!(
-                    "{topic} was deleted and created again"
-                )));
-            }
-            let is_wanted = match catalog
-                .topics
-                .get(record.topic())
-                .and_then(|topic| topic.runs.get(&record.queue_id()))
-            {
-                Some(run) => address >= run.first_address,
-                None => !is_first && !without.iter().any(|topic| topic == record.topic()),
-            };
-            match is_wanted && is_message(&record) {
-                true => each_message(record, |message| writer.copy(&message)),
-                false => Ok(()),
-            }
-        })?;
-        self.copied = Some(at);
-        writer.flush()?;
-        let machine = writer.restorer.machine();
-        let (start, end) = (machine.log().min_physical(), machine.log().max_physical());
-        self.verifier.advance(machine, &self.catalog, &mut |at| {
-            progress(Step::Verify, at - start, end - start)
-        })
+    ) -> Result<Option<String>, ImportError> {
+        let log = &*snapshot.log;
+        let stretch = (log, self.survey.at.unwrap_or(log.start()).address);
+        let catalog = (look != Look::Log).then(|| self.options.catalog(&self.survey, snapshot));
+        let catalog = catalog.transpose()?;
+        if let (None, Some(catalog)) = (&self.copier, &catalog) {
+            self.open(catalog, log.start(), snapshot.end)?;
+        }
+        let (copier, _) = self.copier.as_mut().ok_or(StoreError::Closed)?;
+        let Some(catalog) = catalog else {
+            let is_wanted = |topic: &str| !self.options.without.iter().any(|one| one == topic);
+            return copier.copy(stretch, &is_wanted, progress).map(|()| None);
+        };
+        (copier.catalog, self.compared) = (catalog, None);
+        // Its log ends with the new group already.
+        if copier.writer.restorer.note().successor.is_some() {
+            return Ok(None);
+        }
+        let differing = copier.match_catalog(stretch, progress)?;
+        self.compared = Some(Instant::now());
+        Ok(differing)
+    }
+
+    /// Begins or continues the new log, if the disk has room for it. `start` and `old_end` are those of RocketMQ's.
+    fn open(&mut self, catalog: &Catalog, start: Cursor, old_end: u64) -> Result<(), ImportError> {
+        if self
+            .vacancy
+            .as_ref()
+            .is_some_and(|one| one.note().is_none())
+        {
+            self.target.check_room(catalog.report().bytes)?;
+        }
+        let restorer = Target::open(self.vacancy.take().ok_or(StoreError::Closed)?)?;
+        let writer = Writer::open(restorer, self.target.store_host, catalog, old_end)?;
+        self.copier = Some((Copier::new(writer, start), self.survey.generation));
+        Ok(())
     }
 }

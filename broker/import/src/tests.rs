@@ -9,9 +9,13 @@ use std::{
 
 use bytes::{BufMut as _, BytesMut};
 use raftmq_remoting::{
-    message::MessageRecord, name, properties::Properties, sys_flag::TRANSACTION_COMMIT,
+    message::{MessageRecord, MessageView},
+    name,
+    properties::Properties,
+    sys_flag::TRANSACTION_COMMIT,
 };
 use raftmq_replica::{restore::Destination, survivor::Place};
+use raftmq_state::visit_records;
 use raftmq_store::{FORMAT_VERSION, Identity, LogConfig, RealDisk};
 use tempfile::TempDir;
 
@@ -255,14 +259,14 @@ fn damage_is_refused_with_its_file_unless_it_is_a_torn_end() {
 }
 
 #[test]
-fn a_queue_is_imported_from_its_last_beginning_and_never_with_a_hole() {
+fn a_queue_is_imported_from_its_last_beginning_and_never_with_an_offset_twice() {
     let dir = TempDir::new().unwrap();
     let mut folder = Folder::new(&dir, "n0");
     let report = import(options(&[folder.send(3..9).send(0..2).save(true)])).unwrap();
     assert_eq!(report.messages, 2);
     assert!(report.warnings[0].starts_with("6 messages of T are left out"));
-    let folders = [folder.send(5..6).save(true)];
-    assert!(refusal(options(&folders)).contains("T: in queue 0, offset 5 follows 1"));
+    let folders = [folder.send(1..2).save(true)];
+    assert!(refusal(options(&folders)).contains("T: in queue 0, offset 1 follows 1"));
     assert_eq!(
         import(Options {
             without: vec!["T".to_owned()],
@@ -425,11 +429,9 @@ fn an_import_does_not_continue_with_other_messages_at_the_same_offsets() {
         .unwrap();
     folder.term = 2;
     folder.send(0..6).save(true);
-    let error = finish(begin(options(&folders), new.path()).unwrap()).unwrap_err();
-    assert!(
-        error.to_string().starts_with("queue 0 of T differs"),
-        "{error}"
-    );
+    let mut resumed = begin(options(&folders), new.path()).unwrap();
+    complete(&mut resumed);
+    assert_eq!(stored(&resumed), sent(0..6, 2));
     assert!(
         begin(options(&folders), &folders[0].join("new"))
             .unwrap_err()
@@ -564,16 +566,178 @@ fn the_tables_are_those_of_the_winner_of_the_last_election() {
     }
 }
 
+/// Returns the offsets and bodies of queue 0 of T in a new log.
+fn stored(import: &Import) -> Vec<(u64, String)> {
+    let machine = import.restorer().unwrap().machine();
+    let number = machine.state().topic("T").unwrap().queues[0].number;
+    let (first, end) = machine.index().bounds(number);
+    let mut bodies = std::collections::BTreeMap::new();
+    let log = machine.log();
+    for entry in log.read(log.first_index(), u64::MAX, u64::MAX).unwrap() {
+        let visit = |position: usize, record: &[u8]| {
+            let body = String::from_utf8(MessageView::new(record).unwrap().body().to_vec());
+            bodies.insert(entry.payload_physical() + position as u64, body.unwrap());
+        };
+        visit_records(&entry.payload, visit).unwrap();
+    }
+    let body = |offset| {
+        bodies[&machine.index().read(number, offset, 1).unwrap()[0].physical_offset].clone()
+    };
+    (first..end).map(|offset| (offset, body(offset))).collect()
+}
+
+fn sent(offsets: std::ops::Range<u64>, term: u64) -> Vec<(u64, String)> {
+    offsets
+        .map(|offset| (offset, format!("{offset} of term {term}")))
+        .collect()
+}
+
+fn complete(import: &mut Import) -> Report {
+    import
+        .complete(&LeaderState::default(), &mut |_, _, _| {})
+        .unwrap()
+}
+
 #[test]
-fn following_ends_as_soon_as_a_topic_is_created_again() {
+fn a_topic_that_is_created_again_is_copied_again_without_the_others() {
+    for count in [2, 5, 9] {
+        let (dir, new) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let mut folder = Folder::new(&dir, "n0");
+        let folders = [folder.send(3..8).save(true)];
+        let mut following = begin(options(&folders), new.path()).unwrap();
+        following.follow(&mut |_, _, _| {}).unwrap();
+        folder.term = 2;
+        folder.send(0..count).save(true);
+        following.follow(&mut |_, _, _| {}).unwrap();
+        following
+            .rehearse(&LeaderState::default(), &mut |_, _, _| {})
+            .unwrap();
+        assert_eq!(
+            (stored(&following), following.take_notices()),
+            (sent(0..count, 2), vec![])
+        );
+        drop(following);
+        let mut resumed = begin(options(&folders), new.path()).unwrap();
+        complete(&mut resumed);
+        assert_eq!(
+            (stored(&resumed), resumed.take_notices()),
+            (sent(0..count, 2), vec![])
+        );
+    }
+}
+
+#[test]
+fn files_may_expire_at_any_moment_of_the_first_pass() {
+    for calls in (0..130).step_by(7) {
+        let (dir, new) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let root = Folder::new(&dir, "n0").send(0..60).save(true);
+        let mut import = begin(options(std::slice::from_ref(&root)), new.path()).unwrap();
+        let mut left = calls;
+        let mut expire = |_, _, _| {
+            if left == 0 {
+                for number in 0..5 {
+                    fs::remove_file(
+                        root.join(format!("dledger-n0/data/{:020}", number * FILE_BYTES)),
+                    )
+                    .unwrap();
+                }
+            }
+            left -= 1;
+        };
+        import.follow(&mut expire).unwrap();
+        complete(&mut import);
+        let found = stored(&import);
+        assert!(
+            found[0].0 <= 30 && found == sent(found[0].0..60, 1),
+            "{calls}: {found:?}"
+        );
+    }
+}
+
+#[test]
+fn an_import_that_was_overtaken_while_it_rested_begins_again() {
     let (dir, new) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let mut folder = Folder::new(&dir, "n0");
-    let mut following = begin(options(&[folder.send(0..5).save(true)]), new.path()).unwrap();
+    let folders = [folder.send(0..3).save(true)];
+    let mut following = begin(options(&folders), new.path()).unwrap();
     following.follow(&mut |_, _, _| {}).unwrap();
-    folder.send(0..2).save(true);
-    let error = following.follow(&mut |_, _, _| {}).unwrap_err().to_string();
+    drop(following);
+    folder.send(3..30).save(true);
+    fs::remove_file(folders[0].join(format!("dledger-n0/data/{:020}", 0))).unwrap();
+    let mut resumed = begin(options(&folders), new.path()).unwrap();
+    complete(&mut resumed);
+    assert_eq!(
+        (stored(&resumed), resumed.take_notices().len()),
+        (sent(6..30, 1), 1)
+    );
+}
+
+#[test]
+fn messages_before_a_jump_get_the_offsets_that_lead_up_to_it() {
+    let (dir, new) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let mut folder = Folder::new(&dir, "n0");
+    let mut following = begin(options(&[folder.send(0..2).save(true)]), new.path()).unwrap();
+    following.follow(&mut |_, _, _| {}).unwrap();
+    folder.send(20..21).save(true);
+    assert!(complete(&mut following).warnings[0].contains("offsets jump in queue 0 of T"));
+    let (offsets, bodies): (Vec<_>, Vec<_>) = stored(&following).into_iter().unzip();
+    assert_eq!(offsets, [18, 19, 20]);
+    assert_eq!(bodies, ["0 of term 1", "1 of term 1", "20 of term 1"]);
+}
+
+#[test]
+fn offsets_and_ordered_pops_come_from_the_files_that_were_saved_last() {
+    let (dir, new) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let mut folder = Folder::new(&dir, "n0");
+    let folders = [folder.send(0..9).save(true)];
+    folder.write(
+        "config/consumerOffset.json",
+        r#"{"offsetTable":{"T@g":{0:1}}}"#,
+    );
+    let stale = fs::File::open(folders[0].join("config/consumerOffset.json"));
+    stale.unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    folder.write(
+        "config/lmqConsumerOffset.json",
+        r#"{"offsetTable":{"T@g":{0:4},"T@late":{0:7}}}"#,
+    );
+    let pop = r#"{0:{"popTime":5,"i":900,"o":[3,1,2,3],"cm":5,"a":"one"}}"#;
+    folder.write(
+        "config/consumerOrderInfo.json",
+        format!(r#"{{"table":{{"T@g":{pop},"T@late":{pop}}}}}"#),
+    );
+    let mut import = begin(options(&folders), new.path()).unwrap();
+    for _attempt in 0..2 {
+        assert_eq!(complete(&mut import).popped_messages, 2);
+    }
+    let state = import.restorer().unwrap().machine().state();
+    assert_eq!(
+        ["g", "late"].map(|group| state.offsets.get(group, "T", 0)),
+        [Some(4), Some(7)]
+    );
+    assert_eq!(
+        state.offsets.ordered.until_ms(("g", "T", 0), "two", 6),
+        Some(905)
+    );
+}
+
+#[test]
+fn an_old_copy_of_the_leader_does_not_hide_newer_topics() {
+    let dir = TempDir::new().unwrap();
+    let mut copy = Folder::new(&dir, "n0");
+    let mut follower = copy.send(0..3).twin(&dir, "n1");
+    follower.append(&waiting(name::SCHEDULE_TOPIC, 0, "delayed", &[]));
+    copy.write("config/topics.json", "{}");
+    for member in [&copy, &follower] {
+        member.write("dledger/currterm", "currTerm=1\nvoteLeader=n0\n");
+    }
+    follower.write(
+        "config/subscriptionGroup.json",
+        r#"{"subscriptionGroupTable":{"g":{"groupName":"g"}}}"#,
+    );
+    let report = import(options(&[follower.save(true), copy.save(true)])).unwrap();
+    assert_eq!((report.groups, report.delayed_messages), (1, 1));
     assert!(
-        error.starts_with("T was deleted and created again"),
-        "{error}"
+        report.warnings.len() == 1 && report.warnings[0].contains("old copy"),
+        "{report:?}"
     );
 }

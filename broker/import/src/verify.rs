@@ -1,5 +1,7 @@
 //! Reads the new log back, and compares each queue with RocketMQ's.
 
+use std::collections::BTreeSet;
+
 use raftmq_remoting::message::MessageView;
 use raftmq_replica::machine::Machine;
 use raftmq_state::visit_records;
@@ -19,6 +21,18 @@ struct Read {
     next: u64,
     digest: Digest,
     last_address: u64,
+}
+
+impl Read {
+    /// Returns `None` if the record at this address is not the first of the queue, but of one that was deleted.
+    fn begin(machine: &Machine, number: u32, address: u64) -> Option<Self> {
+        let next = machine.index().bounds(number).0;
+        let first = machine.index().read(number, next, 1).ok()?.pop()?;
+        (first.physical_offset == address).then(|| Self {
+            next,
+            ..Self::default()
+        })
+    }
 }
 
 /// What was read of the new log.
@@ -51,25 +65,19 @@ impl Verifier {
                         return;
                     };
                     let (topic, queue_id) = (message.topic(), message.queue_id());
-                    let read =
-                        of_queue(&mut self.queues, topic, queue_id).get_or_insert_with(|| {
-                            let queue = state.topic(topic).and_then(|topic| topic.queue(queue_id));
-                            Read {
-                                next: queue
-                                    .map_or(0, |queue| machine.index().bounds(queue.number).0),
-                                ..Read::default()
-                            }
-                        });
+                    let address = entry.payload_physical() + position as u64;
+                    let read = of_queue(&mut self.queues, topic, queue_id);
+                    if read.is_none() {
+                        let queue = state.topic(topic).and_then(|topic| topic.queue(queue_id));
+                        *read = queue.and_then(|queue| Read::begin(machine, queue.number, address));
+                    }
+                    let Some(read) = read else { return };
                     // RocketMQ may have deleted what an earlier attempt copied.
-                    let run = catalog
-                        .topics
-                        .get(topic)
-                        .and_then(|topic| topic.runs.get(&queue_id));
+                    let run = catalog.run(topic, queue_id);
                     if run.is_none_or(|run| read.next >= run.first) {
                         read.digest.add(&message);
                     }
-                    (read.next, read.last_address) =
-                        (read.next + 1, entry.payload_physical() + position as u64);
+                    (read.next, read.last_address) = (read.next + 1, address);
                 });
                 visited.map_err(|error| StoreError::decode("the log", error.to_string()))?;
             }
@@ -78,9 +86,17 @@ impl Verifier {
         }
     }
 
-    /// Checks that every queue has its messages at their offsets, also by the consume queue.
-    pub(crate) fn compare(&self, machine: &Machine, catalog: &Catalog) -> Result<(), ImportError> {
-        let state = machine.state();
+    pub(crate) fn forget(&mut self, topic: &str) {
+        self.queues.remove(topic);
+    }
+
+    /// Returns the topics with a queue that does not have its messages at their offsets, also by the consume queue.
+    pub(crate) fn differing(
+        &self,
+        machine: &Machine,
+        catalog: &Catalog,
+    ) -> Result<BTreeSet<String>, ImportError> {
+        let (state, mut differing) = (machine.state(), BTreeSet::new());
         for (name, topic) in &catalog.topics {
             let queues = state.topic(name).map_or(&[][..], |topic| &topic.queues);
             for queue_id in (0..queues.len() as u32).chain(
@@ -106,13 +122,10 @@ impl Verifier {
                             .is_some_and(|unit| unit.physical_offset == read.last_address);
                 }
                 if !is_equal {
-                    return Err(ImportError::diverged(format_args!(
-                        "queue {queue_id} of {} differs",
-                        name.escape_debug()
-                    )));
+                    differing.insert(name.clone());
                 }
             }
         }
-        Ok(())
+        Ok(differing)
     }
 }

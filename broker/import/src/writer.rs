@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use bytes::Bytes;
 use raftmq_remoting::{
     body::{PERM_READ, PERM_WRITE, TopicConfig},
     message::{MessageView, patch_physical_offset, patch_queue_offset, patch_store_hosts},
@@ -14,13 +15,13 @@ use raftmq_state::{Command, EncodedCommand, EntryPosition, Output, PayloadBuilde
 use crate::{
     catalog::Catalog,
     error::ImportError,
-    survey::{ByQueue, of_queue},
+    survey::{ByQueue, Run, of_queue},
 };
 
 /// The feature level that users need. The new group raises it by itself.
 pub const LEVEL: u8 = raftmq_state::UserTable::LEVEL;
 /// Size after which an entry is complete. Unit: bytes.
-const ENTRY_BYTES: usize = 256 << 10;
+pub(crate) const ENTRY_BYTES: usize = 256 << 10;
 /// Entries wait in memory until they are flushed. Unit: bytes.
 const FLUSH_BYTES: usize = 16 << 20;
 /// The new log begins at a multiple of this, and at least so far above the old one. So an address that a client has
@@ -47,7 +48,7 @@ pub(crate) struct Writer {
     record: Vec<u8>,
 }
 
-fn check(replies: &[Reply]) -> Result<(), ImportError> {
+pub(crate) fn check(replies: &[Reply]) -> Result<(), ImportError> {
     let rejected = replies.iter().find_map(|reply| match reply {
         Reply::Rejected { reason } => Some(reason.to_string()),
         Reply::Popped { taken } if taken.contains(&false) => {
@@ -73,7 +74,7 @@ impl Writer {
         if restorer.end()?.is_none() {
             // A log that is followed goes on growing.
             restorer.begin_with(
-                &first_state(catalog)?,
+                &first_state(catalog, |run| run.first)?,
                 (old_end / ADDRESS_STEP + 16) * ADDRESS_STEP,
             )?;
         }
@@ -88,7 +89,7 @@ impl Writer {
     }
 
     /// Returns the next offset of a queue, without what is not submitted yet.
-    pub(crate) fn next_offset(&self, topic: &str, queue_id: u32) -> Option<u64> {
+    fn next_offset(&self, topic: &str, queue_id: u32) -> Option<u64> {
         Some(
             self.restorer
                 .machine()
@@ -99,10 +100,25 @@ impl Writer {
         )
     }
 
-    /// Adds a message at its offset, unless an earlier attempt has.
-    pub(crate) fn copy(&mut self, message: &MessageView<'_>) -> Result<(), ImportError> {
-        let (topic, queue_id, offset) =
-            (message.topic(), message.queue_id(), message.queue_offset());
+    /// Replaces a topic by an empty one.
+    pub(crate) fn empty(&mut self, config: TopicConfig) -> Result<(), ImportError> {
+        let topic = config.topic_name.clone();
+        self.next.remove(&topic);
+        let time_ms = self.restorer.machine().last_store_timestamp_ms();
+        self.push(&Command::DeleteTopic { topic }.encode(), time_ms)?;
+        self.push(&put_topic(config).encode(), time_ms)?;
+        self.submit()
+    }
+
+    /// Adds a message at its offset plus `shift`, if that is the next one. An earlier attempt may have added it, or the
+    /// topic was created again, which the verifier finds.
+    pub(crate) fn copy(
+        &mut self,
+        message: &MessageView<'_>,
+        shift: i64,
+    ) -> Result<(), ImportError> {
+        let (topic, queue_id) = (message.topic(), message.queue_id());
+        let offset = message.queue_offset().saturating_add_signed(shift);
         let time_ms = message.store_timestamp_ms();
         let known = *of_queue(&mut self.next, topic, queue_id);
         let next = match known.or_else(|| self.next_offset(topic, queue_id)) {
@@ -114,14 +130,8 @@ impl Writer {
                 self.submit().map(|()| 0)?
             }
         };
-        if offset > next {
-            let topic = topic.escape_debug();
-            return Err(ImportError::diverged(format_args!(
-                "queue {queue_id} of {topic} goes on at {offset}, not {next}"
-            )));
-        }
-        *of_queue(&mut self.next, topic, queue_id) = Some(next.max(offset + 1));
-        if offset < next {
+        *of_queue(&mut self.next, topic, queue_id) = Some(next + u64::from(offset == next));
+        if offset != next {
             return Ok(());
         }
         self.record.clear();
@@ -138,11 +148,7 @@ impl Writer {
     }
 
     /// Adds a command. All records of an entry get its time.
-    pub(crate) fn push(
-        &mut self,
-        command: &EncodedCommand,
-        time_ms: u64,
-    ) -> Result<(), ImportError> {
+    fn push(&mut self, command: &EncodedCommand, time_ms: u64) -> Result<(), ImportError> {
         let fits = |entry: &PayloadBuilder| {
             entry.store_timestamp_ms() == time_ms && entry.len() < ENTRY_BYTES
         };
@@ -156,12 +162,17 @@ impl Writer {
     }
 
     /// Appends and applies what was added.
-    pub(crate) fn submit(&mut self) -> Result<(), ImportError> {
-        let Some(entry) = self.entry.take() else {
-            return Ok(());
-        };
-        self.unflushed += entry.len();
-        check(&self.restorer.submit(entry)?)?;
+    fn submit(&mut self) -> Result<(), ImportError> {
+        match self.entry.take() {
+            Some(entry) => self.append(entry.count(), entry.finish()),
+            None => Ok(()),
+        }
+    }
+
+    /// Appends and applies an entry with this many commands.
+    pub(crate) fn append(&mut self, count: u32, payload: Bytes) -> Result<(), ImportError> {
+        self.unflushed += payload.len();
+        check(&self.restorer.submit_encoded(count, payload)?)?;
         match self.unflushed >= FLUSH_BYTES {
             true => self.flush(),
             false => Ok(()),
@@ -174,9 +185,23 @@ impl Writer {
         self.unflushed = 0;
         Ok(self.restorer.log().flush()?)
     }
+
+    /// Returns a copy of the state, and the position of the next entry.
+    pub(crate) fn state(&self) -> (State, EntryPosition) {
+        let log = self.restorer.log();
+        let at = EntryPosition {
+            index: log.last_id().map_or(0, |last| last.index + 1),
+            payload_physical_offset: log.max_physical(),
+        };
+        (State::clone(&self.restorer.machine().state()), at)
+    }
 }
 
-fn first_state(catalog: &Catalog) -> Result<State, ImportError> {
+/// Returns a state with the topics, whose queues stand at one offset of their runs.
+pub(crate) fn first_state(
+    catalog: &Catalog,
+    offset: fn(&Run) -> u64,
+) -> Result<State, ImportError> {
     let (mut state, mut output) = (State::new(), Output::default());
     let mut payload = PayloadBuilder::new(0);
     payload.push(&Command::RaiseLevel { level: LEVEL }.encode());
@@ -193,7 +218,7 @@ fn first_state(catalog: &Catalog) -> Result<State, ImportError> {
     check(&output.replies)?;
     for (name, topic) in &catalog.topics {
         for (queue_id, run) in &topic.runs {
-            let begun = state.begin_queue_at(name, *queue_id, run.first);
+            let begun = state.begin_queue_at(name, *queue_id, offset(run));
             check(&[begun.map_or_else(|reason| Reply::Rejected { reason }, |()| Reply::Done)])?;
         }
     }

@@ -9,8 +9,9 @@
 //! Each step may be interrupted and done again. The entries are applied here, so that the broker starts at once, an
 //! interrupted restore continues from a checkpoint, and a standby can purge its log.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
+use bytes::Bytes;
 use raftmq_config::{BrokerConfig, GroupFormation};
 use raftmq_state::{Output, PayloadBuilder, Reply, State};
 use raftmq_store::{
@@ -359,6 +360,14 @@ impl Restorer {
     /// # Errors
     /// When the disk fails.
     pub fn submit(&mut self, payload: PayloadBuilder) -> Result<Vec<Reply>, StoreError> {
+        self.submit_encoded(payload.count(), payload.finish())
+    }
+
+    /// Like [`Self::submit`], for a finished payload with this many commands.
+    ///
+    /// # Errors
+    /// When it cannot be decoded, or the disk fails.
+    pub fn submit_encoded(&mut self, count: u32, payload: Bytes) -> Result<Vec<Reply>, StoreError> {
         let last = self.applied.ok_or(StoreError::Closed)?;
         let entry = StoredEntry {
             id: LogId {
@@ -366,8 +375,8 @@ impl Restorer {
                 ..FIRST_ID
             },
             kind: EntryKind::Normal,
-            count: payload.count(),
-            payload: payload.finish(),
+            count,
+            payload,
             physical_offset: self.applied_end,
         };
         self.append(std::slice::from_ref(&entry))?;
@@ -452,32 +461,61 @@ impl Restorer {
     /// # Errors
     /// When the disk fails. Then, and after a crash, it can be repeated.
     pub fn finish(&mut self, address: &str, fresh: impl Fn() -> String) -> Result<(), StoreError> {
-        let (incarnation, formation) = match self.note.successor.clone() {
-            Some(successor) => successor,
-            None => {
-                self.checkpoint(self.log().max_physical(), false)?;
-                let formation = restored_formation(&fresh(), self.machine.state().formation());
-                let successor = self.note.successor.insert((fresh(), formation)).clone();
-                self.note.save(&*self.disk, &self.root)?;
-                successor
-            }
-        };
-        let (disk, root, log) = (&*self.disk, &self.root, self.log());
+        let successor = self.note_successor(fresh(), &fresh())?;
         let only = Member {
             id: self.identity.node_id,
             address: address.to_owned(),
-            incarnation,
+            incarnation: successor.0.clone(),
         };
-        append_group(
-            log,
-            &only,
-            &formation,
-            self.machine.last_store_timestamp_ms(),
-        )?;
+        self.join(&successor, &[only])
+    }
+
+    /// Makes this node one of the members of a new group, given by id and Raft address. Each that has a log must have
+    /// this one, and be given the same members and random `group_id`. `incarnation` is a random name of its own.
+    ///
+    /// # Errors
+    /// As [`Self::finish`].
+    pub fn finish_among(
+        &mut self,
+        (members, group_id): (&BTreeMap<u64, String>, &str),
+        incarnation: String,
+    ) -> Result<(), StoreError> {
+        let successor = self.note_successor(incarnation, group_id)?;
+        let members = members.iter().map(|(id, address)| Member {
+            id: *id,
+            address: address.clone(),
+            incarnation: String::new(),
+        });
+        self.join(&successor, &Vec::from_iter(members))
+    }
+
+    /// Returns the new incarnation and formation id: those of an interrupted attempt, or else these.
+    fn note_successor(
+        &mut self,
+        incarnation: String,
+        group_id: &str,
+    ) -> Result<(String, String), StoreError> {
+        if let Some(successor) = &self.note.successor {
+            return Ok(successor.clone());
+        }
+        self.checkpoint(self.log().max_physical(), false)?;
+        let formation = restored_formation(group_id, self.machine.state().formation());
+        let successor = self.note.successor.insert((incarnation, formation)).clone();
+        self.note.save(&*self.disk, &self.root).map(|()| successor)
+    }
+
+    fn join(
+        &self,
+        (incarnation, formation): &(String, String),
+        members: &[Member],
+    ) -> Result<(), StoreError> {
+        let (disk, root, log) = (&*self.disk, &self.root, self.log());
+        let newest_ms = self.machine.last_store_timestamp_ms();
+        append_group(log, (self.identity.node_id, members), formation, newest_ms)?;
         log.flush_with_hints()?;
         let mut identity = self.identity.clone();
-        identity.renew(disk, root, &only.incarnation)?;
-        write_formation(disk, root, &formation)?;
+        identity.renew(disk, root, incarnation)?;
+        write_formation(disk, root, formation)?;
         Restoring::end(disk, root)?;
         log.close();
         Ok(())

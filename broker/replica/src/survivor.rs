@@ -26,7 +26,7 @@ use raftmq_store::{
 use crate::{
     checkpoint::{Checkpoints, Restored},
     layout::checkpoint_folder,
-    raft::{SavedVote, group_of, recovered_formation, vote_for_itself, voters_of},
+    raft::{SavedVote, group_of_all, recovered_formation, vote_for_itself, voters_of},
     status::Member,
 };
 
@@ -213,7 +213,12 @@ impl Survivor {
         let (config, from) = (self.place.log, self.position.as_ref());
         let (log, ..) = CommitLog::open_locked(lock, Arc::clone(&disk), config, from)?;
         let last_message_ms = self.remains.last_message_ms;
-        append_group(&log, &only, &recovery.formation, last_message_ms)?;
+        append_group(
+            &log,
+            (only.id, &[only]),
+            &recovery.formation,
+            last_message_ms,
+        )?;
         identity.renew(&*disk, &root, &recovery.incarnation)?;
         write_formation(&*disk, &root, &recovery.formation)?;
         recovery.end(&*disk, &root)?;
@@ -324,14 +329,14 @@ fn read_to_end(survey: &mut Survey) -> Result<Option<u64>, StoreError> {
     }
 }
 
-/// Writes the vote and the two entries, unless they exist already.
+/// Writes the vote of node `own` and the two entries, unless they exist already. Equal logs get equal entries.
 pub(crate) fn append_group(
     log: &CommitLog,
-    only: &Member,
+    (own, members): (u64, &[Member]),
     formation: &str,
     last_message_ms: u64,
 ) -> Result<(), StoreError> {
-    let group = group_of(only).map_err(|error| undecoded("membership", &error))?;
+    let group = group_of_all(members).map_err(|error| undecoded("membership", &error))?;
     if log.is_guarded() {
         log.end_guard()?;
     }
@@ -347,9 +352,11 @@ pub(crate) fn append_group(
     let voted = voted
         .transpose()
         .map_err(|error| undecoded("vote", &error))?;
+    // Several members write this at once, and an interrupted attempt of one must not give it another term.
+    let voted = voted.filter(|_| members.len() == 1);
     let known = (voted.map_or(0, |vote| vote.term)).max(last.map_or(0, |last| last.term));
     let term = known + TERMS_LEFT_OUT;
-    log.save_vote(&vote_for_itself(term, only.id))?;
+    log.save_vote(&vote_for_itself(term, own))?;
     let mut payload = PayloadBuilder::new(last_message_ms);
     payload.push(&Command::put_formation(formation.to_owned()).encode());
     let contents = [

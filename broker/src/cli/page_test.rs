@@ -27,6 +27,7 @@ const OTHER_PAGES: &[&str] = &[
     include_str!("../../docs/internals/http.md"),
     include_str!("../../docs/internals/repair.md"),
     include_str!("../../docs/migration.md"),
+    include_str!("../../docs/migration-from-folders.md"),
     include_str!("../../docs/migration-by-draining.md"),
     include_str!("../../docs/monitoring.md"),
     include_str!("../../docs/operations.md"),

@@ -53,6 +53,6 @@ pub(super) async fn wait(
         }
         progress.changed().await.map_err(|_| no_port())?;
     }
-    tracing::warn!("this broker was filled by an import, and is the only member of a new group");
+    tracing::warn!("this broker was filled by an import, and begins a new group");
     Ok(())
 }

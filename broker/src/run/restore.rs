@@ -2,36 +2,49 @@
 
 use std::{io, sync::Arc};
 
+use futures::future::join_all;
 use raftmq_archive::{ArchiveError, DiskLimits, Progress, Source, Target, restore_within};
+use raftmq_frontend::peer::discovery::look_at;
 use raftmq_host::clock::utc;
 use raftmq_replica::layout::checkpoint_folder;
 use raftmq_store::{Disk, Identity, Restoring, StoreError, check_restored, has_data};
 
 use super::RunError;
-use crate::{config::BrokerConfig, host::blocking, http::StartupServer};
+use crate::{
+    config::{BrokerConfig, GroupFormation},
+    host::blocking,
+    http::StartupServer,
+    net::Net,
+};
 
 /// Returns whether `restoreInto` asks for a restore: it names this data folder, which is empty or has an unfinished
-/// one. The restored folder has another incarnation, so later starts do not repeat it.
+/// one. The restored folder has another incarnation, so later starts do not repeat it. A broker that would form its group
+/// by itself needs no `restoreInto` to wait for an import, unless a peer has a log.
 ///
 /// # Errors
 /// When the folder cannot be read, or has an unfinished restore that this start is not to finish.
 pub(super) async fn is_wanted(
     config: &BrokerConfig,
-    disk: &Arc<dyn Disk>,
+    (disk, net): (&Arc<dyn Disk>, &Arc<dyn Net>),
 ) -> Result<bool, RunError> {
     let (root, log) = (config.store_root.clone(), config.store_commitlog.clone());
     let (named, disk) = (config.restore.into.clone(), Arc::clone(disk));
     let is_import = config.restore.from_import;
+    let is_unnamed = is_import && named.is_none() && config.raft.formation == GroupFormation::Peers;
+    let is_first = is_unnamed && !has_peer_with_log(config, net).await;
     let read = blocking(move || {
         // A note with `imported_end` is that of the command, whose folder only it can finish.
         let is_own = |note: Restoring| {
             !note.is_standby && note.is_import == is_import && note.imported_end.is_none()
         };
         let is_begun = Restoring::read(&*disk, &root)?.is_some_and(is_own);
-        if is_begun && named.is_some() {
+        if is_begun && (named.is_some() || is_unnamed) {
             return Ok(true);
         }
         check_restored(&*disk, &root)?;
+        if is_first {
+            return Ok(!has_data(&*disk, &root, (&log, &checkpoint_folder(&root)))?);
+        }
         if named.is_none() || Identity::read(&*disk, &root)?.map(|found| found.incarnation) != named
         {
             return Ok(false);
@@ -50,6 +63,13 @@ pub(super) async fn is_wanted(
             path: config.store_root.clone(),
             source,
         })
+}
+
+async fn has_peer_with_log(config: &BrokerConfig, net: &Arc<dyn Net>) -> bool {
+    let others = config.raft.peers.iter();
+    let others = others.filter(|peer| peer.id != config.raft.self_id);
+    let seen = join_all(others.map(|peer| look_at(config, net, &peer.address))).await;
+    seen.iter().flatten().any(|seen| seen.formation.is_some())
 }
 
 /// Restores what the configuration names, however long the bucket fails.

@@ -18,7 +18,7 @@ use raftmq_api::admin::{
     import_server::{Import, ImportServer, SERVICE_NAME},
 };
 use raftmq_auth::Credentials;
-use raftmq_config::{AuthConfig, AuthMode, BrokerConfig};
+use raftmq_config::{AuthConfig, AuthMode, BrokerConfig, GroupFormation};
 use raftmq_console::SignInError;
 use raftmq_host::{
     lobby::Pass,
@@ -56,6 +56,9 @@ impl Reception {
             true => Self::Finished,
             false => Self::Open(0),
         });
+        let is_listed =
+            config.enable_dledger_commit_log && config.raft.formation == GroupFormation::Peers;
+        let peers = config.raft.peers.iter().filter(|_| is_listed);
         let service = ImportService {
             receiver: Arc::new(Mutex::new(receiver)),
             progress,
@@ -63,6 +66,8 @@ impl Reception {
                 broker_name: config.broker_name.clone(),
                 store_host: store_host.to_string(),
                 feature_level_max: config.raft.feature_level_max.into(),
+                node_id: config.raft.self_id,
+                peers: peers.map(|peer| (peer.id, peer.address.clone())).collect(),
                 ..admin::ImportStatus::default()
             },
         };
@@ -198,9 +203,14 @@ impl Import for ImportService {
     }
 
     async fn begin_import(&self, request: Request<admin::BeginImportRequest>) -> Answer {
-        let checkpoint = request.into_inner().checkpoint;
-        self.work(0, |receiver| receiver.begin(checkpoint.into()))
-            .await
+        let admin::BeginImportRequest { checkpoint, anew } = request.into_inner();
+        let begin = move |receiver: &mut Receiver| {
+            if anew {
+                receiver.discard()?;
+            }
+            receiver.begin(checkpoint.into())
+        };
+        self.work(0, begin).await
     }
 
     async fn append_import(&self, request: Request<admin::AppendImportRequest>) -> Answer {
@@ -213,8 +223,11 @@ impl Import for ImportService {
     }
 
     async fn finish_import(&self, request: Request<admin::FinishImportRequest>) -> Answer {
-        let end = boundary(request.into_inner().end)?;
-        self.work(0, move |receiver| receiver.finish(end, random_id))
-            .await
+        let request = request.into_inner();
+        let (end, group) = (boundary(request.end)?, (request.members, request.group_id));
+        self.work(0, move |receiver| {
+            receiver.finish_among(end, &group, random_id)
+        })
+        .await
     }
 }

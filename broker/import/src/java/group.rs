@@ -3,12 +3,11 @@
 
 use std::{collections::BTreeSet, path::PathBuf};
 
-use super::{
-    log::{Cursor, Log},
-    member::Member,
-    tables::Tables,
+use super::{log::Log, member::Member, tables::Tables};
+use crate::{
+    error::ImportError,
+    records::{Cursor, Records as _},
 };
-use crate::error::ImportError;
 
 /// A log up to some point, and the member whose tables go with it.
 #[derive(Debug)]
@@ -20,6 +19,8 @@ pub(crate) struct Source {
     pub(crate) keeper: Member,
     /// Whether the keeper is known to have led. Followers copy the progress of consumers only now and then.
     pub(crate) has_led: bool,
+    /// Whether the keeper's log ends before this one. That of a leader does only in an old copy, or after a power failure.
+    pub(crate) is_keeper_behind: bool,
 }
 
 impl Source {
@@ -46,6 +47,7 @@ impl Source {
             keeper: member.clone(),
             owner: member,
             has_led: false,
+            is_keeper_behind: false,
         })
     }
 
@@ -79,6 +81,9 @@ impl Source {
         let (end, owner, mut log) = found
             .pop()
             .ok_or_else(|| ImportError::Refused("name a folder".to_owned()))?;
+        let is_keeper_behind = found.iter().any(|(own, member, _)| {
+            own.address < end.address && keeper.as_ref().is_some_and(|one| one.root == member.root)
+        });
         for (.., mut other) in found {
             // Each member has its own retention. All files but its last are full, and equal to the owner's.
             other.0.pop();
@@ -94,6 +99,7 @@ impl Source {
             keeper: keeper.unwrap_or_else(|| owner.clone()),
             owner,
             has_led,
+            is_keeper_behind,
         })
     }
 }

@@ -11,6 +11,7 @@
 use std::{
     fs::File,
     io,
+    ops::Range,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
 };
@@ -18,11 +19,14 @@ use std::{
 use raftmq_remoting::message::{MESSAGE_BYTES_MIN, MessageView};
 
 use super::{number, numbered};
-use crate::error::{At as _, ImportError};
+use crate::{
+    error::{At as _, ImportError},
+    records::{Cursor, Records, Visit},
+};
 
-const ENTRY_HEAD_BYTES: usize = 48;
-const PLAIN_FILE_END: u64 = 0xCBD4_3194;
-const DLEDGER_FILE_END: u64 = 0xFFFF_FFFF;
+pub(crate) const ENTRY_HEAD_BYTES: usize = 48;
+pub(crate) const PLAIN_FILE_END: u64 = 0xCBD4_3194;
+pub(crate) const DLEDGER_FILE_END: u64 = 0xFFFF_FFFF;
 /// Largest record that is believed. RocketMQ's frames have at most 16 MiB. Unit: bytes.
 const RECORD_BYTES_MAX: usize = 32 << 20;
 const READ_BYTES: usize = 1 << 20;
@@ -33,14 +37,6 @@ pub(crate) struct LogFile {
     pub(crate) base: u64,
     pub(crate) end: u64,
     is_dledger: bool,
-}
-
-/// A position between two records.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Cursor {
-    pub(crate) address: u64,
-    /// Term and index of the DLedger entry before it, if one was read.
-    pub(crate) last: Option<(u64, u64)>,
 }
 
 /// The files of a log, in order.
@@ -72,16 +68,8 @@ impl Log {
         }
         while found.pop_if(|(is_used, _)| !*is_used).is_some() {}
         self.0.extend(found.into_iter().map(|(_, file)| file));
+        self.0.sort_by_key(|file| file.base);
         Ok(())
-    }
-
-    /// Returns the position before the first record.
-    pub(crate) fn start(&self) -> Cursor {
-        let address = self.0.first().map_or(0, |first| first.base);
-        Cursor {
-            address,
-            last: None,
-        }
     }
 
     /// Returns the file of an address, or else the last one before it.
@@ -99,10 +87,7 @@ impl Log {
     ) -> Result<[Cursor; 2], ImportError> {
         for file in self.0.iter().rev() {
             let known = known.filter(|known| known.address >= file.base);
-            let from = known.unwrap_or(Cursor {
-                address: file.base,
-                last: None,
-            });
+            let from = known.unwrap_or(Cursor::at(file.base));
             let (mut reader, mut ends) = (Reader::new(self, from), [from; 2]);
             while reader.next(u64::MAX)?.is_ok()
                 && reader.at.last.is_none_or(|(_, index)| index <= index_max)
@@ -124,7 +109,23 @@ impl Log {
         until: u64,
         mut visit: impl FnMut(u64, MessageView<'_>) -> Result<(), ImportError>,
     ) -> Result<Cursor, ImportError> {
-        let mut reader = Reader::new(self, from);
+        let mut at = from;
+        self.walk(&mut at, until, &mut visit).map(|()| at)
+    }
+}
+
+impl Records for Log {
+    fn start(&self) -> Cursor {
+        Cursor::at(self.0.first().map_or(0, |first| first.base))
+    }
+
+    fn file_of(&self, address: u64) -> Range<u64> {
+        let file = self.file_near(address);
+        file.map_or(address..address, |file| file.base..file.end)
+    }
+
+    fn walk(&self, at: &mut Cursor, until: u64, visit: Visit<'_>) -> Result<(), ImportError> {
+        let mut reader = Reader::new(self, *at);
         while reader.at.address < until {
             let next = reader.next(until)?;
             match next.map(|(address, record)| visit(address, record)) {
@@ -132,12 +133,12 @@ impl Log {
                 Err(_) if reader.at.address >= until => {}
                 Err(reason) => return Err(self.damaged(reader.at.address, &reason)),
             }
+            *at = reader.at;
         }
-        Ok(reader.at)
+        Ok(())
     }
 
-    /// Reads a record that was read before.
-    pub(crate) fn record(&self, address: u64, size: u32) -> Result<Vec<u8>, ImportError> {
+    fn record(&self, address: u64, size: u32) -> Result<Vec<u8>, ImportError> {
         let file = self
             .file_near(address)
             .filter(|file| (file.base..file.end).contains(&address));
@@ -148,7 +149,7 @@ impl Log {
         read.at(&file.path).map(|()| record)
     }
 
-    pub(crate) fn damaged(&self, address: u64, reason: &str) -> ImportError {
+    fn damaged(&self, address: u64, reason: &str) -> ImportError {
         let reason = format!("the log cannot be read at physical offset {address}: {reason}");
         match self.file_near(address) {
             Some(file) => ImportError::file(&file.path, reason),
@@ -182,7 +183,9 @@ impl<'a> Reader<'a> {
         let (file, head_bytes, size) = loop {
             let Some(file) = self.file()? else {
                 return Ok(Err(
-                    "the file with that offset is missing, or cut off".to_owned()
+                    "the file with that offset is missing, or cut off. If storePathCommitLog has several folders, link the \
+                     others beside `commitlog`, as `commitlog2` and so on"
+                        .to_owned()
                 ));
             };
             let head = self.fill(8, until)?;

@@ -57,7 +57,12 @@ impl Member {
     /// Lists the log as it is now.
     pub(crate) fn log(&self) -> Result<Log, ImportError> {
         let mut log = Log::default();
-        log.add(&self.root.join("commitlog"), false)?;
+        for (name, path) in entries(&self.root)? {
+            let suffix = name.strip_prefix("commitlog");
+            if suffix.is_some_and(|suffix| suffix.bytes().all(|byte| byte.is_ascii_digit())) {
+                log.add(&path, false)?;
+            }
+        }
         if let Some(folder) = self.dledger() {
             log.add(&folder.join("data"), true)?;
         }

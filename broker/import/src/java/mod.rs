@@ -62,7 +62,7 @@ fn read_saved<T>(
 }
 
 /// Returns the number of `N` bytes at a position; 0 beyond the end.
-fn number<const N: usize>(bytes: &[u8], at: usize) -> u64 {
+pub(crate) fn number<const N: usize>(bytes: &[u8], at: usize) -> u64 {
     let bytes = bytes.get(at..at + N).unwrap_or_default();
     bytes
         .iter()

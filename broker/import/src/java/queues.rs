@@ -5,7 +5,7 @@
 //!  batchconsumequeue/TOPIC/QUEUE/POSITION   unit := the same | store time u64 | offset u64 | count u16 | 8 more bytes
 //! ```
 
-use std::{collections::BTreeMap, fs::File, os::unix::fs::FileExt as _, path::Path};
+use std::{collections::BTreeMap, fs::File, io, os::unix::fs::FileExt as _, path::Path};
 
 use super::{entries, number, numbered};
 use crate::error::{At as _, ImportError};
@@ -60,7 +60,11 @@ impl Queues {
 
 fn end_of(folder: &Path, unit_bytes: u64) -> Result<End, ImportError> {
     for (base, path) in numbered(folder)?.into_iter().rev() {
-        let file = File::open(&path).at(&path)?;
+        let file = match File::open(&path) {
+            // A running broker has just deleted the topic.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => break,
+            file => file.at(&path)?,
+        };
         let unit = |number: u64| {
             let mut unit = vec![0; unit_bytes as usize];
             file.read_exact_at(&mut unit, number * unit_bytes)

@@ -6,28 +6,89 @@ use raftmq_remoting::body::{
     self, ConsumerOffsetSerializeWrapper, MessageRequestMode, MessageRequestModes,
     SubscriptionGroupWrapper, TopicConfig, TopicConfigSerializeWrapper,
 };
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{entries, number, read_saved};
 use crate::error::ImportError;
 
-/// Folders that exist only if RocksDB has what the files beside them would have.
-const IN_ROCKSDB: [(&str, &str); 4] = [
-    ("config/topics", "topics, groups and offsets"),
-    ("config/metadata", "topics, groups and offsets"),
-    ("config/rdb", "topics, groups and offsets"),
-    ("kvStore", "popped messages"),
-];
+/// By `topic@group` and queue id.
+pub(crate) type ByGroup<T> = BTreeMap<String, BTreeMap<u32, T>>;
 
-/// The tables of a member, as it saved them last.
-#[derive(Debug, Default)]
-pub(crate) struct Tables {
+/// Folders that exist only if RocksDB has what the files beside them would have.
+const IN_ROCKSDB: [(&str, &str, &str); 4] = [
+    ("config/topics", "topics, groups and offsets", ASK),
+    ("config/metadata", "topics, groups and offsets", ASK),
+    ("config/rdb", "topics, groups and offsets", ASK),
+    ("kvStore", "popped messages", "drain it instead"),
+];
+const ASK: &str = "use --from while it runs";
+
+/// The topics and groups of a broker.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Settings {
     pub(crate) topics: BTreeMap<String, TopicConfig>,
     pub(crate) groups: SubscriptionGroupWrapper,
-    /// By `topic@group` and queue id.
-    pub(crate) offsets: BTreeMap<String, BTreeMap<u32, i64>>,
     pub(crate) modes: Vec<MessageRequestMode>,
     pub(crate) static_topics: Vec<String>,
+}
+
+impl Settings {
+    pub(crate) fn listed(modes: MessageRequestModes) -> Vec<MessageRequestMode> {
+        let by_topic = modes.message_request_mode_map.into_values();
+        by_topic.flat_map(BTreeMap::into_values).collect()
+    }
+
+    /// Takes over the topics and groups of a member that has seen more.
+    pub(crate) fn add(&mut self, newer: Self) {
+        self.topics.extend(newer.topics);
+        let groups = &mut self.groups.subscription_group_table;
+        groups.extend(newer.groups.subscription_group_table);
+        self.modes.extend(newer.modes);
+    }
+}
+
+/// Messages of a queue that a group has popped in order.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct OrderedPop {
+    #[serde(rename = "popTime")]
+    pub(crate) popped_ms: u64,
+    #[serde(rename = "i")]
+    pub(crate) invisible_ms: Option<u64>,
+    #[serde(rename = "a")]
+    pub(crate) attempt_id: Option<String>,
+    /// The first offset, and the distances of the others from it.
+    #[serde(rename = "o")]
+    places: Option<Vec<u64>>,
+    /// A bit for each of them that is acknowledged.
+    #[serde(rename = "cm")]
+    bitmap: i64,
+}
+
+impl OrderedPop {
+    /// Returns the offset of each message, and whether it is acknowledged.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = (u64, bool)> {
+        let places = self.places.as_deref().unwrap_or_default();
+        places.iter().enumerate().map(|(at, place)| {
+            let offset = if at == 0 { 0 } else { places[0] }.saturating_add(*place);
+            (offset, at < 64 && self.bitmap >> at & 1 == 1)
+        })
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct OrderedPops {
+    table: ByGroup<OrderedPop>,
+}
+
+/// The tables of a member, as it saved or told them last.
+#[derive(Debug, Default)]
+pub(crate) struct Tables {
+    pub(crate) settings: Settings,
+    pub(crate) offsets: ByGroup<i64>,
+    pub(crate) ordered_pops: ByGroup<OrderedPop>,
     /// The first offset that was not delivered, by delay level.
     pub(crate) delays: BTreeMap<u32, i64>,
     /// The timers before this queue offset that were due before this time have been delivered.
@@ -39,7 +100,7 @@ pub(crate) struct Tables {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Delays {
+pub(crate) struct Delays {
     offset_table: BTreeMap<u32, i64>,
 }
 
@@ -54,36 +115,61 @@ fn json<T: DeserializeOwned + Default>(root: &Path, name: &str) -> Result<T, Imp
     Ok(read_saved(&root.join("config").join(name), parse)?.unwrap_or_default())
 }
 
+/// With `enableLmq`, all consumer offsets are in another file. The one of an earlier configuration stays.
+fn offsets(root: &Path) -> Result<ByGroup<i64>, ImportError> {
+    let saved = |name: &&str| {
+        let files = ["", ".bak"].map(|suffix| root.join(format!("config/{name}{suffix}")));
+        let times = files.map(|file| file.metadata().and_then(|about| about.modified()).ok());
+        times.into_iter().max()
+    };
+    let names = ["lmqConsumerOffset.json", "consumerOffset.json"];
+    let newest = names.into_iter().max_by_key(saved).unwrap_or_default();
+    Ok(json::<ConsumerOffsetSerializeWrapper>(root, newest)?.offset_table)
+}
+
 impl Tables {
+    /// `timers` is what the file `timercheck` has.
+    pub(crate) fn new(
+        settings: Settings,
+        offsets: ByGroup<i64>,
+        delays: Delays,
+        timers: &[u8],
+    ) -> Self {
+        Self {
+            settings,
+            offsets,
+            delays: delays.offset_table,
+            timer_ms: number::<8>(timers, 0),
+            timer_offset: number::<8>(timers, 16).min(number::<8>(timers, 24)),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn read(root: &Path) -> Result<Self, ImportError> {
-        for (folder, what) in IN_ROCKSDB.map(|(folder, what)| (root.join(folder), what)) {
+        for (folder, what, way) in IN_ROCKSDB {
+            let folder = root.join(folder);
             if !entries(&folder)?.is_empty() {
                 let text = format!(
-                    "this broker keeps its {what} in RocksDB, which cannot be imported; drain it instead"
+                    "this broker keeps its {what} in RocksDB, whose files cannot be imported; {way}"
                 );
                 return Err(ImportError::file(&folder, text));
             }
         }
-        let modes =
-            json::<MessageRequestModes>(root, "messageRequestMode.json")?.message_request_mode_map;
         let mappings =
             json::<Mappings>(root, "topicQueueMapping.json")?.topic_queue_mapping_info_map;
         let timers = read_saved(&root.join("config/timercheck"), |bytes| Ok(bytes.to_vec()))?
             .unwrap_or_default();
-        Ok(Self {
+        let settings = Settings {
             topics: json::<TopicConfigSerializeWrapper>(root, "topics.json")?.topic_config_table,
             groups: json(root, "subscriptionGroup.json")?,
-            offsets: json::<ConsumerOffsetSerializeWrapper>(root, "consumerOffset.json")?
-                .offset_table,
-            modes: modes
-                .into_values()
-                .flat_map(BTreeMap::into_values)
-                .collect(),
+            modes: Settings::listed(json(root, "messageRequestMode.json")?),
             static_topics: mappings.into_keys().collect(),
-            delays: json::<Delays>(root, "delayOffset.json")?.offset_table,
-            timer_ms: number::<8>(&timers, 0),
-            timer_offset: number::<8>(&timers, 16).min(number::<8>(&timers, 24)),
+        };
+        let delays = json(root, "delayOffset.json")?;
+        Ok(Self {
+            ordered_pops: json::<OrderedPops>(root, "consumerOrderInfo.json")?.table,
             has_users: root.join("config/users").exists(),
+            ..Self::new(settings, offsets(root)?, delays, &timers)
         })
     }
 

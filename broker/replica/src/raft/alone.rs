@@ -146,12 +146,17 @@ pub fn voters_of(membership: &[u8]) -> Result<Vec<Member>, io::Error> {
 /// # Errors
 /// When it cannot be encoded.
 pub fn group_of(member: &Member) -> Result<Bytes, io::Error> {
-    let node = PeerNode {
+    group_of_all(std::slice::from_ref(member))
+}
+
+/// Likewise for a group of these voters.
+pub(crate) fn group_of_all(members: &[Member]) -> Result<Bytes, io::Error> {
+    let node = |member: &Member| PeerNode {
         address: member.address.clone(),
         incarnation: member.incarnation.clone(),
     };
-    let nodes = BTreeMap::from([(member.id, node)]);
-    let membership = Membership::new(vec![BTreeSet::from([member.id])], nodes);
+    let nodes = BTreeMap::from_iter(members.iter().map(|member| (member.id, node(member))));
+    let membership = Membership::new(vec![BTreeSet::from_iter(nodes.keys().copied())], nodes);
     encode_membership(&membership.map_err(io::Error::other)?)
 }
 

@@ -80,6 +80,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+pub(crate) use self::alone::group_of_all;
 pub use self::{
     alone::{
         SavedVote, are_related, descends_from, group_of, has_ancestor, is_recovered, is_restored,

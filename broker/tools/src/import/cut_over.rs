@@ -1,12 +1,17 @@
 //! The cut-over from running brokers, and the way back.
 //!
-//! The old brokers are fenced before they are stopped, and RocketMQ saves that in their configuration files. So one that
-//! a supervisor starts again acknowledges no message that the new group would lack.
+//! ```text
+//!  from folders      rehearse ─► fence sends ─────────────────────────────► stop ─► read the rest, verify ─► start
+//!  over the network  rehearse ─► fence sends and reads ─► read the rest, verify ─► stop ───────────────────► start
+//! ```
+//! RocketMQ saves the fence in its configuration files. So a broker that a supervisor starts again acknowledges no message
+//! that the new group would lack.
 
 use std::{future::pending, io, time::Duration};
 
 use raftmq_config::BrokerConfig;
-use raftmq_import::{LeaderState, Report};
+use raftmq_host::process::blocking;
+use raftmq_import::{Inventory, LeaderState, Report};
 use raftmq_replica::layout::checkpoint_folder;
 use raftmq_store::{RealDisk, has_data};
 use tokio::{
@@ -16,13 +21,14 @@ use tokio::{
 };
 
 use super::{
-    ImportArgs,
+    ImportArgs, claim,
     error::CommandError,
     job::{HURRIED_POLL, Job},
-    locks,
+    link, locks,
+    members::{Members, Presence, presences},
     output::say,
     rocketmq::OldBrokers,
-    takeover::{Phase, Takeover},
+    takeover::{Phase, Seal, Takeover, Task},
 };
 use crate::shutdown::shutdown_signal;
 
@@ -32,49 +38,113 @@ const START_POLL: Duration = Duration::from_millis(200);
 /// Pause between two looks at the consumer offsets of fenced brokers.
 const PROGRESS_POLL: Duration = Duration::from_secs(1);
 
+/// Time for the requests that have passed the fence's check to reach the log, and for consumers to commit.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+
 const WAY_BACK: &str =
     "to go on, repeat this command. To go back, start the old brokers and run it with --go-back";
 
-pub(super) async fn run(
-    job: &mut Job<'_>,
-    args: &ImportArgs,
-) -> Result<Option<Report>, CommandError> {
+/// Makes all checks that need no fence, unless an earlier attempt has gone further.
+pub(super) async fn rehearse(job: &mut Job<'_>) -> Result<(), CommandError> {
+    let name = &job.config.broker_name;
+    let prepared = match is_sealed(job).await? {
+        true => Ok(()),
+        false => prepare(job).await.map(drop),
+    };
+    prepared.map_err(|error| error.of_name(name))
+}
+
+pub(super) async fn run(job: &mut Job<'_>) -> Result<Option<Report>, CommandError> {
     // An earlier attempt has stopped them.
-    if job.options.check_stopped().is_ok() && job.old.check_unregistered(None).await.is_ok() {
+    if job.takeover()?.phase == Phase::Imported && job.is_remote()
+        || !job.is_remote() && job.check_stopped().await.is_ok()
+    {
         return job.finish().await;
     }
-    job.options.check_enough()?;
-    job.catch_up().await?;
-    let members = job.old.running_members().await?;
-    if job.options.folders.len() > 1 && members.len() < job.options.group_size {
-        say(
-            "warning: not all members run, and the others are not made to refuse sends; never start them again",
-        );
-    }
-    let users = match job.config.auth.authentication || job.config.auth.authorization {
-        true => Some(job.old.users(&members[0]).await?),
-        false => None,
+    let members = match is_sealed(job).await? {
+        true => None,
+        false => Some(Box::pin(prepare(job)).await?),
     };
-    // Before the fence, so that a slow consumer does not lengthen the pause.
-    let locks = locks::held(&job.old, &members[0], &job.config.broker_name).await?;
-    job.catch_up().await?;
-    let root = &job.config.store_root;
-    Takeover::change(root, |takeover| {
-        takeover.fenced.extend(members.iter().cloned());
-        takeover.told.users = users;
-        takeover.told.locks = locks;
-    })?;
-    let mut interrupted = shutdown_signal()?;
-    let stopped = unless(&mut interrupted, stop(job, &members, args)).await;
-    if let Err(error) = stopped {
-        match lift(&job.old, job.config, Duration::ZERO).await {
-            Ok(()) => say("the old brokers accept sends again"),
-            Err(error) => say(format_args!("{error}\n{WAY_BACK}")),
-        }
+    let (mut interrupted, limit) = (shutdown_signal()?, job.args.timeout);
+    let stopped = async {
+        let stopped = timeout(limit, fence_and_stop(job, members)).await;
+        stopped.map_err(|_| {
+            CommandError::Refused(format!(
+                "the old brokers have not stopped within {limit:?}; see --timeout"
+            ))
+        })?
+    };
+    if let Err(error) = unless(&mut interrupted, stopped).await {
+        give_up(job).await?;
         return Err(error);
     }
     let finished = unless(&mut interrupted, job.finish()).await;
     finished.inspect_err(|_| say(WAY_BACK))
+}
+
+/// Whether an earlier attempt has read everything, and no old member that answers has taken writes since.
+async fn is_sealed(job: &Job<'_>) -> Result<bool, CommandError> {
+    let takeover = job.takeover()?;
+    if takeover.seal != Seal::Done || takeover.phase == Phase::Imported {
+        return Ok(takeover.seal == Seal::Done);
+    }
+    for member in &takeover.fenced {
+        if job
+            .old
+            .config(member)
+            .await
+            .is_ok_and(|config| !config.is_closed())
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Catches up, notes what only running brokers can tell, and checks that the import would succeed.
+async fn prepare(job: &mut Job<'_>) -> Result<Members, CommandError> {
+    let is_remote = job.is_remote();
+    if !is_remote {
+        job.options.check_enough()?;
+    } else if !job.takeover()?.fenced.is_empty() {
+        // Clients need not wait while this attempt catches up.
+        job.note(|takeover| takeover.seal = Seal::Open)?;
+        if let Err(error) = lift(&job.old, job.config, Duration::ZERO).await {
+            say(format_args!("warning: {error}"));
+        }
+    }
+    job.catch_up().await?;
+    let members = job.old.members(&job.args.gone).await?;
+    let ((master, config), auth) = (&members.running[0], &job.config.auth);
+    let has_users = match is_remote {
+        true => config.has_users(),
+        false => auth.authentication || auth.authorization,
+    };
+    let users = job.old.users_if(has_users, master).await?;
+    job.note(|takeover| takeover.told.users = users)?;
+    let inventory = job.perform(Task::Rehearse).await?;
+    if is_remote {
+        check_consent(job.args, &job.config.broker_name, &inventory)?;
+    }
+    // Before the fence, so that a slow consumer does not lengthen the pause.
+    let locks = locks::held(&job.old, master, &job.config.broker_name).await?;
+    job.note(|takeover| takeover.told.locks = locks)?;
+    job.catch_up().await.map(|()| members)
+}
+
+pub(super) fn check_consent(
+    args: &ImportArgs,
+    broker_name: &str,
+    inventory: &Inventory,
+) -> Result<(), CommandError> {
+    if inventory.losses.is_empty() || args.accept_loss {
+        return Ok(());
+    }
+    let text = format!(
+        "not everything can be carried over: {}. --accept-loss goes on without it",
+        inventory.losses.join("; ")
+    );
+    Err(CommandError::Refused(text).of_name(broker_name))
 }
 
 async fn unless<T>(
@@ -88,58 +158,135 @@ async fn unless<T>(
     }
 }
 
-/// Fences the members, and returns when they are stopped.
-async fn stop(job: &Job<'_>, members: &[String], args: &ImportArgs) -> Result<(), CommandError> {
-    job.old.fence(members).await?;
-    note_progress(job, members).await?;
+/// Fences the members, unless an earlier attempt has, and returns when they are stopped.
+async fn fence_and_stop(job: &mut Job<'_>, members: Option<Members>) -> Result<(), CommandError> {
+    let Some(members) = members else {
+        return stop(job).await;
+    };
+    let (addresses, is_remote) = (members.addresses(), job.is_remote());
+    job.note(|takeover| {
+        takeover.fenced.extend(addresses.iter().cloned());
+        takeover.hosts = members.hosts;
+        for (address, config) in members.running.iter().filter(|(_, one)| !one.is_closed()) {
+            (takeover.permissions).insert(address.clone(), config.permission().to_owned());
+        }
+        takeover.seal = if is_remote { Seal::Begun } else { Seal::Open };
+    })?;
+    job.old.fence(&addresses, is_remote).await?;
+    if is_remote {
+        seal(job, &addresses).await?;
+        return stop(job).await;
+    }
+    note_progress(job, &addresses).await?;
+    let master = link::master(&job.old, 0);
+    let settings = blocking(move || master.settings()).await;
+    let settings = settings.map_err(io::Error::other)??;
+    job.note(|takeover| takeover.settings = Some(settings))?;
     // Consumers go on while a person stops the brokers.
     let keep_noting = async {
         loop {
             sleep(PROGRESS_POLL).await;
-            if note_progress(job, members).await.is_err() {
+            if note_progress(job, &addresses).await.is_err() {
                 return pending().await;
             }
         }
     };
-    let stopped = async {
-        match &args.stop {
-            Some(command) => run_shell(command).await?,
-            None => say(format_args!(
-                "sends are refused now; stop the brokers at {}",
-                members.join(", ")
-            )),
-        }
-        while job.options.check_stopped().is_err() || !job.old.listening(members).await.is_empty() {
-            sleep(HURRIED_POLL).await;
-        }
-        Ok(())
-    };
-    let late = |_| {
-        CommandError::Refused(format!(
-            "the old brokers have not stopped within {:?}; see --timeout",
-            args.timeout
-        ))
-    };
     tokio::select! {
         biased;
-        stopped = timeout(args.timeout, stopped) => stopped.map_err(late)?,
+        stopped = stop(job) => stopped,
         never = keep_noting => never,
     }
 }
 
+/// Reads the rest from fenced members, and brings it to the new brokers.
+async fn seal(job: &mut Job<'_>, members: &[String]) -> Result<(), CommandError> {
+    sleep(SETTLE_TIME).await;
+    let log_end = job.old.log_end(members).await?;
+    job.note(|takeover| takeover.told.log_end = log_end)?;
+    let inventory = job.perform(Task::Seal).await?;
+    check_consent(job.args, &job.config.broker_name, &inventory)?;
+    // One that has joined or started again meanwhile may have no fence.
+    for (address, config) in job.old.members(&job.args.gone).await?.running {
+        if !members.contains(&address) || !config.is_closed() {
+            return Err(CommandError::Refused(format!(
+                "the member at {address} has started during the cut-over; repeat it"
+            )));
+        }
+    }
+    job.note(|takeover| match takeover.seal {
+        Seal::Open => Err(CommandError::refused("another run has lifted the fence")),
+        _ => {
+            takeover.seal = Seal::Done;
+            Ok(())
+        }
+    })?
+}
+
+async fn stop(job: &Job<'_>) -> Result<(), CommandError> {
+    let Takeover { fenced, hosts, .. } = job.takeover()?;
+    let addresses = Vec::from_iter(fenced.iter().map(String::as_str));
+    let have_stopped = async || {
+        (job.is_remote() || job.options.check_stopped().is_ok())
+            && job.old.have_stopped(&fenced).await
+    };
+    match &job.args.stop {
+        // An earlier attempt has run it, and it may fail the second time.
+        _ if job.is_remote()
+            && presences(&fenced)
+                .await
+                .iter()
+                .all(|(_, one)| *one == Presence::Stopped) => {}
+        Some(command) => {
+            let variables = [
+                ("RAFTMQ_BROKER_NAME", job.config.broker_name.clone()),
+                ("RAFTMQ_OLD_ADDRESSES", addresses.join(" ")),
+                ("RAFTMQ_OLD_HOSTS", Vec::from_iter(hosts).join(" ")),
+            ];
+            run_shell(command, variables).await?;
+        }
+        None => say(format_args!(
+            "sends are refused now; stop the brokers at {}",
+            addresses.join(", ")
+        )),
+    }
+    while !have_stopped().await {
+        sleep(HURRIED_POLL).await;
+    }
+    Ok(())
+}
+
+/// Lifts the fence after a failure. It stays if everything was read, and the old group is no longer whole.
+async fn give_up(job: &Job<'_>) -> Result<(), CommandError> {
+    let takeover = job.takeover()?;
+    let found = presences(&takeover.fenced).await;
+    if takeover.seal == Seal::Done && found.iter().any(|(_, one)| *one != Presence::Listens) {
+        say(format_args!(
+            "the old brokers still refuse clients; {WAY_BACK}"
+        ));
+        return Ok(());
+    }
+    job.note(|takeover| takeover.seal = Seal::Open)?;
+    match lift(&job.old, job.config, Duration::ZERO).await {
+        Ok(()) => say("the old brokers accept sends again"),
+        Err(error) => say(format_args!("{error}\n{WAY_BACK}")),
+    }
+    Ok(())
+}
+
 async fn note_progress(job: &Job<'_>, members: &[String]) -> Result<(), CommandError> {
     let progress = job.old.progress(members).await?;
-    Takeover::change(&job.config.store_root, |takeover| {
+    job.note(|takeover| {
         takeover.told.offsets = progress.offsets;
         takeover.told.log_end = progress.log_end;
     })
 }
 
-async fn run_shell(command: &str) -> Result<(), CommandError> {
+async fn run_shell(command: &str, variables: [(&str, String); 3]) -> Result<(), CommandError> {
     let mut shell = Command::new("sh");
     // Standard output has the report alone.
     shell
         .args(["-c", command])
+        .envs(variables)
         .stdout(io::stderr())
         .kill_on_drop(true);
     match shell.status().await? {
@@ -153,35 +300,38 @@ async fn run_shell(command: &str) -> Result<(), CommandError> {
 /// Makes the old brokers accept sends again, unless the new one may have taken some.
 pub(super) async fn go_back(config: &BrokerConfig, patience: Duration) -> Result<(), CommandError> {
     let root = &config.store_root;
-    let may_have_served = match Takeover::read(root)? {
-        Some(takeover) => takeover.is_sent && takeover.phase == Phase::Imported,
-        None => has_data(
-            &RealDisk,
-            root,
-            (&config.store_commitlog, &checkpoint_folder(root)),
-        )?,
-    };
-    if may_have_served {
-        return Err(CommandError::Refused(format!(
+    let may_have_served = || {
+        CommandError::Refused(format!(
             "the new broker has been started, and may have messages that the old ones lack. To give those up, stop it, \
              empty {}, and repeat this command",
             root.display()
-        )));
+        ))
+    };
+    let folders = (&*config.store_commitlog, &*checkpoint_folder(root));
+    if Takeover::read(root)?.is_none() && has_data(&RealDisk, root, folders)? {
+        return Err(may_have_served());
     }
     let old = OldBrokers::of(config)?;
     // The folder with the list may have been emptied.
-    let registered = old.running_members().await;
     if Takeover::read(root)?.is_none_or(|takeover| takeover.fenced.is_empty()) {
-        let members = registered?;
+        let members = old.members(&[]).await?.addresses();
         Takeover::change(root, |takeover| takeover.fenced.extend(members))?;
     }
     Takeover::change(root, |takeover| {
-        if takeover.phase == Phase::Imported {
-            takeover.phase = Phase::Abandoned;
+        match takeover.phase {
+            Phase::Imported if takeover.is_sent => return Err(may_have_served()),
+            Phase::Imported => takeover.phase = Phase::Abandoned,
+            _ => {}
         }
-    })?;
+        takeover.seal = Seal::Open;
+        Ok(())
+    })??;
     lift(&old, config, patience).await?;
-    say("the old brokers accept sends again");
+    claim::withdraw(&old, config).await;
+    say(format_args!(
+        "{}: the old brokers accept sends again",
+        config.broker_name
+    ));
     Ok(())
 }
 
@@ -193,9 +343,13 @@ async fn lift(
 ) -> Result<(), CommandError> {
     let (root, deadline) = (&config.store_root, Instant::now() + patience);
     loop {
-        let (mut fenced, mut failure) = (Takeover::read(root)?.unwrap_or_default().fenced, None);
+        let (takeover, mut failure) = (Takeover::read(root)?.unwrap_or_default(), None);
+        let mut fenced = takeover.fenced;
         for member in fenced.clone() {
-            match old.unfence(&member).await {
+            match old
+                .unfence(&member, takeover.permissions.get(&member))
+                .await
+            {
                 Ok(()) => drop(fenced.remove(&member)),
                 Err(error) => failure = Some(error),
             }
@@ -204,7 +358,7 @@ async fn lift(
             takeover.fenced = fenced;
             // Users and offsets change while the old brokers serve.
             if failure.is_none() {
-                takeover.told = LeaderState::default();
+                (takeover.told, takeover.settings) = (LeaderState::default(), None);
             }
         })?;
         match failure {

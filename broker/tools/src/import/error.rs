@@ -42,6 +42,15 @@ pub(crate) enum CommandError {
 }
 
 impl CommandError {
+    /// Says which broker name has failed, unless the text begins with that.
+    pub(super) fn of_name(self, broker_name: &str) -> Self {
+        let prefix = format!("{}: ", broker_name.escape_debug());
+        match self.to_string() {
+            text if text.starts_with(&prefix) => self,
+            text => Self::Refused(prefix + &text),
+        }
+    }
+
     pub(super) fn refused(text: &str) -> Self {
         Self::Refused(text.to_owned())
     }

@@ -1,12 +1,16 @@
-//! `--to`: sends the imported log to a broker that waits for it, through the service `Import`.
+//! `--to`: sends the imported log to the brokers that wait for it, through the service `Import`.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
 
 use raftmq_api::admin::{
     AppendImportRequest, BeginImportRequest, FinishImportRequest, GetImportRequest, ImportStatus,
     LogBoundary, import_client::ImportClient,
 };
-use raftmq_import::{Import, Step};
+use raftmq_import::{Import, LEVEL, Step};
 use raftmq_store::Boundary;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Response, Status};
@@ -29,6 +33,50 @@ pub(super) struct Feed {
     patience: Duration,
     /// End of its log, as it said last.
     end: Option<LogBoundary>,
+    /// Whether it is told to delete a log that the import does not continue.
+    may_discard: bool,
+}
+
+/// Checks that these brokers wait for an import of a broker name, and make a group. Returns also their Raft addresses by
+/// node id if they are several, and the address in the ids of their messages.
+pub(super) async fn open_all(
+    args: &ImportArgs,
+    broker_name: &str,
+    addresses: &[String],
+) -> Result<(Vec<Feed>, BTreeMap<u64, String>, Option<SocketAddr>), CommandError> {
+    let (mut feeds, mut statuses) = (Vec::new(), Vec::new());
+    for address in addresses {
+        let mut feed = Feed::connect(args, address).await?;
+        let status = feed.status().await?;
+        if status.broker_name != broker_name {
+            let other = status.broker_name.escape_debug();
+            return Err(CommandError::Refused(format!(
+                "the broker at {address} has the broker name {other}, and the configuration {broker_name}; both need \
+                 that of the old brokers"
+            )));
+        }
+        if status.feature_level_max < u32::from(LEVEL) {
+            return Err(CommandError::Level);
+        }
+        feeds.push(feed);
+        statuses.push(status);
+    }
+    let first = statuses.first().cloned().unwrap_or_default();
+    let store_host = first.store_host.parse().ok();
+    if feeds.len() == 1 && (first.peers.len() <= 1 || args.from.is_none()) {
+        return Ok((feeds, BTreeMap::new(), store_host));
+    }
+    let ids = BTreeSet::from_iter(statuses.iter().map(|status| &status.node_id));
+    let is_whole = ids.len() == feeds.len() && ids.into_iter().eq(first.peers.keys());
+    if !is_whole || statuses.iter().any(|status| status.peers != first.peers) {
+        return Err(CommandError::Refused(format!(
+            "--to must name each new member of {broker_name} once, and these need the same dLegerPeers. It names {}, and \
+             the first has {} peers",
+            addresses.join(", "),
+            first.peers.len()
+        )));
+    }
+    Ok((feeds, first.peers, store_host))
 }
 
 fn message(boundary: Boundary) -> LogBoundary {
@@ -47,7 +95,12 @@ impl Feed {
             address: address.to_owned(),
             patience: args.timeout,
             end: None,
+            may_discard: args.from.is_some(),
         })
+    }
+
+    pub(super) fn allow_discarding(&mut self) {
+        self.may_discard = true;
     }
 
     /// Makes a call, again while the broker is away. Returns `None` if it does not wait for an import.
@@ -85,7 +138,7 @@ impl Feed {
         self.try_call(call).await?.ok_or_else(|| {
             CommandError::Refused(format!(
                 "the broker at {} does not wait for an import. It needs an empty data folder, and \
-                 spec.restoreFrom.import or restoreFromImport",
+                 spec.restoreFrom.import or restoreFromImport=true",
                 self.address
             ))
         })
@@ -97,19 +150,19 @@ impl Feed {
         Ok(status.await?.is_none_or(|status| status.finished))
     }
 
-    /// Checks that the broker waits for an import of this broker name.
-    pub(super) async fn open(&mut self, broker_name: &str) -> Result<ImportStatus, CommandError> {
-        let status = self
-            .call(async |client| client.get_import(GetImportRequest {}).await)
-            .await?;
-        if status.broker_name != broker_name {
-            let (address, other) = (&self.address, status.broker_name.escape_debug());
-            return Err(CommandError::Refused(format!(
-                "the broker at {address} has the broker name {other}, and the configuration {broker_name}; both need \
-                 that of the old brokers"
-            )));
-        }
-        Ok(status)
+    /// Fails unless the broker waits for an import.
+    pub(super) async fn status(&mut self) -> Result<ImportStatus, CommandError> {
+        self.call(async |client| client.get_import(GetImportRequest {}).await)
+            .await
+    }
+
+    async fn begin(&mut self, import: &Import, anew: bool) -> Result<(), CommandError> {
+        let request = BeginImportRequest {
+            checkpoint: import.first_checkpoint()?.into(),
+            anew,
+        };
+        let begun = self.call(async |client| client.begin_import(request.clone()).await);
+        begun.await.map(drop)
     }
 
     /// Sends what the broker lacks. It may have lost its folder, or not have got a slice: its answer says where to go on.
@@ -117,14 +170,10 @@ impl Feed {
         let Some((start, end)) = import.extent()? else {
             return Ok(());
         };
-        let mut progress = shown();
+        let (mut progress, mut may_discard) = (shown(), self.may_discard);
         while self.end != Some(message(end)) {
             let Some(known) = self.end else {
-                let request = BeginImportRequest {
-                    checkpoint: import.first_checkpoint()?.into(),
-                };
-                self.call(async |client| client.begin_import(request.clone()).await)
-                    .await?;
+                self.begin(import, false).await?;
                 continue;
             };
             let from = Boundary {
@@ -132,9 +181,13 @@ impl Feed {
                 next_index: known.next_index,
                 crc: known.crc,
             };
-            let entries = import
-                .slice(from, SLICE_BYTES)?
-                .ok_or_else(|| self.has_other_log())?;
+            let Some(entries) = import.slice(from, SLICE_BYTES)? else {
+                if !std::mem::take(&mut may_discard) {
+                    return Err(self.has_other_log());
+                }
+                self.begin(import, true).await?;
+                continue;
+            };
             progress(Step::Send, from.physical - start, end.physical - start);
             let request = AppendImportRequest {
                 start: Some(known),
@@ -159,12 +212,18 @@ impl Feed {
     }
 
     /// Lets the broker start, which must have the whole log.
-    pub(super) async fn finish(&mut self, import: &Import) -> Result<(), CommandError> {
+    pub(super) async fn finish(
+        &mut self,
+        import: &Import,
+        (members, group_id): &(BTreeMap<u64, String>, String),
+    ) -> Result<(), CommandError> {
         let request = FinishImportRequest {
             end: import.extent()?.map(|(_, end)| message(end)),
+            members: members.clone(),
+            group_id: group_id.clone(),
         };
         // If the answer is lost, the next attempt finds it started.
-        self.try_call(async |client| client.finish_import(request).await)
+        self.try_call(async |client| client.finish_import(request.clone()).await)
             .await
             .map(drop)
     }

@@ -1,10 +1,14 @@
-//! `raftmq import`: fills an empty data folder from those of RocketMQ, and takes over from its brokers.
+//! `raftmq import`: copies broker names of RocketMQ, from its running brokers or its folders, and takes over from them.
 
+mod claim;
+mod cluster;
 mod cut_over;
 mod error;
 mod feed;
 mod job;
+mod link;
 mod locks;
+mod members;
 mod output;
 mod rocketmq;
 mod takeover;
@@ -31,14 +35,44 @@ use crate::{
 #[derive(Debug, Args)]
 pub struct ImportArgs {
     /// storePathRootDir of a RocketMQ master, or of most members of a DLedger group, or copies of them. They are only read.
-    #[arg(value_name = "DIR", required_unless_present = "go_back")]
+    #[arg(value_name = "DIR", required_unless_present_any = ["go_back", "from"])]
     folders: Vec<PathBuf>,
+    /// Read all broker names of a running cluster over the network. These are its name servers, separated by `;`.
+    #[arg(long, value_name = "HOST:PORT", requires = "mode", conflicts_with_all = ["folders", "group_size"])]
+    from: Option<String>,
+    /// With --from, only this broker name. May be given several times.
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "from",
+        conflicts_with = "folders"
+    )]
+    broker: Vec<String>,
+    /// With --from, the folder for the progress, and for a verified copy of each log.
+    #[arg(
+        long,
+        value_name = "DIR",
+        default_value = "raftmq-import",
+        conflicts_with = "folders"
+    )]
+    dir: PathBuf,
+    /// With --from, how many MiB per second are read from each old master; 0 is no limit.
+    #[arg(
+        long,
+        value_name = "MIB",
+        default_value_t = 100,
+        conflicts_with = "folders"
+    )]
+    rate: u32,
+    /// An old member on this host does not answer, and will never run again. May be given several times.
+    #[arg(long, value_name = "HOST")]
+    gone: Vec<String>,
     #[command(flatten)]
     config: ConfigArgs,
     /// Say what would be imported, and write nothing. The brokers may be running.
     #[arg(long, group = "mode")]
     dry_run: bool,
-    /// Keep copying from the first folder while RocketMQ runs, until another run of this command finishes the import.
+    /// Keep copying while RocketMQ runs, until another run of this command finishes the import.
     #[arg(long, group = "mode")]
     follow: bool,
     /// Catch up with the running brokers, make them refuse sends, wait until they are stopped, and finish the import.
@@ -47,22 +81,23 @@ pub struct ImportArgs {
     /// Undo a cut-over whose new broker has not started: make the old brokers accept sends again.
     #[arg(long, group = "mode")]
     go_back: bool,
-    /// Shell command with which --cut-over stops all old brokers. Without it, you are asked to stop them.
+    /// Shell command with which --cut-over stops the old brokers of $RAFTMQ_BROKER_NAME, which run on $RAFTMQ_OLD_HOSTS.
+    /// Without it, you are asked to stop them.
     #[arg(long, value_name = "COMMAND", requires = "cut_over", conflicts_with_all = ["dry_run", "follow", "go_back"])]
     stop: Option<String>,
     /// How long to wait for the old brokers to stop or to start, and for the broker of --to.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
     timeout: Duration,
-    /// Send the data to the httpPort of a broker that waits for it, such as a pod. The local data folder holds a copy.
-    #[arg(long, value_name = "HOST:PORT")]
-    to: Option<String>,
+    /// Send the data to the httpPort of the brokers that wait for it, separated by commas. A local folder holds a copy.
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    to: Vec<String>,
     /// Number of members of the DLedger group.
     #[arg(long, value_name = "N", default_value_t = 3)]
     group_size: usize,
     /// Leave this topic out. May be given several times.
     #[arg(long, value_name = "TOPIC")]
     without: Vec<String>,
-    /// Import a log whose end is damaged or missing, up to there.
+    /// Import a log whose end is damaged or missing, up to there. With --from, do without what cannot be carried over.
     #[arg(long)]
     accept_loss: bool,
     /// Output format.
@@ -72,20 +107,33 @@ pub struct ImportArgs {
     sign_in: SignInArgs,
 }
 
+impl ImportArgs {
+    fn options(&self, config: &BrokerConfig) -> Options {
+        Options {
+            folders: self.folders.clone(),
+            group_size: self.group_size,
+            without: self.without.clone(),
+            delays_ms: config.message_delay_levels.clone(),
+            accepts_loss: self.accept_loss,
+        }
+    }
+
+    fn bytes_per_second(&self) -> u64 {
+        u64::from(self.rate) << 20
+    }
+}
+
 pub(crate) async fn run(args: &ImportArgs) -> Result<(), CommandError> {
     let (config, warnings) = args.config.load()?;
     for warning in warnings {
         say(format_args!("raftmq: {warning}"));
     }
-    let options = Options {
-        folders: args.folders.clone(),
-        group_size: args.group_size,
-        without: args.without.clone(),
-        delays_ms: config.message_delay_levels.clone(),
-        accepts_loss: args.accept_loss,
-    };
+    if let Some(from) = &args.from {
+        return Box::pin(cluster::run(args, config, from)).await;
+    }
     if args.dry_run {
-        return Ok(show(args.output, Some(&options.examine(&mut shown())?))?);
+        let report = args.options(&config).examine(&mut shown())?;
+        return Ok(show(args.output, Some(&report))?);
     }
     if !args.config.has_file() {
         return Err(CommandError::NoConfig);
@@ -93,13 +141,14 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<(), CommandError> {
     if args.go_back {
         return cut_over::go_back(&config, args.timeout).await;
     }
-    let report = Box::pin(import(args, &config, options)).await?;
+    let report = Box::pin(import(args, &config)).await?;
     // The import is done even if nobody reads this.
     let _ = show(args.output, report.as_ref());
-    say(match &args.to {
-        Some(address) => format!(
-            "done: {address} has the verified log, and starts. Keep the old brokers from starting again. The copy in {} \
+    say(match args.to.first() {
+        Some(_) => format!(
+            "done: {} has the verified log, and starts. Keep the old brokers from starting again. The copy in {} \
              is no longer needed",
+            args.to.join(", "),
             config.store_root.display()
         ),
         None => "done: each queue is verified. Keep the old brokers from starting again, and start this one".to_owned(),
@@ -108,18 +157,14 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<(), CommandError> {
 }
 
 /// Returns `None` if another process has done the work.
-async fn import(
-    args: &ImportArgs,
-    config: &BrokerConfig,
-    options: Options,
-) -> Result<Option<Report>, CommandError> {
-    let Some(mut job) = Job::prepare(args, config, options).await? else {
+async fn import(args: &ImportArgs, config: &BrokerConfig) -> Result<Option<Report>, CommandError> {
+    let Some(mut job) = Job::prepare(args, config, &args.to).await? else {
         return Ok(None);
     };
     if args.follow {
         job.follow().await.map(Some)
     } else if args.cut_over {
-        cut_over::run(&mut job, args).await
+        cut_over::run(&mut job).await
     } else {
         job.finish().await
     }

@@ -3,9 +3,10 @@
 use std::{
     fmt::{self, Display, Formatter},
     io::{self, Write as _},
+    time::{Duration, Instant},
 };
 
-use raftmq_import::{Report, Step};
+use raftmq_import::{Inventory, Report, Step};
 
 use crate::progress::Progress;
 
@@ -27,17 +28,54 @@ pub(super) fn shown() -> impl FnMut(Step, u64, u64) {
         _ => {
             present = None;
             let is_long = all - done.min(all) >= LONG_BYTES;
-            let verb = match step {
-                Step::Read => "reading",
-                Step::Copy => "copying",
-                Step::Verify => "verifying",
-                Step::Send => "sending",
-            };
             if is_long {
-                say(format_args!("{verb} {} MiB", (all - done) >> 20));
+                say(format_args!("{} {} MiB", verb(step), (all - done) >> 20));
             }
             present = Some((step, Progress::new(done..all, is_long), done + STEP_BYTES));
         }
+    }
+}
+
+fn verb(step: Step) -> &'static str {
+    match step {
+        Step::Read => "reading",
+        Step::Copy => "copying",
+        Step::Verify => "verifying",
+        Step::Send => "sending",
+    }
+}
+
+/// Like [`shown`], with a line now and then: several broker names share the terminal.
+pub(super) fn logged(broker_name: &str) -> impl FnMut(Step, u64, u64) {
+    const PAUSE: Duration = Duration::from_secs(10);
+    let (mut said, mut mebibytes) = (Instant::now(), 0);
+    move |step, done, all| {
+        if std::mem::replace(&mut mebibytes, done >> 20) != done >> 20 && said.elapsed() >= PAUSE {
+            said = Instant::now();
+            say(format_args!(
+                "{broker_name}: {}, {mebibytes} of {} MiB",
+                verb(step),
+                all >> 20
+            ));
+        }
+    }
+}
+
+/// A report with its topics and groups.
+pub(super) struct Itemised<'a>(pub(super) &'a Inventory);
+
+impl Display for Itemised<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        for (topic, count) in &self.0.messages_by_topic {
+            writeln!(f, "topic {}: {count} messages", topic.escape_debug())?;
+        }
+        for (group, lags) in &self.0.lag_by_group {
+            for (topic, lag) in lags {
+                let (group, topic) = (group.escape_debug(), topic.escape_debug());
+                writeln!(f, "group {group}: {lag} messages behind in {topic}")?;
+            }
+        }
+        Told(&self.0.report).fmt(f)
     }
 }
 

@@ -1,39 +1,86 @@
 //! Calls to the running brokers and name servers of RocketMQ, with the credentials of the configuration.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use raftmq_auth::{
     Invalid, User,
     wire::{AclInfo, UserInfo, subject_of},
 };
-use raftmq_client::{Answered, ClientError, Connector, MASTER_ID, NameServers};
+use raftmq_client::{Answered, ClientError, Connection, Connector, MASTER_ID, NameServers};
 use raftmq_config::BrokerConfig;
-use raftmq_host::net::{Net as _, TcpNet};
+use raftmq_host::net::TcpNet;
 use raftmq_import::LeaderState;
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
-    body::{ConsumerOffsetSerializeWrapper, KvTable},
+    body::{ClusterInfo, ConsumerOffsetSerializeWrapper, KvTable},
 };
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use super::{error::CommandError, output::say};
+use super::error::CommandError;
 use crate::sign_in::tls_of;
 
-/// Timeout for a name server, or for connecting to a broker that should be gone. Sends pause meanwhile.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Until this time a broker refuses sends, with a code that producers retry. `brokerPermission` would not stop them.
 const FENCE_KEY: &str = "startAcceptSendRequestTimeStamp";
 /// The year 2200. Unit: ms since 1970.
-const FENCE_MS: u64 = 7_258_118_400_000;
+const FENCE_MS: &str = "7258118400000";
+/// Without any, a broker refuses pulls, pops and messages that consumers send back.
+const PERMISSION_KEY: &str = "brokerPermission";
+const NO_PERMISSION: &str = "0";
+const DEFAULT_PERMISSION: &str = "6";
 
+/// The configuration that an old broker has reported.
+#[derive(Debug)]
+pub(super) struct OldConfig(BTreeMap<String, String>);
+
+impl OldConfig {
+    pub(super) fn get(&self, key: &str) -> &str {
+        self.0.get(key).map_or("", |value| value.trim())
+    }
+
+    /// Returns the DLedger addresses of its group by member id.
+    pub(super) fn peers(&self) -> BTreeMap<String, String> {
+        let is_dledger = self.get("enableDLegerCommitLog") == "true";
+        let peers = self.get("dLegerPeers").split(';').filter(|_| is_dledger);
+        let peers = peers.filter_map(|peer| peer.trim().split_once('-'));
+        (peers.map(|(id, address)| (id.to_owned(), address.to_owned()))).collect()
+    }
+
+    pub(super) fn has_users(&self) -> bool {
+        ["authenticationEnabled", "authorizationEnabled"]
+            .map(|key| self.get(key))
+            .contains(&"true")
+    }
+
+    pub(super) fn permission(&self) -> &str {
+        self.get(PERMISSION_KEY)
+    }
+
+    /// Whether a fence keeps it from taking writes, and from being read.
+    pub(super) fn is_closed(&self) -> bool {
+        self.get(FENCE_KEY) == FENCE_MS && self.permission() == NO_PERMISSION
+    }
+
+    pub(super) fn delays_ms(&self) -> Result<Vec<u64>, CommandError> {
+        let line = format!("messageDelayLevel={}", self.get("messageDelayLevel"));
+        Ok(BrokerConfig::parse(&line, "the old master")?
+            .0
+            .message_delay_levels)
+    }
+}
+
+#[derive(Clone)]
 pub(super) struct OldBrokers {
-    broker_name: String,
+    pub(super) broker_name: String,
     connector: Connector,
-    name_servers: NameServers,
+    pub(super) name_servers: Arc<NameServers>,
 }
 
 impl OldBrokers {
@@ -48,75 +95,66 @@ impl OldBrokers {
         }
         Ok(Self {
             broker_name: config.broker_name.clone(),
-            name_servers: NameServers::with_connector(
+            name_servers: Arc::new(NameServers::with_connector(
                 connector.clone(),
                 config.namesrv_addrs.clone(),
-            ),
+            )),
             connector,
         })
     }
 
-    async fn registered(&self) -> Result<BTreeMap<i64, String>, ClientError> {
-        let mut brokers = self.name_servers.cluster().await?.broker_addr_table;
-        Ok(brokers
-            .remove(&self.broker_name)
-            .unwrap_or_default()
-            .broker_addrs)
-    }
-
-    /// Returns the addresses that take connections.
-    pub(super) async fn listening(&self, addresses: &[String]) -> Vec<String> {
-        let probe = async |address: &String| {
-            let connected = timeout(PROBE_TIMEOUT, TcpNet.connect(address)).await;
-            matches!(connected, Ok(Ok(_))).then(|| address.clone())
-        };
-        join_all(addresses.iter().map(probe))
-            .await
-            .into_iter()
-            .flatten()
-            .collect()
-    }
-
-    /// Returns the addresses of the members that run, the leader's first.
-    pub(super) async fn running_members(&self) -> Result<Vec<String>, CommandError> {
+    async fn cluster(&self) -> Result<ClusterInfo, CommandError> {
         if self.name_servers.addresses().is_empty() {
             return Err(CommandError::refused(
                 "set namesrvAddr: the old brokers are found by their name servers",
             ));
         }
-        let registered = self.registered().await;
-        let registered =
-            registered.map_err(|error| CommandError::Call("find the old brokers", error))?;
-        let running = self
-            .listening(&registered.values().cloned().collect::<Vec<_>>())
-            .await;
-        if running.is_empty() || running.first() != registered.get(&MASTER_ID) {
-            return Err(CommandError::Refused(format!(
-                "the name servers know no running master of {}; is brokerName that of the old brokers?",
-                self.broker_name
-            )));
-        }
-        Ok(running)
+        let cluster = self.name_servers.cluster().await;
+        cluster.map_err(|error| CommandError::Call("find the old brokers", error))
     }
 
-    /// Refuses while a registered member other than `own` serves. Its folder may not be given, or be given as a copy.
-    pub(super) async fn check_unregistered(&self, own: Option<&str>) -> Result<(), CommandError> {
-        if self.name_servers.addresses().is_empty() {
-            return Ok(());
-        }
-        let Ok(Ok(registered)) = timeout(PROBE_TIMEOUT, self.registered()).await else {
-            say(
-                "warning: the name servers do not say whether an old member still serves; make sure that none does",
-            );
-            return Ok(());
-        };
-        let others = registered
-            .into_values()
-            .filter(|address| Some(address.as_str()) != own);
-        match self.listening(&others.collect::<Vec<_>>()).await.pop() {
-            Some(address) => Err(CommandError::StillServes(self.broker_name.clone(), address)),
-            None => Ok(()),
-        }
+    /// Returns all broker names.
+    pub(super) async fn names(&self) -> Result<BTreeSet<String>, CommandError> {
+        Ok(self
+            .cluster()
+            .await?
+            .broker_addr_table
+            .into_keys()
+            .collect())
+    }
+
+    /// Returns the addresses of the members by broker id.
+    pub(super) async fn registered(&self) -> Result<BTreeMap<i64, String>, CommandError> {
+        let own = self
+            .cluster()
+            .await?
+            .broker_addr_table
+            .remove(&self.broker_name);
+        Ok(own.unwrap_or_default().broker_addrs)
+    }
+
+    pub(super) async fn master(&self) -> Result<String, CommandError> {
+        let master = self.registered().await?.remove(&MASTER_ID);
+        master.ok_or_else(|| self.no_master())
+    }
+
+    pub(super) fn no_master(&self) -> CommandError {
+        CommandError::Refused(format!(
+            "the name servers know no running master of {}; is brokerName that of the old brokers?",
+            self.broker_name
+        ))
+    }
+
+    pub(super) async fn config(&self, address: &str) -> Result<OldConfig, CommandError> {
+        let request = RemotingCommand::request(RequestCode::GET_BROKER_CONFIG);
+        let answer = self.call(address, request).await;
+        let answer = answer.map_err(|error| {
+            CommandError::Call("read the configuration of an old broker", error)
+        })?;
+        let text = String::from_utf8_lossy(&answer.command.body);
+        let pairs = text.lines().filter_map(|line| line.split_once('='));
+        let pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        Ok(OldConfig(pairs.collect()))
     }
 
     /// Makes a call that must succeed.
@@ -134,26 +172,37 @@ impl OldBrokers {
         address: &str,
         request: RemotingCommand,
     ) -> Result<Answered, ClientError> {
+        self.open(address).await?.call(&request, CALL_TIMEOUT).await
+    }
+
+    pub(super) async fn open(&self, address: &str) -> Result<Connection, ClientError> {
         let opened = timeout(CALL_TIMEOUT, self.connector.open(address)).await;
-        let mut connection = opened.map_err(|late| ClientError::Connection {
+        opened.map_err(|late| ClientError::Connection {
             address: address.to_owned(),
             source: late.into(),
-        })??;
-        connection.call(&request, CALL_TIMEOUT).await
+        })?
     }
 
-    async fn accept_sends_from(&self, address: &str, time_ms: u64) -> Result<(), ClientError> {
+    async fn accept_sends_from(
+        &self,
+        address: &str,
+        time_ms: &str,
+        permission: Option<&str>,
+    ) -> Result<(), ClientError> {
+        let permission = permission.map(|value| format!("{PERMISSION_KEY}={value}\n"));
+        let lines = format!("{FENCE_KEY}={time_ms}\n{}", permission.unwrap_or_default());
         let request = RemotingCommand::request(RequestCode::UPDATE_BROKER_CONFIG);
-        let request = request.with_body(format!("{FENCE_KEY}={time_ms}\n").into_bytes());
-        self.call(address, request).await.map(drop)
+        self.call(address, request.with_body(lines.into_bytes()))
+            .await
+            .map(drop)
     }
 
-    /// Makes the members refuse sends.
-    pub(super) async fn fence(&self, members: &[String]) -> Result<(), CommandError> {
+    /// Makes the members refuse sends, and with `closes` also their consumers.
+    pub(super) async fn fence(&self, members: &[String], closes: bool) -> Result<(), CommandError> {
         // The leader last, so that sends pause briefly.
         for member in members.iter().rev() {
-            let fenced = self.accept_sends_from(member, FENCE_MS).await;
-            fenced
+            let fenced = self.accept_sends_from(member, FENCE_MS, closes.then_some(NO_PERMISSION));
+            (fenced.await)
                 .map_err(|error| CommandError::Call("stop the sends of the old brokers", error))?;
         }
         Ok(())
@@ -167,20 +216,33 @@ impl OldBrokers {
         let offsets: ConsumerOffsetSerializeWrapper =
             answer.and_then(|answer| answer.body()).map_err(failed)?;
         // Afterwards, so that the log has the pops that have moved these offsets.
-        let ends = try_join_all(members.iter().map(|member| self.log_end(member))).await;
         Ok(LeaderState {
             offsets: Some(offsets.offset_table),
-            log_end: ends.map_err(failed)?.into_iter().max().unwrap_or(0),
+            log_end: self.log_end(members).await?,
             ..LeaderState::default()
         })
     }
 
-    pub(super) async fn unfence(&self, member: &str) -> Result<(), CommandError> {
-        let done = self.accept_sends_from(member, 0).await;
-        done.map_err(|error| CommandError::Call("make an old broker accept sends", error))
+    /// `permission` is the one that it had before its fence.
+    pub(super) async fn unfence(
+        &self,
+        member: &str,
+        permission: Option<&String>,
+    ) -> Result<(), CommandError> {
+        let permission = permission.map_or(DEFAULT_PERMISSION, String::as_str);
+        let is_closed = self.config(member).await?.is_closed();
+        let done = self.accept_sends_from(member, "0", is_closed.then_some(permission));
+        (done.await).map_err(|error| CommandError::Call("make an old broker accept sends", error))
     }
 
-    async fn log_end(&self, address: &str) -> Result<u64, ClientError> {
+    /// Returns how far any of the members knows the log to be committed.
+    pub(super) async fn log_end(&self, members: &[String]) -> Result<u64, CommandError> {
+        let ends = try_join_all(members.iter().map(|member| self.log_end_of(member))).await;
+        let failed = |error| CommandError::Call("read the progress of the old brokers", error);
+        Ok(ends.map_err(failed)?.into_iter().max().unwrap_or(0))
+    }
+
+    async fn log_end_of(&self, address: &str) -> Result<u64, ClientError> {
         let request = RemotingCommand::request(RequestCode::GET_BROKER_RUNTIME_INFO);
         let info: KvTable = self.call(address, request).await?.body()?;
         let end = info
@@ -204,10 +266,14 @@ impl OldBrokers {
     }
 
     /// Returns the users of ACL 2.0 with their secrets and policies, by name, as the log stores them.
-    pub(super) async fn users(
+    pub(super) async fn users_if(
         &self,
+        are_wanted: bool,
         leader: &str,
-    ) -> Result<BTreeMap<String, String>, CommandError> {
+    ) -> Result<Option<BTreeMap<String, String>>, CommandError> {
+        if !are_wanted {
+            return Ok(None);
+        }
         let infos: Vec<UserInfo> = self.list(leader, RequestCode::AUTH_LIST_USER).await?;
         let acls: Vec<AclInfo> = self.list(leader, RequestCode::AUTH_LIST_ACL).await?;
         let acls: BTreeMap<&str, &AclInfo> = acls.iter().map(|acl| (&*acl.subject, acl)).collect();
@@ -224,7 +290,7 @@ impl OldBrokers {
                 String::from_utf8_lossy(&user.to_record()).into_owned(),
             ))
         };
-        infos.iter().map(record).collect()
+        infos.iter().map(record).collect::<Result<_, _>>().map(Some)
     }
 }
 

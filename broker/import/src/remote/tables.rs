@@ -1,0 +1,138 @@
+//! Asks a running broker for what its folders `config` and `consumequeue` have.
+
+use std::collections::{BTreeMap, btree_map::Entry};
+
+use raftmq_remoting::{
+    RemotingCommand, RequestCode,
+    body::{ConsumerOffsetSerializeWrapper, DataVersion, MessageRequestModes, TopicConfig},
+};
+use serde::{Deserialize, de::IgnoredAny};
+
+use super::Broker;
+use crate::{
+    error::ImportError,
+    java::{
+        queues::{End, Queues},
+        tables::{Delays, Settings, Tables},
+    },
+    pending::is_bookkeeping,
+    survey::Survey,
+};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Topics {
+    data_version: DataVersion,
+    topic_config_table: BTreeMap<String, TopicConfig>,
+    topic_queue_mapping_detail_map: Option<BTreeMap<String, IgnoredAny>>,
+}
+
+/// The next offsets of the queues. A broker tells one at a time, so they are kept until its topics change: those that
+/// matter belong to queues without messages in the log.
+#[derive(Debug, Default)]
+pub(crate) struct QueueEnds {
+    /// The master's address, and the version of its topics.
+    basis: (String, DataVersion),
+    next: BTreeMap<(String, u32), u64>,
+    /// How far the consume queues had come at the last look. Unit: physical offset.
+    indexed: Option<u64>,
+}
+
+impl Broker {
+    /// Asks the present master for its topics, groups and request modes.
+    ///
+    /// # Errors
+    /// When it does not tell.
+    pub fn settings(&self) -> Result<Settings, ImportError> {
+        self.connect()?;
+        Ok(self.versioned_settings()?.0)
+    }
+
+    fn versioned_settings(&self) -> Result<(Settings, DataVersion), ImportError> {
+        let topics: Topics = self.table(RequestCode::GET_ALL_TOPIC_CONFIG)?;
+        let modes = RemotingCommand::request(RequestCode::GET_ALL_MESSAGE_REQUEST_MODE);
+        let modes = match self.try_ask(modes)? {
+            Ok(answer) => self.decode(&answer.body)?,
+            Err(_) => MessageRequestModes::default(),
+        };
+        let mappings = topics.topic_queue_mapping_detail_map.unwrap_or_default();
+        let settings = Settings {
+            topics: topics.topic_config_table,
+            groups: self.table(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG)?,
+            modes: Settings::listed(modes),
+            static_topics: mappings.into_keys().collect(),
+        };
+        Ok((settings, topics.data_version))
+    }
+
+    /// Returns the tables, and brings `ends` up to date. Both must be older than the end of the log that goes with them.
+    pub(crate) fn tables(&self, master: &str, ends: &mut QueueEnds) -> Result<Tables, ImportError> {
+        let (settings, version) = self.versioned_settings()?;
+        let basis = (master.to_owned(), version);
+        if ends.basis != basis {
+            ends.next.clear();
+            ends.basis = basis;
+        }
+        let topics = settings.topics.iter();
+        for (topic, config) in topics.filter(|(topic, _)| !is_bookkeeping(topic)) {
+            for queue_id in 0..config.read_queue_nums.max(config.write_queue_nums) {
+                if let Entry::Vacant(next) = ends.next.entry((topic.clone(), queue_id)) {
+                    next.insert(self.next_offset(topic, queue_id)?);
+                }
+            }
+        }
+        let offsets: ConsumerOffsetSerializeWrapper =
+            self.table(RequestCode::GET_ALL_CONSUMER_OFFSET)?;
+        let delays: Delays = self.table(RequestCode::GET_ALL_DELAY_OFFSET)?;
+        // A broker without timers refuses. Without this progress, more is delivered, never less.
+        let timers = self.try_ask(RemotingCommand::request(RequestCode::GET_TIMER_CHECK_POINT))?;
+        let timers = timers.map(|answer| answer.body).unwrap_or_default();
+        Ok(Tables::new(settings, offsets.offset_table, delays, &timers))
+    }
+
+    /// Returns the ends of the queues. Asks again about those that have had messages in the log, and seemed to have none.
+    pub(crate) fn queues(
+        &self,
+        ends: &mut QueueEnds,
+        survey: &Survey,
+    ) -> Result<Queues, ImportError> {
+        let end = self.amount(&self.runtime()?, "commitLogMaxOffset")?;
+        let behind = self.amount(&self.runtime()?, "dispatchBehindBytes")?;
+        // Consume queues in RocksDB are written a moment later, so the last look counts.
+        let now = end.saturating_sub(behind);
+        let indexed = ends.indexed.replace(now).map_or(now, |last| last.min(now));
+        for (topic, runs) in &survey.runs {
+            for queue_id in runs.keys() {
+                let next = ends.next.entry((topic.clone(), *queue_id)).or_default();
+                if *next == 0 {
+                    *next = self.next_offset(topic, *queue_id)?;
+                }
+            }
+        }
+        let mut queues = Queues {
+            indexed,
+            ..Queues::default()
+        };
+        for ((topic, queue_id), next) in ends.next.iter().filter(|(_, next)| **next > 0) {
+            let end = End {
+                next: *next,
+                ..End::default()
+            };
+            let of_topic = queues.ends.entry(topic.clone()).or_default();
+            of_topic.insert(*queue_id, end);
+        }
+        Ok(queues)
+    }
+
+    fn next_offset(&self, topic: &str, queue_id: u32) -> Result<u64, ImportError> {
+        let request = RemotingCommand::request(RequestCode::GET_MAX_OFFSET);
+        let answer = self.ask(
+            request
+                .with_ext("topic", topic)
+                .with_ext("queueId", queue_id),
+        )?;
+        let offset = answer.ext_fields.text("offset").parse::<i64>();
+        let offset = offset.map_err(|_| self.failed("it does not tell the end of a queue"))?;
+        Ok(offset.try_into().unwrap_or(0))
+    }
+}
