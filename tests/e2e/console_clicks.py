@@ -33,7 +33,7 @@ CHANGES = [
     ("**Messages** › Topic `orders`, Id or key `order-7` › **Find**", "order-7"),
     ("**Groups** › **Create a group** › Name `clicked_group`, Retries `3` › **Create**", "The group is saved."),
     ("**Change the group** › Consuming `switched off` › **Save**", "switched off"),
-    ("**Change the group** › **Delete the group** › **Delete clicked_group**", "The group is deleted."),
+    ("**Change the group** › **Delete the group** › **Delete clicked_group**", "The group is deleted under"),
     (
         "**Groups** › **billing** › **Reset the offsets in orders** › **at the oldest message** › **Show what it does** › "
         "**Reset**",

@@ -123,7 +123,7 @@ def running(*names, members=1, **settings):
         conf = folder / "namesrv.conf"
         conf.write_text(f"listenPort={port}\nbindAddress=127.0.0.1\nkvConfigPath={folder}/kv.json\n")
         cluster = Cluster(folder, f"127.0.0.1:{port}", settings)
-        with archived.background(folder / "namesrv.log", "namesrv", "-c", conf):
+        with archived.background(folder / "namesrv.log", "namesrv", "-c", conf) as cluster.name_server_process:
             try:
                 e2e.await_that("the name server", SOON, lambda: is_listening(cluster.name_server))
                 for name in names:

@@ -454,6 +454,16 @@ def test_the_preferred_member_leads_and_leaders_can_be_moved():
         e2e.await_that("the preferred leader", SOON, lambda: group.leader() == preferred)
 
 
+def test_a_change_of_the_configuration_names_a_member_that_it_missed():
+    with names.running("a", members=3) as cluster:
+        follower = next(name for name in cluster["a"].all_nodes if name != cluster["a"].await_leader())
+        cluster.run("cluster config a --set quotaSendMessagesPerTopic=7")
+        cluster["a"].kill(follower)
+        e2e.await_that("the name server to drop it", SOON, lambda: len(cluster.listed()["a"]) == 2)
+        done = cluster.run("cluster config a --set quotaSendMessagesPerTopic=8", 1)
+        assert f"node {int(follower[1:]) + 1} of a" in done.stderr
+
+
 def on_three_hosts(brokers):
     """Gives each member a loopback address of its own."""
     for name, node in brokers.all_nodes.items():

@@ -1,6 +1,7 @@
 """Resizing an ordered topic, with raw requests. `growing.py` does it under the traffic of real clients."""
 
 import concurrent.futures
+import signal
 import time
 
 import pytest
@@ -111,8 +112,11 @@ def test_a_drain_waits_for_consumers_although_routes_cannot_be_checked():
         ["topic resize T --on a,b --no-wait", "topic update T --perm r", "topic update T --perm rw"],
         ["topic update T --spread true"],
         ["cluster copy a b"],
+        ["topic create T --type fifo --broker b"],
+        ["topic update T -q 4 --broker a"],
+        ["topic resize T -q 4 --no-wait", "topic update T --attribute resize.pause=10 --broker a"],
     ],
-    ids=["closed", "reopened", "spread", "copied"],
+    ids=["closed", "reopened", "spread", "copied", "added", "changed-here", "written-back"],
 )
 def test_other_changes_move_no_key_past_a_backlog(lines):
     with names.running("a") as cluster:
@@ -157,6 +161,51 @@ def test_a_drain_moves_keys_in_order_and_takes_their_messages_until_then():
         catch_up(cluster, "b", 2)
         await_status(cluster, "switched", "producers")
         assert cluster.queues("T") == "a:2"
+
+
+def test_a_change_of_permission_by_mqadmin_keeps_the_order_and_the_names_of_a_topic():
+    with names.running("a", "b") as cluster:
+        cluster.run("topic create T --order true -q 2")
+        cluster.run("topic resize T --on a")
+        with Client(cluster["a"]) as other:
+            other.send("T", b"first")
+        for perm in (4, 6):
+            remoting.create_topic(cluster["b"].all_nodes["n1"]["address"], "T", 2, perm=perm, order="false")
+            assert (status(cluster)["wanted"], cluster.config("a", "T")["order"]) == ({"a": 2}, True)
+
+
+def test_the_wait_for_routes_begins_again_when_the_name_server_has_been_away():
+    with names.running("a") as cluster, Client(cluster["a"]) as client:
+        with_backlog(cluster)
+        catch_up(cluster)
+        cluster.run("topic resize T -q 3 --no-wait")
+        await_status(cluster, "switched", "producers")
+        switched = time.monotonic()
+        cluster.name_server_process.send_signal(signal.SIGSTOP)
+        time.sleep(8)
+        cluster.name_server_process.send_signal(signal.SIGCONT)
+        time.sleep(switched + 37 - time.monotonic())
+        assert client.try_send("T", b"by the old route")["code"] == BUSY
+        await_status(cluster, "done")
+
+
+def test_a_lite_topic_that_nobody_has_read_holds_up_a_resize():
+    with names.running("a", "b") as cluster:
+        cluster.run("topic create T --type lite -q 2 --broker a")
+        cluster.run("group create g --attribute lite.bind.topic=T")
+        with Client(cluster["a"]) as client:
+            client.send("T", b"first", properties={"__LITE_TOPIC": "chat"})
+        time.sleep(1.2)
+        cluster.run("topic resize T --on b --no-wait")
+        await_status(cluster, "preparing", "consumer group g")
+
+
+def test_a_resize_onto_a_closed_name_is_refused():
+    with names.running("a", "b") as cluster:
+        cluster.run("topic create T --type fifo -q 2")
+        cluster.run("topic update T --perm r --broker b")
+        for change in ("--on b", "--on a,b", "--spread"):
+            assert "takes no sends under b" in cluster.run(f"topic resize T {change}", 1).stderr
 
 
 def test_what_cannot_be_resized_in_order_is_refused():

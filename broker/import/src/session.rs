@@ -305,7 +305,7 @@ impl Import {
             let finale = finale((&snapshot, &copier.catalog), &self.survey, told)?;
             let (inventory, state) = (finale.inventory(), copier.writer.state());
             let head = Head {
-                index: state.1.index,
+                index: copier.writer.next_index(),
                 old_end: snapshot.end,
                 report: inventory.report.clone(),
             };
@@ -365,7 +365,7 @@ impl Import {
             self.open(&Catalog::default(), Cursor::default(), 0)?;
         }
         let (Copier { writer, .. }, _) = self.copier.as_mut().ok_or(StoreError::Closed)?;
-        let next = writer.restorer.end()?.map_or(0, |end| end.next_index);
+        let next = writer.next_index();
         if next != head.index && writer.restorer.note().imported_end != Some(head.old_end) {
             let text =
                 "the copy has changed since the cut-over verified it; go back, and cut over again";

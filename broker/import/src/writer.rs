@@ -186,11 +186,19 @@ impl Writer {
         Ok(self.restorer.log().flush()?)
     }
 
+    pub(crate) fn next_index(&self) -> u64 {
+        self.restorer
+            .log()
+            .last_id()
+            .map_or(0, |last| last.index + 1)
+    }
+
     /// Returns a copy of the state, and the position of the next entry.
     pub(crate) fn state(&self) -> (State, EntryPosition) {
         let log = self.restorer.log();
         let at = EntryPosition {
-            index: log.last_id().map_or(0, |last| last.index + 1),
+            // The state counts entries from 1, and the log from 0.
+            index: self.next_index() + 1,
             payload_physical_offset: log.max_physical(),
         };
         (State::clone(&self.restorer.machine().state()), at)

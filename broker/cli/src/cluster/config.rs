@@ -1,6 +1,7 @@
 //! The configuration of running brokers and name servers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use clap::Args;
 use raftmq_client::Answered;
@@ -10,7 +11,11 @@ use serde::Serialize;
 use crate::completion;
 use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
-use crate::output::{Report, Table};
+use crate::output::{Report, Table, note};
+
+/// How often, and at which interval, the name servers are asked for a member. Members register anew after an election.
+const LOOKS: usize = 10;
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
 /// `raftmq cluster config`.
 #[derive(Debug, Args)]
@@ -115,20 +120,45 @@ impl KeyArgs {
     }
 }
 
+/// Returns the addresses of a broker name, and the node ids of the members that the name servers do not list. RocketMQ's
+/// brokers and earlier releases do not tell those.
+async fn members_of(
+    context: &mut Context,
+    broker: &str,
+) -> Result<(Vec<String>, Vec<String>), CliError> {
+    let (request, mut looks) = (RemotingCommand::request(RequestCode::RAFTMQ_LIST_NAMES), 1);
+    loop {
+        let known = context.cluster.info().await?.broker_addr_table.get(broker);
+        let addresses = known
+            .into_iter()
+            .flat_map(|data| data.broker_addrs.values().cloned());
+        let addresses = Vec::from_iter(addresses);
+        let (answers, _) = context.cluster.ask_each(&addresses, &request).await;
+        let ids = |field: &str| {
+            let texts = answers
+                .iter()
+                .map(|answered| answered.command.ext_fields.text(field));
+            BTreeSet::from_iter(texts.flat_map(str::split_whitespace).map(str::to_owned))
+        };
+        let (members, reached) = (ids("memberIds"), ids("nodeId"));
+        // One that is listed and does not tell gets an error of its own, or is of an earlier release.
+        let is_whole = members.len() <= addresses.len();
+        if is_whole || looks == LOOKS {
+            let missing = members.difference(&reached).filter(|_| !is_whole);
+            return Ok((addresses, missing.cloned().collect()));
+        }
+        looks += 1;
+        tokio::time::sleep(LOOK_PAUSE).await;
+        context.cluster.refresh();
+    }
+}
+
 pub(super) async fn of_brokers(args: &ConfigArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
-    let mut addresses = Vec::new();
-    if args.broker.contains(':') {
-        addresses.push(args.broker.clone());
-    } else {
-        let brokers = &context.cluster.info().await?.broker_addr_table;
-        let known = brokers.get(&args.broker);
-        addresses.extend(
-            known
-                .iter()
-                .flat_map(|broker| broker.broker_addrs.values().cloned()),
-        );
-    }
+    let (mut addresses, missing) = match args.broker.contains(':') {
+        true => (vec![args.broker.clone()], Vec::new()),
+        false => members_of(&mut context, &args.broker).await?,
+    };
     if addresses.is_empty() {
         let text = format!(
             "there is no broker {}; `raftmq cluster list` shows the brokers",
@@ -154,7 +184,17 @@ pub(super) async fn of_brokers(args: &ConfigArgs) -> Result<(), CliError> {
         let configs = answers.iter().map(|answered| args.keys.config(answered));
         args.keys.print(&context, configs.collect())?;
     }
-    CliError::of_all(errors)
+    CliError::of_all(errors)?;
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let (name, ids) = (&args.broker, missing.join(", "));
+    let text = format!("the name servers do not list node {ids} of {name}, so it was not reached");
+    if args.keys.changes().is_some() {
+        return Err(CliError::Failed(text));
+    }
+    note(&format!("warning: {text}"));
+    Ok(())
 }
 
 pub(super) async fn of_name_servers(args: &NamesrvConfigArgs) -> Result<(), CliError> {

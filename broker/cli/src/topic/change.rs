@@ -311,8 +311,16 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
         }
     }
     if before.is_ordered() && before.write_queue_nums != after.write_queue_nums {
+        let has_catalog = |change: &TopicChange| context.down.catalogs.contains_key(&change.broker);
         note(
-            "warning: the keys of this ordered topic have moved at once; `raftmq topic resize` waits for its consumers",
+            match args.brokers.names_brokers() && changes.iter().all(has_catalog) {
+                true => {
+                    "Its queues change once its consumers have caught up; `raftmq topic resize` follows that."
+                }
+                false => {
+                    "warning: the keys of this ordered topic have moved at once; `raftmq topic resize` waits for its consumers"
+                }
+            },
         );
     }
     context

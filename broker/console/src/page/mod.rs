@@ -428,6 +428,9 @@ fn source(overview: &Overview) -> String {
 fn notice(done: &str) -> Option<&'static str> {
     Some(match done {
         "topic-put" => "The topic is saved.",
+        "topic-resized" => {
+            "The topic is saved. With a catalog, its queues change once its consumers have caught up. Without one, its keys have moved."
+        }
         "topic-deleted" => "The topic is deleted.",
         "topic-deleted-here" => {
             "The topic is deleted here. Other broker names still have it, so name servers keep its route."
@@ -441,7 +444,7 @@ fn notice(done: &str) -> Option<&'static str> {
         "reset" => "The group continues from there with its next pull.",
         "handed-over" => "The leadership was handed over.",
         "group-put" => "The group is saved.",
-        "group-deleted" => "The group is deleted.",
+        "group-deleted" => "The group is deleted under this broker name.",
         "key-put" => "All name servers have the value.",
         "key-deleted" => "The key is gone from all name servers.",
         "member-added" => {

@@ -233,13 +233,20 @@ pub(super) async fn put(
         (None, kind) if !kind.is_empty() => format!("+message.type={kind}"),
         _ => String::new(),
     };
+    let moves_keys = (known.as_ref())
+        .is_some_and(|known| known.is_ordered() && known.write_queue_nums != form.write_queues);
     // Keep the settings that are not in the form.
     let mut config = known.unwrap_or_else(|| TopicConfig::new(name, 0, 0));
     (config.read_queue_nums, config.write_queue_nums) = (form.read_queues, form.write_queues);
     config.perm = form.perm | (config.perm & PERM_INHERIT);
     let request = request::put_topic(&config, &attributes);
     requests::change(&console, request).await?;
-    Ok(done("/topic", &[("name", name), ("done", "topic-put")]))
+    let notice = if moves_keys {
+        "topic-resized"
+    } else {
+        "topic-put"
+    };
+    Ok(done("/topic", &[("name", name), ("done", notice)]))
 }
 
 /// Form to delete a topic, with its name typed as confirmation.

@@ -22,7 +22,14 @@ pub(super) fn list(broker: &Broker, request: &Request) -> Handled {
     names.extend(Vec::from_iter(
         unmet.filter(|name| *name != own && !names.contains(name)),
     ));
+    let ids = broker
+        .node
+        .member_ids()
+        .into_iter()
+        .map(|id| id.to_string());
     Ok(success(request)
+        .with_ext("nodeId", broker.config().raft.self_id)
+        .with_ext("memberIds", Vec::from_iter(ids).join(" "))
         .with_ext("brokerNames", names.join(" "))
         .with_ext("catalogNames", members.join(" ")))
 }

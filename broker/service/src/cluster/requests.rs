@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::join_all;
 use raftmq_host::process::random_number;
 use raftmq_remoting::body::{
     CatalogAnswer, CatalogRequest, Presence, SubscriptionGroupConfig, TopicConfig, TopicPatch,
@@ -133,9 +134,11 @@ impl CatalogService {
     pub(crate) async fn put_topics(&self, configs: &[TopicConfig]) -> Result<bool, Error> {
         let mut reached = None;
         for some in configs.chunks(OBJECTS_MAX) {
+            let timings = join_all(some.iter().map(|one| self.timing(&one.topic_name))).await;
             reached = self
                 .change(&|draft: &mut Draft<'_>| {
-                    some.iter().try_for_each(|one| topics::put_here(draft, one))
+                    let mut all = some.iter().zip(&timings);
+                    all.try_for_each(|(one, timing)| topics::put_here(draft, one, *timing))
                 })
                 .await?;
         }

@@ -21,6 +21,7 @@ use raftmq_replica::{lag, machine::Machine};
 use raftmq_state::{
     State,
     catalog::{Kind, Layout, Phase, Version},
+    lite,
 };
 use tokio::{
     sync::Semaphore,
@@ -31,7 +32,7 @@ use super::{
     CatalogService,
     call::{Backlog, Exchange, Served},
     records::{self, Draft, Members},
-    topics::{Counts, TopicRecord},
+    topics::{Counts, Timing, TopicRecord},
 };
 use crate::error::{Cause, Error};
 
@@ -53,6 +54,8 @@ const ROUTE_AGE_MAX: Duration = Duration::from_secs(35);
 const ROUTES_EXPIRE: Duration = Duration::from_secs(130);
 /// Topics that are looked at or sealed at a time.
 const TOPICS_AT_A_TIME: usize = 16;
+/// Lite topics that are looked at while the state is locked.
+const LITE_TOPICS_AT_A_TIME: usize = 1024;
 /// Most groups that a name tells of.
 const NAMED_MAX: usize = 10;
 
@@ -98,6 +101,8 @@ struct Timers {
     rest: Duration,
     /// The number of a layout, and since when all name servers serve it.
     served: Option<(u64, Instant)>,
+    /// The name servers that served it at the last look.
+    servers: BTreeSet<String>,
 }
 
 impl CatalogService {
@@ -174,6 +179,7 @@ impl CatalogService {
         let mut timers = Timers {
             rest: REST_MIN,
             served: None,
+            servers: BTreeSet::new(),
         };
         while let Some(resize) = self.look(&topic) {
             let (queues, is_wanted) =
@@ -346,19 +352,31 @@ impl CatalogService {
         resize: &Resize,
         timers: &mut Timers,
     ) -> Result<Duration, Error> {
-        let number = resize.layout.number;
-        if let Routes::Awaited(waits) = self.routes(topic, number).await
+        let (number, all) = (resize.layout.number, self.served(topic).await);
+        if let Routes::Awaited(waits) = self.judge(&all, number)
             && !waits.is_empty()
             && timers.served.is_none_or(|(served, _)| served != number)
         {
             self.note_waits(topic, waits);
             return Ok(POLL / 4);
         }
-        timers.served = timers.served.filter(|(served, _)| *served == number);
-        let (_, since) = *timers.served.get_or_insert((number, Instant::now()));
+        let serving = all.iter().filter(|(_, served)| match served {
+            Served::Layout(own, _) => *own >= number,
+            other => *other == Served::Foreign,
+        });
+        let servers = BTreeSet::from_iter(serving.map(|(address, _)| address.clone()));
+        // A producer that has asked in vain keeps its old route until its next turn.
+        let is_steady = servers == timers.servers && (all.is_empty() || !servers.is_empty());
+        timers.servers = servers;
+        let since = timers
+            .served
+            .filter(|(served, _)| *served == number && is_steady);
+        let (_, since) = *timers
+            .served
+            .insert(since.unwrap_or((number, Instant::now())));
         if since.elapsed() < ROUTE_AGE_MAX {
             self.note_waits(topic, vec!["producers to fetch the new route".to_owned()]);
-            return Ok(ROUTE_AGE_MAX.saturating_sub(since.elapsed()));
+            return Ok(POLL.min(ROUTE_AGE_MAX.saturating_sub(since.elapsed())));
         }
         self.node
             .opened
@@ -374,12 +392,19 @@ impl CatalogService {
 
     /// Asks the name servers whether they serve a layout.
     pub(super) async fn routes(&self, topic: &str, number: u64) -> Routes {
-        let all = match self.registry.name_peers() {
+        self.judge(&self.served(topic).await, number)
+    }
+
+    async fn served(&self, topic: &str) -> Vec<(String, Served)> {
+        match self.registry.name_peers() {
             Some(peers) => peers.served(topic).await,
             None => Vec::new(),
-        };
+        }
+    }
+
+    fn judge(&self, all: &[(String, Served)], number: u64) -> Routes {
         let mut waits = Vec::new();
-        for (address, served) in &all {
+        for (address, served) in all {
             let since = self.known().silent_servers.remove(address);
             let is_awaited = match served {
                 Served::Foreign => {
@@ -414,6 +439,22 @@ impl CatalogService {
         Routes::Awaited(waits)
     }
 
+    /// Returns when a change of a topic may move its keys: at once only if no name has had a message of it.
+    pub(super) async fn timing(&self, topic: &str) -> Timing {
+        let names = {
+            let state = self.node.machine.state();
+            match state.catalog.layout(topic) {
+                None => return Timing::AtOnce,
+                Some(_) if state.messages_of(topic) > 0 => return Timing::InOrder,
+                Some(layout) => layout.queues.clone(),
+            }
+        };
+        match self.survey(topic, names.keys().collect(), None).await.1 {
+            true => Timing::AtOnce,
+            false => Timing::InOrder,
+        }
+    }
+
     /// Brings the records of a topic to these names. Returns whom it waits for, and whether none has ever had a message. A
     /// group is not waited for while its messages are younger than `tolerated`.
     async fn survey(
@@ -434,6 +475,7 @@ impl CatalogService {
         for (name, answer) in names.into_iter().zip(answers) {
             let Some(backlog) = answer.ok().and_then(|answer| answer.backlog) else {
                 waits.push(format!("broker name {name}"));
+                is_unused = false;
                 continue;
             };
             is_unused &= backlog.is_unused;
@@ -491,13 +533,44 @@ fn keys_of(topic: &str) -> [(Kind, String); 2] {
 /// Returns when the oldest message was stored that a group has not finished. One that cannot be read counts as old.
 fn oldest_unfinished_ms(machine: &Machine, group: &str, topic: &str) -> Option<u64> {
     let queues = lag::queues_of(machine, group, topic).into_iter();
-    let stored_ms = queues.filter_map(|queue| {
-        let first = queue.end - Some(queue.messages(machine)).filter(|count| *count > 0)?;
-        let units = machine
-            .index()
-            .read(queue.number, first, 1)
-            .unwrap_or_default();
-        Some(units.first().map_or(0, |unit| unit.store_timestamp_ms))
+    let firsts = queues.filter_map(|queue| {
+        let count = Some(queue.messages(machine)).filter(|count| *count > 0)?;
+        Some((queue.number, queue.end - count))
     });
+    let is_bound = lag::parent_of(&machine.state(), group) == Some(topic);
+    let unread = is_bound.then(|| unread_lite_topics(machine, topic));
+    let stored_ms = firsts
+        .chain(unread.into_iter().flatten())
+        .map(|(number, first)| {
+            let units = machine.index().read(number, first, 1).unwrap_or_default();
+            units.first().map_or(0, |unit| unit.store_timestamp_ms)
+        });
     stored_ms.min()
+}
+
+/// Returns the queue and the first offset of each lite topic that no group has begun. Its consumer may come later.
+fn unread_lite_topics(machine: &Machine, parent: &str) -> Vec<(u32, u64)> {
+    let (prefix, mut numbers) = (lite::queue_name(parent, lite::WILDCARD), Vec::new());
+    let bound = {
+        let state = machine.state();
+        let groups = lag::groups(&state).into_iter();
+        Vec::from_iter(groups.filter(|group| lag::parent_of(&state, group) == Some(parent)))
+    };
+    let mut next = Some(Arc::<str>::from(prefix.as_str()));
+    while let Some(after) = next.take() {
+        let state = machine.state();
+        let some = state.topics.lite.after(&after).take(LITE_TOPICS_AT_A_TIME);
+        for (name, topic) in some.take_while(|(name, _)| name.starts_with(&prefix)) {
+            let is_unread = bound
+                .iter()
+                .all(|group| state.consumer_offset(group, name, 0).is_none());
+            numbers.extend(is_unread.then_some(topic.queue.number));
+            next = Some(Arc::clone(name));
+        }
+    }
+    let bounds = numbers
+        .into_iter()
+        .map(|number| (number, machine.index().bounds(number)));
+    let unread = bounds.filter(|(_, (first, end))| first < end);
+    unread.map(|(number, (first, _))| (number, first)).collect()
 }

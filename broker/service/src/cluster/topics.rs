@@ -132,9 +132,9 @@ impl TopicRecord {
     }
 }
 
-/// When the keys of an ordered topic move. Only a number of queues that is set outside of a resize moves them at once.
+/// When the keys of an ordered topic move. They do at once only if it is unused, on request, or if their queues are gone.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Timing {
+pub(super) enum Timing {
     AtOnce,
     InOrder,
 }
@@ -211,25 +211,70 @@ fn store(draft: &mut Draft<'_>, topic: &str, mut record: TopicRecord, timing: Ti
 }
 
 /// Carries out RocketMQ's request, whose attributes are changes. Its queues and permission are for this name alone.
-pub(super) fn put_here(draft: &mut Draft<'_>, config: &TopicConfig) -> Result<(), Error> {
-    let mut record = load(draft, &config.topic_name);
+pub(super) fn put_here(
+    draft: &mut Draft<'_>,
+    config: &TopicConfig,
+    timing: Timing,
+) -> Result<(), Error> {
+    let (topic, mut place) = (&config.topic_name, Place::of(config));
+    let mut record = load(draft, topic);
+    let (before, mut order) = (record.place(draft.own), config.order);
+    if timing == Timing::InOrder {
+        // The request has all fields, so tools fill in what they were not told: with the queues that are in use, which
+        // during a resize are not the wanted ones, with those of another name, or with a default.
+        if let (Some(before), Some(shown)) = (before, local(draft, topic, &record).map(Place::of)) {
+            let is_left = before.write == 0 && before.perm != place.perm;
+            if place.write == shown.write || is_left {
+                place.write = before.write;
+                place.read = if place.read == shown.read {
+                    before.read
+                } else {
+                    place.read.max(place.write)
+                };
+            }
+        }
+        order |= record.settings.order && (record.spread.is_some() || record.places.len() > 1);
+    }
     record.settings = Settings {
         attributes: std::mem::take(&mut record.settings.attributes),
+        order,
         ..Settings::of(config)
     };
     record.settings.change(&config.attributes)?;
-    let before = record.place(draft.own);
-    if before != Some(Place::of(config)) {
-        record
-            .places
-            .insert(draft.own.to_owned(), Place::of(config));
+    if before != Some(place) {
+        record.places.insert(draft.own.to_owned(), place);
     }
-    let timing = match before.is_some_and(|place| place.write == config.write_queue_nums) {
-        true => Timing::InOrder,
-        false => Timing::AtOnce,
-    };
-    store(draft, &config.topic_name, record, timing);
+    let is_same = before.is_some_and(|before| before.write == place.write);
+    store(
+        draft,
+        topic,
+        record,
+        if is_same { Timing::InOrder } else { timing },
+    );
     Ok(())
+}
+
+/// Fails if a topic is closed under one of these names, but not under all: it could take no keys there.
+fn check_open<'a>(
+    record: &TopicRecord,
+    members: &Members,
+    names: impl IntoIterator<Item = &'a String>,
+) -> Result<(), Error> {
+    let is_closed = |name: &&String| {
+        record
+            .place(name)
+            .is_some_and(|place| place.perm & PERM_WRITE == 0)
+    };
+    let is_open = !record.with_perm(members, PERM_WRITE).is_empty();
+    match names.into_iter().find(is_closed).filter(|_| is_open) {
+        None => Ok(()),
+        Some(name) => Err(Error::new(
+            Cause::InvalidArgument,
+            format!(
+                "the topic takes no sends under {name}; `raftmq topic update --perm rw --broker {name}` opens it"
+            ),
+        )),
+    }
 }
 
 /// Changes a topic under all names. The attributes of the patch are marked as changes.
@@ -254,6 +299,12 @@ pub(super) fn patch(draft: &mut Draft<'_>, patch: &TopicPatch) -> Result<(), Err
             "topic {topic} is not ordered; `raftmq topic update --queues` changes it at once"
         );
         return Err(Error::new(Cause::InvalidArgument, text));
+    }
+    if patch.in_order && patch.perm.is_none() {
+        let all = members
+            .keys()
+            .filter(|name| patch.spread == Some(true) && is_in_service(name));
+        check_open(&record, &members, patch.names.iter().flatten().chain(all))?;
     }
     let is_new = !exists && patch.presence != Presence::Existing;
     let spread = patch
@@ -352,6 +403,7 @@ pub(super) fn cancel_resize(draft: &mut Draft<'_>, topic: &str) -> Result<(), Er
     if record.wanted(draft.members()) == layout.queues {
         return Ok(());
     }
+    check_open(&record, draft.members(), layout.queues.keys())?;
     record.unspread(draft.members());
     for (name, place) in &mut record.places {
         place.write = layout.queues.get(name).copied().unwrap_or(0);

@@ -226,6 +226,12 @@ impl Node {
         members.filter(|id| *id != status.node_id).collect()
     }
 
+    /// Returns the node ids of the voters and learners of this group.
+    pub fn member_ids(&self) -> Vec<u64> {
+        let (voters, learners) = self.consensus.members();
+        Vec::from_iter(voters.iter().chain(&learners).map(|member| member.id))
+    }
+
     /// Returns `brokerPermission` as permission bits of a topic.
     pub fn broker_perm(&self) -> i32 {
         i32::try_from(self.config().broker_permission).unwrap_or(PERM_READ | PERM_WRITE)

@@ -56,6 +56,8 @@ pub(super) struct Job<'a> {
     import: Option<Import>,
     /// Since when the old master fails, and when that was said.
     failing: Option<(Instant, Instant)>,
+    /// Since when the copy is behind, without having said so.
+    behind: Instant,
 }
 
 impl<'a> Job<'a> {
@@ -88,6 +90,7 @@ impl<'a> Job<'a> {
             members: BTreeMap::new(),
             import: None,
             failing: None,
+            behind: Instant::now(),
         };
         let takeover = takeover.unwrap_or_default();
         if receivers.is_empty() {
@@ -208,13 +211,24 @@ impl<'a> Job<'a> {
         Ok(done)
     }
 
-    /// Copies what is new. Returns the store time that it has reached, if that is about the present.
+    /// Copies what is new. Returns the store time that it has reached, if that is about the present. Otherwise it says
+    /// that time now and then.
     async fn copy_round(&mut self) -> Result<Option<u64>, CommandError> {
         let begun = Instant::now();
         match self.step(Import::follow).await {
             Ok(reached) => {
                 self.failing = None;
-                Ok((begun.elapsed() < SHORT_ROUND).then_some(reached))
+                let is_current = begun.elapsed() < SHORT_ROUND;
+                if is_current || self.behind.elapsed() >= REPORT_PAUSE {
+                    self.behind = Instant::now();
+                    if !is_current {
+                        self.say(format_args!(
+                            "copied up to {}; catching up",
+                            Moment(reached)
+                        ));
+                    }
+                }
+                Ok(is_current.then_some(reached))
             }
             Err(error) => self.await_master(error).await.map(|()| None),
         }

@@ -11,7 +11,9 @@ use raftmq_import::{Inventory, Report, Step};
 use crate::progress::Progress;
 
 pub(super) fn say(line: impl Display) {
-    let _ = writeln!(io::stderr(), "{line}");
+    // It may have names and remarks of the old brokers.
+    let is_order = |char: char| char.is_control() && char != '\n';
+    let _ = writeln!(io::stderr(), "{}", line.to_string().replace(is_order, " "));
 }
 
 /// Returns a function that shows a bar for each step that takes a while.
