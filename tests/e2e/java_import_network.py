@@ -17,7 +17,7 @@ import java_import_live as live
 import java_import_sites as sites
 import remoting
 from delivery import SEND_BACK, decode
-from java_import import equal
+from java_import import equal, refused
 from java_import_sites import eventually
 
 DELETE_TOPIC = 215
@@ -126,7 +126,10 @@ def run(checks):
         traffic = live.Traffic(folder, hosts.NAME_SERVER)
         site.callback(traffic.program.kill)
         traffic.await_progress()
-        report = site.must_import("--dry-run")
+        if release == "5.5":
+            eventually("the need for consent", lambda: "behind a proxy" in site.run_import("--dry-run").stderr)
+            refused(checks, site.run_import("--dry-run"), "--accept-loss", "what cannot be carried over needs consent")
+        report = site.must_import("--dry-run", "--accept-loss")
         checks.check(f"topic {FILLER}: 201 messages" in report, "a rehearsal counts the messages of each topic", report)
         # RocketMQ's retention begins a minute after its start.
         time.sleep(max(0, started + 75 - time.monotonic()))
@@ -135,7 +138,7 @@ def run(checks):
         traffic.await_progress()
         filler, returner = remoting.queue_bounds(group.master(), FILLER, 0), Returner(group.master())
         begin = time.time()
-        print(site.must_import("--cut-over", "--stop", site.stop_command()), end="")
+        print(site.must_import("--cut-over", "--accept-loss", "--stop", site.stop_command()), end="")
         imported = time.time()
         print(f"the cut-over of both names took {imported - begin:.2f} s")
         checks.check(follower.await_end(sites.TIMEOUT) == 0, "the import that followed has finished", follower.text())

@@ -189,7 +189,7 @@ def test_the_wait_for_routes_begins_again_when_the_name_server_has_been_away():
         await_status(cluster, "done")
 
 
-def test_a_lite_topic_that_nobody_has_read_holds_up_a_resize():
+def test_a_lite_topic_that_nobody_has_read_holds_up_a_resize_and_a_drain():
     with names.running("a", "b") as cluster:
         cluster.run("topic create T --type lite -q 2 --broker a")
         cluster.run("group create g --attribute lite.bind.topic=T")
@@ -198,6 +198,19 @@ def test_a_lite_topic_that_nobody_has_read_holds_up_a_resize():
         time.sleep(1.2)
         cluster.run("topic resize T --on b --no-wait")
         await_status(cluster, "preparing", "consumer group g")
+        address = cluster["a"].all_nodes["n1"]["httpAddress"]
+        cluster.run(f"admin drain --notice 1s --address {address}")
+        waits = lambda: "lite topics of T" in cluster.command(f"status --address {address}").stdout  # noqa: E731
+        e2e.await_that("the drain to name it", SOON, waits)
+
+
+def test_a_producer_may_have_the_route_of_a_topic_before_its_first_message():
+    with names.running("a") as cluster, Client(cluster["a"]) as client:
+        cluster.run("topic create T --type fifo -q 2")
+        assert cluster.result("topic resize T -q 3")["phase"] == "done"
+        client.ok(remoting.HEART_BEAT, {}, b'{"clientID":"p","producerDataSet":[{"groupName":"p"}]}')
+        cluster.run("topic resize T -q 4 --no-wait")
+        await_status(cluster, "switched", "producers")
 
 
 def test_a_resize_onto_a_closed_name_is_refused():

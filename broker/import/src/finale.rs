@@ -179,7 +179,7 @@ impl<'a> Finale<'a> {
                     .offsets
                     .keys()
                     .any(|key| key.ends_with("@broadcast")),
-                "offsets that the broker kept for broadcast consumers are left out",
+                "broadcast consumers behind a proxy lose their offsets, which the broker keeps; the others keep their own",
             ),
         ];
         let applying = |all: &[(bool, &str)]| {

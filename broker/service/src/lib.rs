@@ -42,6 +42,7 @@ pub mod storage;
 mod testing;
 pub mod timers;
 pub mod transactions;
+mod unread_lite;
 pub mod users;
 
 pub use services::{Peers, ServiceParts, Services};

@@ -1,7 +1,7 @@
 //! `raftmq topic resize`: changes the queues of an ordered topic in the catalog, and follows the brokers as they do it.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use raftmq_remoting::body::{CatalogRequest, Presence, ResizeStatus, TopicPatch};
@@ -15,6 +15,7 @@ use crate::error::CliError;
 use crate::output::{Report, Table, note, or_nothing};
 
 const POLL: Duration = Duration::from_millis(250);
+const HINT_AFTER: Duration = Duration::from_secs(20);
 
 /// `raftmq topic resize`. Without a change, it follows the resize that is under way.
 #[derive(Debug, Args)]
@@ -126,7 +127,13 @@ pub(super) async fn run(args: &ResizeArgs) -> Result<(), CliError> {
     );
     let mut now = status(&mut context, &members, topic).await?;
     let (wanted, mut told) = (now.wanted.clone(), String::new());
+    let mut hint_at = Some(Instant::now() + HINT_AFTER);
     while now.phase != ResizeStatus::DONE && !args.no_wait {
+        if now.phase == "preparing" && hint_at.take_if(|at| *at <= Instant::now()).is_some() {
+            note(&format!(
+                "A group that keeps up but commits rarely needs a longer pause: `raftmq topic update {topic} --attribute resize.pause=12`."
+            ));
+        }
         let waits = now.waits_for.join("; ");
         let line = match &*now.phase {
             "switched" => format!(

@@ -116,4 +116,6 @@ pub(super) struct Backlog {
     pub behind: Vec<(String, u64)>,
     /// Whether the topic has never had a message.
     pub is_unused: bool,
+    /// Whether any producer is connected. They do not tell their topics.
+    pub has_producers: bool,
 }

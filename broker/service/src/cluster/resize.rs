@@ -21,7 +21,6 @@ use raftmq_replica::{lag, machine::Machine};
 use raftmq_state::{
     State,
     catalog::{Kind, Layout, Phase, Version},
-    lite,
 };
 use tokio::{
     sync::Semaphore,
@@ -34,7 +33,10 @@ use super::{
     records::{self, Draft, Members},
     topics::{Counts, Timing, TopicRecord},
 };
-use crate::error::{Cause, Error};
+use crate::{
+    error::{Cause, Error},
+    unread_lite::unread_lite_topics,
+};
 
 /// The attribute of a topic that says how long a seal may hold up its sends, and its highest value. Unit: seconds.
 pub(crate) const PAUSE: &str = "resize.pause";
@@ -54,8 +56,6 @@ const ROUTE_AGE_MAX: Duration = Duration::from_secs(35);
 const ROUTES_EXPIRE: Duration = Duration::from_secs(130);
 /// Topics that are looked at or sealed at a time.
 const TOPICS_AT_A_TIME: usize = 16;
-/// Lite topics that are looked at while the state is locked.
-const LITE_TOPICS_AT_A_TIME: usize = 1024;
 /// Most groups that a name tells of.
 const NAMED_MAX: usize = 10;
 
@@ -94,6 +94,16 @@ pub(super) enum Routes {
     Foreign(String),
     /// Who does not serve the layout yet.
     Awaited(Vec<String>),
+}
+
+/// How far a topic is in use. Of several broker names, the highest counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Usage {
+    None,
+    /// It has never had a message, but a producer may have fetched its route.
+    Expected,
+    /// Also if a name does not tell.
+    Used,
 }
 
 /// The times of one resize.
@@ -316,12 +326,11 @@ impl CatalogService {
         );
         let names = BTreeSet::from_iter(old.keys().chain(resize.wanted.keys()));
         let mut waits = vec!["all broker names to answer".to_owned()];
-        while let Ok((behind, is_unused)) =
+        while let Ok((behind, usage)) =
             timeout_at(deadline, self.survey(topic, names.clone(), None)).await
         {
             if behind.is_empty() {
-                // A producer gets its first route for its first message.
-                let phase = if is_unused {
+                let phase = if usage == Usage::None {
                     Phase::Open
                 } else {
                     Phase::Switched
@@ -450,19 +459,21 @@ impl CatalogService {
             }
         };
         match self.survey(topic, names.keys().collect(), None).await.1 {
-            true => Timing::AtOnce,
-            false => Timing::InOrder,
+            Usage::None => Timing::AtOnce,
+            // Tools create a topic name by name.
+            Usage::Expected if !names.contains_key(&self.name) => Timing::AtOnce,
+            _ => Timing::InOrder,
         }
     }
 
-    /// Brings the records of a topic to these names. Returns whom it waits for, and whether none has ever had a message. A
+    /// Brings the records of a topic to these names. Returns whom it waits for, and how far they use it. A
     /// group is not waited for while its messages are younger than `tolerated`.
     async fn survey(
         &self,
         topic: &str,
         names: BTreeSet<&String>,
         tolerated: Option<Duration>,
-    ) -> (Vec<String>, bool) {
+    ) -> (Vec<String>, Usage) {
         let asked = Exchange {
             records: self.records_of(&keys_of(topic)),
             applies: tolerated.is_some(),
@@ -470,15 +481,22 @@ impl CatalogService {
             ..Exchange::default()
         };
         let answers = join_all(names.iter().map(|name| self.ask(name, asked.clone()))).await;
-        let (mut waits, mut groups, mut is_unused) =
-            (Vec::new(), BTreeMap::<String, Vec<&str>>::new(), true);
+        let (mut waits, mut groups, mut usage) = (
+            Vec::new(),
+            BTreeMap::<String, Vec<&str>>::new(),
+            Usage::None,
+        );
         for (name, answer) in names.into_iter().zip(answers) {
             let Some(backlog) = answer.ok().and_then(|answer| answer.backlog) else {
                 waits.push(format!("broker name {name}"));
-                is_unused = false;
+                usage = Usage::Used;
                 continue;
             };
-            is_unused &= backlog.is_unused;
+            usage = usage.max(match (backlog.is_unused, backlog.has_producers) {
+                (false, _) => Usage::Used,
+                (true, true) => Usage::Expected,
+                (true, false) => Usage::None,
+            });
             for (group, age_ms) in backlog.behind {
                 if tolerated.is_none_or(|tolerated| Duration::from_millis(age_ms) > tolerated) {
                     groups.entry(group).or_default().push(name);
@@ -490,7 +508,7 @@ impl CatalogService {
                 .into_keys()
                 .map(|group| format!("consumer group {group} to catch up")),
         );
-        (waits, is_unused)
+        (waits, usage)
     }
 
     pub(super) async fn backlog(&self, topic: &str) -> Result<Backlog, Error> {
@@ -502,6 +520,7 @@ impl CatalogService {
             topic.to_owned(),
             self.node.clock.now_ms(),
         );
+        let has_producers = !self.sessions.all_producers().is_empty();
         let count = move || {
             let is_unused = {
                 let state = machine.state();
@@ -520,7 +539,11 @@ impl CatalogService {
             let mut behind = Vec::from_iter(groups.into_iter().filter_map(age));
             behind.sort_by_key(|(_, age_ms)| std::cmp::Reverse(*age_ms));
             behind.truncate(NAMED_MAX);
-            Backlog { behind, is_unused }
+            Backlog {
+                behind,
+                is_unused,
+                has_producers,
+            }
         };
         Ok(self.node.cold_reads.run(count).await?)
     }
@@ -537,40 +560,12 @@ fn oldest_unfinished_ms(machine: &Machine, group: &str, topic: &str) -> Option<u
         let count = Some(queue.messages(machine)).filter(|count| *count > 0)?;
         Some((queue.number, queue.end - count))
     });
-    let is_bound = lag::parent_of(&machine.state(), group) == Some(topic);
-    let unread = is_bound.then(|| unread_lite_topics(machine, topic));
-    let stored_ms = firsts
-        .chain(unread.into_iter().flatten())
-        .map(|(number, first)| {
-            let units = machine.index().read(number, first, 1).unwrap_or_default();
-            units.first().map_or(0, |unit| unit.store_timestamp_ms)
-        });
+    let stored_ms =
+        firsts
+            .chain(unread_lite_topics(machine, group, topic))
+            .map(|(number, first)| {
+                let units = machine.index().read(number, first, 1).unwrap_or_default();
+                units.first().map_or(0, |unit| unit.store_timestamp_ms)
+            });
     stored_ms.min()
-}
-
-/// Returns the queue and the first offset of each lite topic that no group has begun. Its consumer may come later.
-fn unread_lite_topics(machine: &Machine, parent: &str) -> Vec<(u32, u64)> {
-    let (prefix, mut numbers) = (lite::queue_name(parent, lite::WILDCARD), Vec::new());
-    let bound = {
-        let state = machine.state();
-        let groups = lag::groups(&state).into_iter();
-        Vec::from_iter(groups.filter(|group| lag::parent_of(&state, group) == Some(parent)))
-    };
-    let mut next = Some(Arc::<str>::from(prefix.as_str()));
-    while let Some(after) = next.take() {
-        let state = machine.state();
-        let some = state.topics.lite.after(&after).take(LITE_TOPICS_AT_A_TIME);
-        for (name, topic) in some.take_while(|(name, _)| name.starts_with(&prefix)) {
-            let is_unread = bound
-                .iter()
-                .all(|group| state.consumer_offset(group, name, 0).is_none());
-            numbers.extend(is_unread.then_some(topic.queue.number));
-            next = Some(Arc::clone(name));
-        }
-    }
-    let bounds = numbers
-        .into_iter()
-        .map(|number| (number, machine.index().bounds(number)));
-    let unread = bounds.filter(|(_, (first, end))| first < end);
-    unread.map(|(number, (first, _))| (number, first)).collect()
 }

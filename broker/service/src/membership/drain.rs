@@ -283,8 +283,15 @@ fn left(backlog: &Backlog) -> Vec<String> {
         lag::groups(&state)
     };
     let behind = groups.into_iter().filter_map(|group| {
-        let topic = topic_behind(backlog, &group)?;
-        Some(format!("consumer group {group} in topic {topic}"))
+        if let Some(topic) = topic_behind(backlog, &group) {
+            return Some(format!("consumer group {group} in topic {topic}"));
+        }
+        let machine = &backlog.node.machine;
+        let parent = lag::parent_of(&machine.state(), &group)?.to_owned();
+        let is_read = crate::unread_lite::unread_lite_topics(machine, &group, &parent).is_empty();
+        (!is_read).then(|| {
+            format!("the lite topics of {parent} that nobody has read, for consumer group {group}")
+        })
     });
     left.extend(behind.take(NAMED_MAX));
     let dead = unread_dead_letters(&backlog.node.machine).take(NAMED_MAX);
