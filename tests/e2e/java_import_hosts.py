@@ -94,6 +94,9 @@ class Site(contextlib.ExitStack):
         super().__init__()
         sites.short_lived_jvms(release)
         java.prepare()
+        # This may download, for which there is no network afterwards.
+        for jars in (sites.SERVERS[release], "import"):
+            subprocess.run([java.COMPAT / "classpaths.sh", jars], stdout=subprocess.DEVNULL, check=True)
         bridge.own_network(OWN_ADDRESS)
         self.folder, self.names, self.runs = folder, [], 0
         *self.machines, self.desk = machines = [bridge.Machine(number) for number in range(1, 5)]

@@ -33,9 +33,10 @@ Event = collections.namedtuple("Event", "number queue offset time")
 class Traffic:
     """The clients, and what they have printed."""
 
-    def __init__(self, folder, name_server):
+    def __init__(self, folder, name_server, *options):
         self.stop_file = folder / "stop"
-        self.program = java.program(folder, "traffic", "import", "compat.Traffic", name_server, self.stop_file)
+        arguments = ["compat.Traffic", name_server, self.stop_file, *options]
+        self.program = java.program(folder, "traffic", "import", *arguments)
 
     def events(self):
         """Returns them by kind and topic."""

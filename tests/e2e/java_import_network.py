@@ -123,7 +123,7 @@ def run(checks):
             for number in name.numbers():
                 name.start_new(number)
         prepare(group, single, release)
-        traffic = live.Traffic(folder, hosts.NAME_SERVER)
+        traffic = live.Traffic(folder, hosts.NAME_SERVER, *([] if release == "5.5" else ["pull"]))
         site.callback(traffic.program.kill)
         traffic.await_progress()
         if release == "5.5":

@@ -23,12 +23,12 @@ import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.remoting.protocol.heartbeat.MessageModel;
 
 /**
- * Traffic NAMESRV STOP_FILE
+ * Traffic NAMESRV STOP_FILE [pull]
  *
  * Stock producers and consumers with default timeouts. They send numbers to the topics ordered, transacted, broadcast and
  * popped until the file exists, and consume each topic with the group of its name; ordered has two consumers. Prints
  * {@code EVENT TOPIC NUMBER QUEUE OFFSET MILLIS} for the events sent, got, stored, commit and rollback, and
- * {@code stopped} when no more is sent.
+ * {@code stopped} when no more is sent. With {@code pull}, for brokers without pops, popped is pulled too.
  */
 public final class Traffic implements TransactionListener {
     private static final String[] TOPICS = {"ordered", "transacted", "broadcast", "popped"};
@@ -46,10 +46,10 @@ public final class Traffic implements TransactionListener {
         traffic.producer.start();
         List<Thread> senders = new ArrayList<>();
         for (String topic : TOPICS) {
-            consume(args[0], topic);
+            consume(args[0], topic, args.length == 2);
             senders.add(new Thread(() -> traffic.produce(topic, args[1])));
         }
-        consume(args[0], "ordered");
+        consume(args[0], "ordered", false);
         senders.forEach(Thread::start);
         for (Thread sender : senders) {
             sender.join();
@@ -77,7 +77,7 @@ public final class Traffic implements TransactionListener {
         }
     }
 
-    private static void consume(String nameServer, String topic) throws Exception {
+    private static void consume(String nameServer, String topic, boolean pops) throws Exception {
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(topic);
         consumer.setNamesrvAddr(nameServer);
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
@@ -85,7 +85,7 @@ public final class Traffic implements TransactionListener {
         consumer.subscribe(topic, "*");
         if (topic.equals("broadcast")) {
             consumer.setMessageModel(MessageModel.BROADCASTING);
-        } else if (topic.equals("popped")) {
+        } else if (topic.equals("popped") && pops) {
             consumer.setClientRebalance(false);
             consumer.setPopInvisibleTime(10_000);
         }
