@@ -1,4 +1,4 @@
-"""Old and new brokers on machines of their own, and `raftmq import --from` on another, which sees no folder of theirs."""
+"""Old and new brokers on machines of their own, and `raftmq import --from` on another, without their folders."""
 
 import contextlib
 import os

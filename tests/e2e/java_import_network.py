@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """java_import_network.py [RELEASE]: `raftmq import --from` takes over two broker names while stock clients use them.
 
-One is a DLedger group on three machines, the other a master. During the copy, RocketMQ's retention overtakes the import,
+One is a DLedger group on three machines, the other a master. During the copy, RocketMQ deletes old files,
 the leader is killed, and a topic is deleted and created again. A consumer sends messages back until the last moment.
 Needs root.
 """

@@ -106,7 +106,8 @@ class Scene:
     def to_the_end(self):
         """A new member is away when the others have the last entries."""
         stop = f"{self.old.kill_old()} {self.new.new[2].pid}"
-        refused(self.checks, self.run("--cut-over", "--timeout=4s", "--stop", stop), "repeat this", "a new member fails")
+        done = self.run("--cut-over", "--timeout=4s", "--stop", stop)
+        refused(self.checks, done, "repeat this", "a new member fails")
         self.expect([], "nobody serves before all new members have the log")
         self.new.new[2].kill()
         self.new.start_new(2)

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """take_over.py: a RaftCluster takes over a RocketMQ DLedger group. Runs only in the bed.
 
-Stock clients use the group through RocketMQ's name server, and are not restarted. `raftmq import --to` feeds the first
-pod with TLS and credentials, also while that pod is deleted. The cluster then registers with the old name server.
+Stock clients use the group through RocketMQ's name server, and are not restarted. `raftmq import --from` feeds the
+first pod with TLS and credentials, also while that pod is deleted. The cluster then registers with the old name server.
 """
 
 import base64
@@ -60,18 +60,19 @@ def receiver(cluster, folder):
 
 def cut_over(checks, cluster, old, copy):
     """Returns when it began."""
-    options, stores = receiver(cluster, copy.folder), live.follower_first(old)
-    done = copy.run_import("--follow", *options[:-2], *stores)
+    options = receiver(cluster, copy.folder)
+    source = ["--from", old.name_server(), "--dir", copy.data, "--accept-loss"]
+    done = copy.run_import("--follow", *options[:-2], *source)
     checks.check(done.returncode == 1 and "sign in" in done.stderr, "an import needs credentials", done.stderr)
-    copy.follow(*options, *stores).kill()
+    copy.follow(*options, *source).kill()
     told = cluster.condition("Ready")
     checks.check(told["reason"] == "AwaitingImport", "the cluster says what it waits for", told)
     mq.kubectl("delete", "pod", f"{cluster.group().base}-0", f"--namespace={NAMESPACE}")
     options = receiver(cluster, copy.folder)
     with contextlib.ExitStack() as stack:
-        stack.callback(copy.follow(*options, *stores).kill)
+        stack.callback(copy.follow(*options, *source).kill)
         begin = time.time()
-        sites.must(*copy.import_command("--cut-over", "--stop", live.kill_command(old), *options, *stores))
+        sites.must(*copy.import_command("--cut-over", "--stop", live.kill_command(old), *options, *source))
     return begin
 
 
