@@ -291,3 +291,19 @@ def test_the_attribute_waits_for_its_feature_level():
     refused = pytest.raises(remoting.Failed, match=r"dedup\.window needs feature level 8")
     with configured.running_brokers({"raftFeatureLevelMax": 7}, count=1) as group, refused:
         Topic(group)
+
+
+def test_a_message_of_a_lite_topic_that_has_expired_is_no_original():
+    with configured.running_brokers({"minLiteTTl": 0, "liteTtlCheckInterval": 500}, count=1) as brokers:
+        address = brokers.addresses()[0]
+        attributes = "+message.type=LITE,+lite.topic.expiration=1,+dedup.window=3600"
+        remoting.create_topic(address, "chat", 1, attributes=attributes)
+
+        def send():
+            fields = remoting.send_fields("chat", encoded({"DEDUP_KEY": "k", "__LITE_TOPIC": "one"}))
+            return remoting.ask(address, remoting.SEND_MESSAGE, fields, b"hello")[0]["extFields"]["queueOffset"]
+
+        assert [send(), send()] == ["0", "0"]
+        has_expired = lambda: b'"liteTopicCount":0' in remoting.ask(address, 200075, {"topic": "chat"})[1]  # noqa: E731
+        e2e.await_that("the expiry", 120, has_expired)
+        assert [send(), send()] == ["1", "1"]

@@ -44,6 +44,17 @@ def send(address):
     return remoting.Client([address]).send(TOPIC, 0, "K")[1]
 
 
+def test_what_waited_at_a_hanging_broker_is_not_stored_after_its_kill(cluster):
+    leader = cluster.await_leader()
+    node = cluster.nodes()[leader]
+    os.kill(node["pid"], signal.SIGSTOP)
+    with remoting.Connection(node["address"], 3) as connection, pytest.raises(OSError):
+        connection.call(remoting.SEND_MESSAGE, remoting.send_fields(TOPIC, ""), b"given up")
+    assert send(cluster.nodes()[cluster.await_leader([leader])]["address"]) == 0
+    cluster.kill(leader)
+    assert [send(node["address"]) for _ in range(3)] == [1, 2, 3]
+
+
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
 def test_no_send_to_a_leader_is_refused_while_it_is_down_or_starts_again(cluster, number):
     leader = cluster.await_leader()

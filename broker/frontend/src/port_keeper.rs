@@ -9,6 +9,7 @@
 //! A keeper of `listenPort` does the same for the broker's own address, until clients have a new route. The broker starts it
 //! and tells it the members (`listen_port.rs`).
 
+mod backlog;
 mod listen_port;
 mod preamble;
 
@@ -34,6 +35,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use self::backlog::Backlog;
 pub use self::{listen_port::ListenPortKeeper, preamble::Preamble};
 use crate::broker::Broker;
 
@@ -144,10 +146,11 @@ async fn share(
     mut link: SocketLink,
     mut sockets: Vec<TcpListener>,
 ) -> io::Result<Vec<TcpListener>> {
-    loop {
+    let mut backlog = Backlog::default();
+    'links: loop {
         let given: Vec<&TcpListener> = sockets.iter().collect();
         if link.give(&given).await.is_err() {
-            return Ok(sockets);
+            break;
         }
         loop {
             tokio::select! {
@@ -155,15 +158,19 @@ async fn share(
                 // The previous broker process is exiting.
                 newer = door.accept() => {
                     link = newer?;
+                    std::mem::take(&mut backlog).drop_if_stale(&sockets);
                     break;
                 }
                 taken = link.take() => match taken {
                     Ok(Some(taken)) => sockets = taken,
-                    Ok(None) | Err(_) => return Ok(sockets),
+                    Ok(None) | Err(_) => break 'links,
                 },
+                () = backlog.watch(&sockets) => {}
             }
         }
     }
+    backlog.drop_if_stale(&sockets);
+    Ok(sockets)
 }
 
 /// Where clients are relayed to.

@@ -82,8 +82,8 @@ pub(crate) async fn send(
     // Each broker name knows only its own keys, so a repeat must go to the same one.
     let dedup_key = store
         .messages
-        .first()
-        .and_then(|first| find_property(&first.properties, PROPERTY_DEDUP_KEY));
+        .iter()
+        .find_map(|message| find_property(&message.properties, PROPERTY_DEDUP_KEY));
     let key = key.or(dedup_key.map(java_string_hash));
     // Cheaper now than when the processor has forgotten it.
     drop(request);

@@ -9,7 +9,7 @@ use raftmq_remoting::{
     properties::{self, PROPERTY_DEDUP_KEY, PROPERTY_REAL_TOPIC, Properties, iter_properties},
     sys_flag,
 };
-use raftmq_state::EncodedCommand;
+use raftmq_state::{EncodedCommand, lite};
 
 use crate::{
     error::{Cause, Error},
@@ -203,7 +203,27 @@ fn is_readable(node: &Node, topic: &str, stored: &MessageRecord) -> bool {
         .and_then(|id| id.parse().ok());
     let has_queue =
         |config: &TopicConfig| later.unwrap_or(stored.queue_id) < config.read_queue_nums;
-    node.topic(topic, has_queue).unwrap_or(false)
+    node.topic(topic, has_queue).unwrap_or(false) && !has_lost_lite_topic(node, stored)
+}
+
+/// Whether the lite topic of a message has expired since. One of that name may have begun again.
+fn has_lost_lite_topic(node: &Node, stored: &MessageRecord) -> bool {
+    let Some(lite_topic) = stored.properties.get(properties::PROPERTY_LITE_TOPIC) else {
+        return false;
+    };
+    let (name, index) = (
+        lite::queue_name(&stored.topic, lite_topic),
+        node.machine.index(),
+    );
+    let number = node
+        .machine
+        .state()
+        .topics
+        .lite
+        .get(&name)
+        .map(|one| one.queue.number);
+    let first = number.and_then(|number| index.read(number, index.bounds(number).0, 1).ok()?.pop());
+    first.is_none_or(|first| first.physical_offset > stored.physical_offset)
 }
 
 /// Whether this is a delayed message that will not be delivered any more, because it was, or is recalled.
