@@ -257,6 +257,9 @@ def compare(checks, folder, new, ledger):
 
 def over_the_network(checks, folder, new, options):
     def cut_over(old):
+        new.settings |= {"restoreFromImport": "true", "namesrvAddr": f"{new.name_servers};{old.name_server()}"}
+        for name in new.all_nodes:
+            new.restart(name)
         receivers = ",".join(node["httpAddress"] for node in new.all_nodes.values())
         pids = [str(program.pid) for program in old.programs.values() if not program.has_ended()]
         arguments = ["--from", old.name_server(), "--to", receivers, "--dir", folder / "copies", "-o", "json"]
@@ -264,9 +267,6 @@ def over_the_network(checks, folder, new, options):
         reports.extend(json.loads(must(e2e.binary(), "import", *arguments, "--cut-over", "--stop", stop)))
 
     reports = []
-    new.settings["restoreFromImport"] = "true"
-    for name in new.all_nodes:
-        new.restart(name)
     with (sites.OldPair if options.master else sites.OldGroup)(folder / "old", filling.SETTINGS) as old:
         ledger = filling.fill(old, options.release, lambda _: None, cut_over)
     equal(checks, {name: reports[0][name] for name in ledger.pending}, ledger.pending, "it counts the pending work")

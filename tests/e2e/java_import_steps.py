@@ -7,6 +7,7 @@ does, by itself or after `--go-back`. The last attempt loses its link after the 
 
 import argparse
 import json
+import shutil
 import time
 
 import cluster as e2e
@@ -90,6 +91,11 @@ class Scene:
     def refusals(self):
         refused(self.checks, self.run("--cut-over", "--stop=exit 3"), "exit status: 3", "--stop may fail")
         self.expect(["old"], "which lifts the fence")
+        attempt = self.start("--cut-over")
+        eventually("the last read", lambda: attempt.must_run() or "stop the brokers" in attempt.text())
+        create(self.old.address(0), "late", 1)
+        ended = attempt.await_end(sites.TIMEOUT), "a topic was changed" in attempt.text(), self.serving()
+        equal(self.checks, ended, (1, True, ["old"]), "a change after the last read ends the cut-over")
         done = self.site.run_import("--follow", "--to", self.new.receivers()[0], names=[self.new])
         refused(self.checks, done, "each new member of a once", "a member that is named twice is refused")
 
@@ -111,11 +117,22 @@ class Scene:
         self.expect([], "nobody serves before all new members have the log")
         self.new.new[2].kill()
         self.new.start_new(2)
-        done = self.run("--cut-over")
+        refused(self.checks, self.run("--cut-over"), "--unchanged", "stopped brokers may have served meanwhile")
+        done = self.run("--cut-over", "--unchanged")
         self.checks.check(done.returncode == 0, "repeating the command finishes without the old broker", done.stderr)
         answer = eventually("the new side", lambda: send(self.new.master(), TOPIC, b"new"))
         equal(self.checks, int(answer["queueOffset"]), self.acknowledged, "the queue goes on at its offset")
         refused(self.checks, self.run("--go-back"), "has been started", "there is no going back now")
+        shutil.move(self.site.folder / "copies", self.site.folder / "away")
+        refused(self.checks, self.run("--go-back", "--broker=a"), "does not wait", "nor without the import's folder")
+        shutil.move(self.site.folder / "away", self.site.folder / "copies")
+        for number in self.new.numbers():
+            self.new.new[number].kill()
+            shutil.rmtree(self.new.folder / f"new{number}")
+        for number in self.new.numbers():
+            self.new.start_new(number)
+        done = self.run("--cut-over", "--unchanged")
+        refused(self.checks, done, "was emptied", "the copy of a drill is not given to new brokers")
 
 
 def run(checks):

@@ -5,6 +5,7 @@ of `keyed_traffic.py`. Leaders are killed, and the Java group is stopped for a w
 import json
 import pathlib
 import sys
+import time
 
 import control_plane
 import mq
@@ -36,11 +37,19 @@ def queues(cluster, credentials):
 
 
 def await_condition(topic, reason, words=""):
+    said = []
+
     def holds():
         ready = topic.status().get("conditions", [{}])[0]
+        if ready.get("message") not in said:
+            said.append(ready.get("message"))
+            print(time.strftime("%T"), said[-1])
         return ready.get("reason") == reason and words in ready["message"]
 
-    e2e.await_that(f"the topic to say {reason} {words}", CHANGE_TIMEOUT, holds)
+    try:
+        e2e.await_that(f"the topic to say {reason} {words}", CHANGE_TIMEOUT, holds)
+    except e2e.Broken as error:
+        raise e2e.Broken(f"{error}: {topic.status()}") from None
 
 
 def kill_leader(group):

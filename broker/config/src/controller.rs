@@ -47,7 +47,7 @@ pub(super) fn as_member(files: &[Properties], own: usize) -> Option<(String, Str
     let peers =
         Vec::from_iter(peers.map(|(id, (address, _))| format!("n{id}-{address}"))).join(";");
     let lines = format!(
-        "\nenableControllerMode=false\nenableDLegerCommitLog=true\ndLegerGroup={name}\ndLegerPeers={peers}\ndLegerSelfId=n{id}\n"
+        "\nenableControllerMode=false\nbrokerId=0\nenableDLegerCommitLog=true\ndLegerGroup={name}\ndLegerPeers={peers}\ndLegerSelfId=n{id}\n"
     );
     let mut words = format!("a Raft group of {peers} elects the leader instead");
     if members.len() == 2 {

@@ -20,6 +20,10 @@ const TIERED: &str = "tiered storage is not available";
 
 pub(super) const BROKER_OLDER: &[NoEffect] = &[
     NoEffect {
+        why: "RocketMQ writes it when it saves its file, and does not read it",
+        names: "isBrokerContainer isInBrokerContainer isScanAvailableNameSrv timerCheckMetricsWhen timerStopDequeue",
+    },
+    NoEffect {
         why: "it was renamed in RocketMQ 4.4.0; set mappedFileSizeCommitLog",
         names: "mapedFileSizeCommitLog",
     },

@@ -225,7 +225,9 @@ impl Master {
         let (mut tables, mut losses) = (Tables::default(), Vec::new());
         if look != Look::Log {
             losses = self.check_config(look)?;
-            tables = self.broker.tables(&address, &mut self.ends)?;
+            tables = self
+                .broker
+                .tables(&address, &mut self.ends, look == Look::Last)?;
         }
         let log = self.log()?;
         if let Some(newest) = survey

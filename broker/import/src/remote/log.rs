@@ -115,7 +115,10 @@ impl RemoteLog {
     /// Whether no write is under way: none holds the lock for long, and DLedger has committed all its entries.
     pub(crate) fn is_at_rest(&self, is_dledger: bool) -> Result<bool, ImportError> {
         let runtime = self.broker.runtime()?;
-        if self.broker.amount(&runtime, "pageCacheLockTimeMills")? > LOCK_MS_MAX {
+        // With `transientStorePoolEnable`, this much is acknowledged but not in the files yet.
+        let pooled = runtime.text("remainHowManyDataToCommit");
+        let is_pooled = !pooled.is_empty() && !pooled.starts_with("0 ");
+        if is_pooled || self.broker.amount(&runtime, "pageCacheLockTimeMills")? > LOCK_MS_MAX {
             return Ok(false);
         }
         let end = self.broker.amount(&runtime, "commitLogMaxOffset")?;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
+use bytes::Bytes;
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{ConsumerOffsetSerializeWrapper, DataVersion, MessageRequestModes, TopicConfig},
@@ -48,12 +49,20 @@ impl Broker {
         Ok(self.versioned_settings()?.0)
     }
 
+    /// Makes a request of RocketMQ 5, which 4.7 would not even refuse. Returns `None` if the broker does not serve it.
+    fn ask_if_5(&self, code: RequestCode) -> Result<Option<Bytes>, ImportError> {
+        if self.runtime()?.text("brokerVersionDesc").starts_with("V4_") {
+            return Ok(None);
+        }
+        let answer = self.try_ask(RemotingCommand::request(code))?;
+        Ok(answer.ok().map(|answer| answer.body))
+    }
+
     fn versioned_settings(&self) -> Result<(Settings, DataVersion), ImportError> {
         let topics: Topics = self.table(RequestCode::GET_ALL_TOPIC_CONFIG)?;
-        let modes = RemotingCommand::request(RequestCode::GET_ALL_MESSAGE_REQUEST_MODE);
-        let modes = match self.try_ask(modes)? {
-            Ok(answer) => self.decode(&answer.body)?,
-            Err(_) => MessageRequestModes::default(),
+        let modes = match self.ask_if_5(RequestCode::GET_ALL_MESSAGE_REQUEST_MODE)? {
+            Some(body) => self.decode(&body)?,
+            None => MessageRequestModes::default(),
         };
         let mappings = topics.topic_queue_mapping_detail_map.unwrap_or_default();
         let settings = Settings {
@@ -66,10 +75,19 @@ impl Broker {
     }
 
     /// Returns the tables, and brings `ends` up to date. Both must be older than the end of the log that goes with them.
-    pub(crate) fn tables(&self, master: &str, ends: &mut QueueEnds) -> Result<Tables, ImportError> {
+    pub(crate) fn tables(
+        &self,
+        master: &str,
+        ends: &mut QueueEnds,
+        is_fenced: bool,
+    ) -> Result<Tables, ImportError> {
         let (settings, version) = self.versioned_settings()?;
         let basis = (master.to_owned(), version);
-        if ends.basis != basis {
+        if is_fenced && ends.basis.0 == basis.0 {
+            // The fence changes the version. Clients wait, and the rehearsal has just asked.
+            ends.next
+                .retain(|(topic, _), _| settings.topics.contains_key(topic));
+        } else if ends.basis != basis {
             ends.next.clear();
             ends.basis = basis;
         }
@@ -85,8 +103,9 @@ impl Broker {
             self.table(RequestCode::GET_ALL_CONSUMER_OFFSET)?;
         let delays: Delays = self.table(RequestCode::GET_ALL_DELAY_OFFSET)?;
         // A broker without timers refuses. Without this progress, more is delivered, never less.
-        let timers = self.try_ask(RemotingCommand::request(RequestCode::GET_TIMER_CHECK_POINT))?;
-        let timers = timers.map(|answer| answer.body).unwrap_or_default();
+        let timers = self
+            .ask_if_5(RequestCode::GET_TIMER_CHECK_POINT)?
+            .unwrap_or_default();
         Ok(Tables::new(settings, offsets.offset_table, delays, &timers))
     }
 

@@ -60,10 +60,15 @@ pub(super) async fn run(
     for Name { config, receivers } in &names {
         match Job::prepare(args, config, receivers).await? {
             Some(job) => jobs.push(job),
-            None => say(format_args!(
-                "{}: the new brokers have taken over",
-                config.broker_name
-            )),
+            None => {
+                OldBrokers::of(config)?
+                    .await_successor(args.timeout)
+                    .await?;
+                say(format_args!(
+                    "{}: the new brokers have taken over",
+                    config.broker_name
+                ));
+            }
         }
     }
     let mut reports = BTreeMap::new();
@@ -84,9 +89,8 @@ pub(super) async fn run(
                     .await?
                     .map(|report| (name.clone(), report)),
             );
-            say(format_args!(
-                "{name}: the new brokers have the verified log, and start"
-            ));
+            job.old.await_successor(args.timeout).await?;
+            say(format_args!("{name}: the new brokers have taken over"));
         }
     }
     // The import is done even if nobody reads this.
@@ -169,11 +173,16 @@ async fn plan(
         )));
     }
     if args.dry_run {
-        names.retain(|name| {
-            begun
-                .get(name)
-                .is_none_or(|one| one.phase != Phase::Imported)
-        });
+        for (name, _) in begun.iter().filter(|(_, one)| one.phase == Phase::Imported) {
+            names.remove(name);
+            say(format_args!(
+                "{name}: left out, since the import in {} is completed; to import it again, use another --dir",
+                args.dir.display()
+            ));
+        }
+        if names.is_empty() {
+            return Err(CommandError::refused("there is nothing to rehearse"));
+        }
     }
     let name = |name: String| Name {
         config: config_of(args, base, &name),
@@ -234,6 +243,26 @@ async fn go_back(
     begun: BTreeMap<String, Takeover>,
 ) -> Result<(), CommandError> {
     let mut names = args.broker.clone();
+    // Without the folder, only the new brokers know whether they have served.
+    if names.iter().any(|name| !begun.contains_key(name)) {
+        let mut waiting = BTreeSet::new();
+        for address in &args.to {
+            waiting.insert(
+                Feed::connect(args, address)
+                    .await?
+                    .status()
+                    .await?
+                    .broker_name,
+            );
+        }
+        if names
+            .iter()
+            .any(|name| !begun.contains_key(name) && !waiting.contains(name))
+        {
+            let text = "without the --dir of the cut-over, name the new brokers with --to; they must still be waiting";
+            return Err(CommandError::refused(text));
+        }
+    }
     if names.is_empty() {
         if begun.is_empty() {
             let dir = args.dir.display();

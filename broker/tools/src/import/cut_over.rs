@@ -7,7 +7,7 @@
 //! RocketMQ saves the fence in its configuration files. So a broker that a supervisor starts again acknowledges no message
 //! that the new group would lack.
 
-use std::{future::pending, io, time::Duration};
+use std::{collections::BTreeMap, future::pending, io, time::Duration};
 
 use raftmq_config::BrokerConfig;
 use raftmq_host::process::blocking;
@@ -28,6 +28,7 @@ use super::{
     members::{Members, Presence, presences},
     output::say,
     rocketmq::OldBrokers,
+    tables::Tables,
     takeover::{Phase, Seal, Takeover, Task},
 };
 use crate::shutdown::shutdown_signal;
@@ -37,6 +38,9 @@ const START_POLL: Duration = Duration::from_millis(200);
 
 /// Pause between two looks at the consumer offsets of fenced brokers.
 const PROGRESS_POLL: Duration = Duration::from_secs(1);
+
+/// Pause between two looks at the tables of a master whose last read is done.
+const TABLES_POLL: Duration = Duration::from_millis(100);
 
 /// Time for the requests that have passed the fence's check to reach the log, and for consumers to commit.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -55,13 +59,14 @@ pub(super) async fn rehearse(job: &mut Job<'_>) -> Result<(), CommandError> {
 }
 
 pub(super) async fn run(job: &mut Job<'_>) -> Result<Option<Report>, CommandError> {
+    let is_sealed = is_sealed(job).await?;
     // An earlier attempt has stopped them.
-    if job.takeover()?.phase == Phase::Imported && job.is_remote()
+    if is_sealed && job.takeover()?.phase == Phase::Imported
         || !job.is_remote() && job.check_stopped().await.is_ok()
     {
         return job.finish().await;
     }
-    let members = match is_sealed(job).await? {
+    let members = match is_sealed {
         true => None,
         false => Some(Box::pin(prepare(job)).await?),
     };
@@ -82,23 +87,38 @@ pub(super) async fn run(job: &mut Job<'_>) -> Result<Option<Report>, CommandErro
     finished.inspect_err(|_| say(WAY_BACK))
 }
 
-/// Whether an earlier attempt has read everything, and no old member that answers has taken writes since.
+/// Whether an earlier attempt has read everything, and the fence has stood since. Fails if that is unknown.
 async fn is_sealed(job: &Job<'_>) -> Result<bool, CommandError> {
     let takeover = job.takeover()?;
-    if takeover.seal != Seal::Done || takeover.phase == Phase::Imported {
+    if takeover.seal != Seal::Done || job.has_started_some() {
         return Ok(takeover.seal == Seal::Done);
     }
+    let (mut is_same, mut is_open, mut is_silent) = (true, false, false);
     for member in &takeover.fenced {
-        if job
-            .old
-            .config(member)
-            .await
-            .is_ok_and(|config| !config.is_closed())
-        {
-            return Ok(false);
+        match job.old.config(member).await {
+            Ok(config) => {
+                is_same &= takeover.versions.get(member) == Some(&config.version);
+                is_open |= !config.is_closed();
+            }
+            Err(_) => is_silent = true,
         }
     }
-    Ok(true)
+    let is_final = takeover.phase == Phase::Imported;
+    if is_same && !is_silent && !is_final {
+        let tables = Tables::of(&job.old, &takeover.tables.master).await?;
+        return Ok(takeover.tables.check(&tables).is_ok());
+    }
+    match (is_open, is_final) {
+        (true, true) => Err(CommandError::refused(
+            "the old brokers have served since this import was completed; import again with another --dir",
+        )),
+        (_, false) if is_open || !is_silent => Ok(false),
+        _ if job.args.unchanged => Ok(true),
+        _ => Err(CommandError::refused(
+            "this cut-over was interrupted after its last read, and the old brokers can no longer tell whether they have \
+             served since. Start them and repeat this command, or add --unchanged if they have not",
+        )),
+    }
 }
 
 /// Catches up, notes what only running brokers can tell, and checks that the import would succeed.
@@ -161,7 +181,7 @@ async fn unless<T>(
 /// Fences the members, unless an earlier attempt has, and returns when they are stopped.
 async fn fence_and_stop(job: &mut Job<'_>, members: Option<Members>) -> Result<(), CommandError> {
     let Some(members) = members else {
-        return stop(job).await;
+        return stop_sealed(job).await;
     };
     let (addresses, is_remote) = (members.addresses(), job.is_remote());
     job.note(|takeover| {
@@ -175,7 +195,7 @@ async fn fence_and_stop(job: &mut Job<'_>, members: Option<Members>) -> Result<(
     job.old.fence(&addresses, is_remote).await?;
     if is_remote {
         seal(job, &addresses).await?;
-        return stop(job).await;
+        return stop_sealed(job).await;
     }
     note_progress(job, &addresses).await?;
     let master = link::master(&job.old, 0);
@@ -201,8 +221,10 @@ async fn fence_and_stop(job: &mut Job<'_>, members: Option<Members>) -> Result<(
 /// Reads the rest from fenced members, and brings it to the new brokers.
 async fn seal(job: &mut Job<'_>, members: &[String]) -> Result<(), CommandError> {
     sleep(SETTLE_TIME).await;
+    let tables = Tables::of(&job.old, &members[0]).await?;
     let log_end = job.old.log_end(members).await?;
-    job.note(|takeover| takeover.told.log_end = log_end)?;
+    job.note(|takeover| (takeover.told.log_end, takeover.tables) = (log_end, tables))?;
+    let mut versions = BTreeMap::new();
     let inventory = job.perform(Task::Seal).await?;
     check_consent(job.args, &job.config.broker_name, &inventory)?;
     // One that has joined or started again meanwhile may have no fence.
@@ -212,14 +234,56 @@ async fn seal(job: &mut Job<'_>, members: &[String]) -> Result<(), CommandError>
                 "the member at {address} has started during the cut-over; repeat it"
             )));
         }
+        versions.insert(address, config.version);
     }
     job.note(|takeover| match takeover.seal {
         Seal::Open => Err(CommandError::refused("another run has lifted the fence")),
         _ => {
-            takeover.seal = Seal::Done;
+            (takeover.seal, takeover.versions) = (Seal::Done, versions);
             Ok(())
         }
     })?
+}
+
+/// Stops the members, unless one loses its fence or the master's tables change first.
+async fn stop_sealed(job: &Job<'_>) -> Result<(), CommandError> {
+    let Takeover {
+        tables: sealed,
+        fenced,
+        ..
+    } = job.takeover()?;
+    let check = async || {
+        for member in &fenced {
+            // Its file may have been replaced before it was started again.
+            if job
+                .old
+                .config(member)
+                .await
+                .is_ok_and(|config| !config.is_closed())
+            {
+                job.note(|takeover| takeover.seal = Seal::Begun)?;
+                return Err(CommandError::Refused(format!(
+                    "the member at {member} has lost its fence after the last read; repeat the cut-over"
+                )));
+            }
+        }
+        match Tables::of(&job.old, &sealed.master).await {
+            Ok(now) => sealed.check(&now),
+            Err(_) => Ok(()),
+        }
+    };
+    let watch = async {
+        loop {
+            sleep(TABLES_POLL).await;
+            check().await?;
+        }
+    };
+    check().await?;
+    tokio::select! {
+        biased;
+        stopped = stop(job) => stopped,
+        changed = watch => changed,
+    }
 }
 
 async fn stop(job: &Job<'_>) -> Result<(), CommandError> {
@@ -303,8 +367,10 @@ pub(super) async fn go_back(config: &BrokerConfig, patience: Duration) -> Result
     let may_have_served = || {
         CommandError::Refused(format!(
             "the new broker has been started, and may have messages that the old ones lack. To give those up, stop it, \
-             empty {}, and repeat this command",
-            root.display()
+             empty its data folder and {}, and repeat this command. With --from, first let it wait for an import again, and \
+             add --broker {}",
+            root.display(),
+            config.broker_name
         ))
     };
     let folders = (&*config.store_commitlog, &*checkpoint_folder(root));

@@ -35,6 +35,8 @@ pub(super) struct Feed {
     end: Option<LogBoundary>,
     /// Whether it is told to delete a log that the import does not continue.
     may_discard: bool,
+    /// Whether it had the whole log before.
+    was_whole: bool,
 }
 
 /// Checks that these brokers wait for an import of a broker name, and make a group. Returns also their Raft addresses by
@@ -96,7 +98,13 @@ impl Feed {
             patience: args.timeout,
             end: None,
             may_discard: args.from.is_some(),
+            was_whole: false,
         })
+    }
+
+    /// One that lacks it then was emptied, so the copy may be that of an earlier take-over.
+    pub(super) fn expect_whole_log(&mut self) {
+        self.was_whole = true;
     }
 
     pub(super) fn allow_discarding(&mut self) {
@@ -170,6 +178,13 @@ impl Feed {
         let Some((start, end)) = import.extent()? else {
             return Ok(());
         };
+        if self.was_whole && self.end != Some(message(end)) {
+            return Err(CommandError::Refused(format!(
+                "the broker at {} was emptied after this import was completed. If its group runs, start it without \
+                 restoreFromImport; to import again, use another --dir",
+                self.address
+            )));
+        }
         let (mut progress, mut may_discard) = (shown(), self.may_discard);
         while self.end != Some(message(end)) {
             let Some(known) = self.end else {

@@ -102,6 +102,9 @@ impl<'a> Job<'a> {
                 let mut feed = Feed::connect(args, address).await?;
                 if !feed.has_started().await? {
                     job.target.store_host = feed.status().await?.store_host.parse().ok();
+                    if job.is_remote() {
+                        feed.expect_whole_log();
+                    }
                     job.feeds.push(feed);
                 }
             }
@@ -124,6 +127,11 @@ impl<'a> Job<'a> {
     /// Whether RocketMQ is read over the network.
     pub(super) fn is_remote(&self) -> bool {
         self.args.from.is_some()
+    }
+
+    /// Whether an earlier run has started one of the new brokers.
+    pub(super) fn has_started_some(&self) -> bool {
+        self.feeds.len() < self.receivers.len()
     }
 
     pub(super) fn takeover(&self) -> Result<Takeover, CommandError> {

@@ -9,7 +9,9 @@ use std::{
 use futures::future::join_all;
 use raftmq_client::MASTER_ID;
 use raftmq_host::net::{Net as _, TcpNet};
-use tokio::time::timeout;
+use raftmq_remoting::{RemotingCommand, RequestCode, body};
+use serde::Deserialize;
+use tokio::time::{sleep, timeout};
 
 use super::{
     error::CommandError,
@@ -19,6 +21,7 @@ use super::{
 
 /// Timeout for a name server, or for connecting to a broker that should be gone. Sends pause meanwhile.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const SUCCESSOR_POLL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
@@ -46,6 +49,26 @@ pub(super) async fn presences<'a>(
 fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_matches(['[', ']'])
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ReplicasByName {
+    replicas_info_table: BTreeMap<String, Replicas>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Replicas {
+    in_sync_replicas: Vec<Replica>,
+    not_in_sync_replicas: Vec<Replica>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Replica {
+    #[serde(alias = "address")]
+    broker_address: String,
 }
 
 /// The members of a broker name before a cut-over.
@@ -91,9 +114,17 @@ impl OldBrokers {
         }
         let master = running.first();
         let master = master.filter(|(address, _)| Some(address) == registered.get(&MASTER_ID));
-        let mut others = master.ok_or_else(|| self.no_master())?.1.peers();
-        for (_, config) in &running {
+        let (_, master) = master.ok_or_else(|| self.no_master())?;
+        let mut others = master.peers();
+        others.extend(
+            self.replicas(master)
+                .await?
+                .into_iter()
+                .map(|one| (one.clone(), one)),
+        );
+        for (address, config) in &running {
             others.remove(config.get("dLegerSelfId"));
+            others.remove(address);
         }
         for (address, presence) in presences(others.values()).await {
             match presence {
@@ -106,6 +137,43 @@ impl OldBrokers {
             hosts.insert(host_of(address).to_owned());
         }
         Ok(Members { running, hosts })
+    }
+
+    /// Returns the addresses of all members that a controller could elect.
+    async fn replicas(&self, master: &OldConfig) -> Result<Vec<String>, CommandError> {
+        let is_controlled = master.get("enableControllerMode") == "true";
+        let controllers = master
+            .get("controllerAddr")
+            .split(';')
+            .filter(|_| is_controlled);
+        let request = RemotingCommand::request(RequestCode::CONTROLLER_GET_SYNC_STATE_DATA);
+        let (request, mut failure) = (request.with_body(body::encode(&[&self.broker_name])), None);
+        for controller in controllers {
+            if presence(controller).await == Presence::Stopped {
+                continue;
+            }
+            let answer = self.call(controller, request.clone()).await;
+            match answer.and_then(|answer| answer.body::<ReplicasByName>()) {
+                Ok(mut all) => {
+                    let own = all
+                        .replicas_info_table
+                        .remove(&self.broker_name)
+                        .unwrap_or_default();
+                    let replicas = own
+                        .in_sync_replicas
+                        .into_iter()
+                        .chain(own.not_in_sync_replicas);
+                    return Ok(replicas.map(|one| one.broker_address).collect());
+                }
+                Err(error) => {
+                    failure = Some(CommandError::Call(
+                        "ask the controller for the old members",
+                        error,
+                    ))
+                }
+            }
+        }
+        failure.map_or(Ok(Vec::new()), Err)
     }
 
     /// Whether members that were fenced have stopped. A silent one has once the name servers have dropped it, as a pod has.
@@ -122,6 +190,27 @@ impl OldBrokers {
             (registered.values()).all(|own| found.iter().all(|(address, _)| *address != own))
         };
         found.is_empty() || self.registered().await.is_ok_and(are_dropped)
+    }
+
+    /// Waits until the name servers have a master again, which is the new group's.
+    pub(super) async fn await_successor(&self, limit: Duration) -> Result<(), CommandError> {
+        let registered = async {
+            loop {
+                if let Ok(master) = self.master().await
+                    && presence(&master).await != Presence::Stopped
+                {
+                    return;
+                }
+                sleep(SUCCESSOR_POLL).await;
+            }
+        };
+        timeout(limit, registered).await.map_err(|_| {
+            CommandError::Refused(format!(
+                "the new brokers of {} have the verified log, but have not registered at the old name servers within \
+                 {limit:?}; see their logs and their namesrvAddr, and then repeat this command",
+                self.broker_name
+            ))
+        })
     }
 
     /// Refuses while a registered member other than `own` may serve. Its folder may not be given, or be given as a copy.

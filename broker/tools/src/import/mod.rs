@@ -11,6 +11,7 @@ mod locks;
 mod members;
 mod output;
 mod rocketmq;
+mod tables;
 mod takeover;
 
 use std::{io, path::PathBuf, time::Duration};
@@ -72,6 +73,9 @@ pub struct ImportArgs {
     /// Say what would be imported, and write nothing. The brokers may be running.
     #[arg(long, group = "mode")]
     dry_run: bool,
+    /// Finish a cut-over of --from that was interrupted, whose old brokers are stopped and have not served since.
+    #[arg(long, requires_all = ["from", "cut_over"], conflicts_with = "folders")]
+    unchanged: bool,
     /// Keep copying while RocketMQ runs, until another run of this command finishes the import.
     #[arg(long, group = "mode")]
     follow: bool,

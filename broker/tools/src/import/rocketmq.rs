@@ -38,11 +38,15 @@ const DEFAULT_PERMISSION: &str = "6";
 
 /// The configuration that an old broker has reported.
 #[derive(Debug)]
-pub(super) struct OldConfig(BTreeMap<String, String>);
+pub(super) struct OldConfig {
+    values: BTreeMap<String, String>,
+    /// Differs after each change and each start.
+    pub(super) version: String,
+}
 
 impl OldConfig {
     pub(super) fn get(&self, key: &str) -> &str {
-        self.0.get(key).map_or("", |value| value.trim())
+        self.values.get(key).map_or("", |value| value.trim())
     }
 
     /// Returns the DLedger addresses of its group by member id.
@@ -154,7 +158,10 @@ impl OldBrokers {
         let text = String::from_utf8_lossy(&answer.command.body);
         let pairs = text.lines().filter_map(|line| line.split_once('='));
         let pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        Ok(OldConfig(pairs.collect()))
+        Ok(OldConfig {
+            values: pairs.collect(),
+            version: answer.command.ext_fields.text("version").to_owned(),
+        })
     }
 
     /// Makes a call that must succeed.

@@ -14,7 +14,7 @@ use raftmq_import::{Inventory, LeaderState, Settings};
 use raftmq_store::{Disk as _, RealDisk, Restoring};
 use serde::{Deserialize, Serialize};
 
-use super::{claim, error::CommandError, rocketmq::OldBrokers};
+use super::{claim, error::CommandError, rocketmq::OldBrokers, tables::Tables};
 
 const NAME: &str = "takeover";
 
@@ -63,6 +63,9 @@ pub(super) struct Takeover {
     pub(super) told: LeaderState,
     pub(super) settings: Option<Settings>,
     pub(super) seal: Seal,
+    /// With a seal, the master's tables, and the versions of the members' configurations.
+    pub(super) tables: Tables,
+    pub(super) versions: BTreeMap<String, String>,
     pub(super) broker_name: String,
     /// The addresses of `--to`.
     pub(super) receivers: Vec<String>,

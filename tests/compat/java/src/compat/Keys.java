@@ -74,7 +74,15 @@ public final class Keys {
                 return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
             });
         }
-        consumer.start();
+        try {
+            consumer.start();
+        } catch (IllegalStateException noRoute) {
+            // On a busy machine, a new JVM takes more than its 3 s to send the first request.
+            System.out.println("starting again: " + noRoute);
+            consumer.shutdown();
+            consume(names, signer, topic, group, isOrdered);
+            return;
+        }
         Runtime.getRuntime().addShutdownHook(new Thread(consumer::shutdown));
     }
 
