@@ -5,7 +5,6 @@ of `keyed_traffic.py`. Leaders are killed, and the Java group is stopped for a w
 import json
 import pathlib
 import sys
-import time
 
 import control_plane
 import mq
@@ -37,13 +36,8 @@ def queues(cluster, credentials):
 
 
 def await_condition(topic, reason, words=""):
-    said = []
-
     def holds():
         ready = topic.status().get("conditions", [{}])[0]
-        if ready.get("message") not in said:
-            said.append(ready.get("message"))
-            print(time.strftime("%T"), said[-1])
         return ready.get("reason") == reason and words in ready["message"]
 
     try:
@@ -75,6 +69,8 @@ def change(checks, cluster, topic, traffic, credentials):
     cluster.await_ready(CHANGE_TIMEOUT)
     topic.change(readQueueNums=5, writeQueueNums=5)
     await_condition(topic, "Resizing", "consumer group java ")
+    said = topic.status()["conditions"][0]["message"]
+    checks.check("a-8." not in said, "no name server is waited for that does not exist", said)
     kill_leader(cluster.groups()["a"])
     checks.check(queues(cluster, credentials) == "a:4", "a stopped group holds up the resize, and is named")
     traffic.start("java", "java")

@@ -16,6 +16,8 @@ use raftmq_service::{
 
 use super::{envelope, registry::NameServers};
 
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The service gives up earlier. This only ends the call.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -69,13 +71,18 @@ impl NamePeers for NameServers {
                 .with_ext("acceptStandardJsonOnly", "true")
                 .with_ext(LAYOUT_FIELD, "true");
             let answers = self.routes.call_all(&request).await.into_iter();
-            let served = answers.map(|(address, answer)| match answer {
-                Ok(answer) => (address, served_by(&answer)),
-                Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
-                    (address, Served::Nothing)
-                }
-                Err(_) => (address, Served::Unknown),
+            let served = answers.map(|(address, answer)| async move {
+                let served = match answer {
+                    Ok(answer) => served_by(&answer),
+                    Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
+                        Served::Nothing
+                    }
+                    Err(_) if has_no_address(&address).await => Served::Nothing,
+                    Err(_) => Served::Unknown,
+                };
+                (address, served)
             });
+            let served = futures::future::join_all(served).await.into_iter();
             let extra = self
                 .node
                 .config()
@@ -86,6 +93,12 @@ impl NamePeers for NameServers {
                 .collect()
         })
     }
+}
+
+/// On Kubernetes there are names for nine name servers, most of which do not exist.
+async fn has_no_address(address: &str) -> bool {
+    let found = tokio::time::timeout(RESOLVE_TIMEOUT, raftmq_host::net::resolve_all(address)).await;
+    found.is_ok_and(|found| found.is_err())
 }
 
 fn served_by(answer: &RemotingCommand) -> Served {

@@ -91,16 +91,25 @@ impl Broker {
             ends.next.clear();
             ends.basis = basis;
         }
-        let topics = settings.topics.iter();
-        for (topic, config) in topics.filter(|(topic, _)| !is_bookkeeping(topic)) {
-            for queue_id in 0..config.read_queue_nums.max(config.write_queue_nums) {
-                if let Entry::Vacant(next) = ends.next.entry((topic.clone(), queue_id)) {
-                    next.insert(self.next_offset(topic, queue_id)?);
-                }
-            }
-        }
         let offsets: ConsumerOffsetSerializeWrapper =
             self.table(RequestCode::GET_ALL_CONSUMER_OFFSET)?;
+        let configured = settings.topics.iter().flat_map(|(topic, config)| {
+            let count = config.read_queue_nums.max(config.write_queue_nums);
+            (0..count).map(move |queue_id| (topic.as_str(), queue_id))
+        });
+        // Only its consumers tell of a hidden queue whose messages have expired.
+        let consumed = offsets.offset_table.iter().flat_map(|(key, queues)| {
+            let (topic, _) = key.split_once('@').unwrap_or_default();
+            queues.keys().map(move |queue_id| (topic, *queue_id))
+        });
+        for (topic, queue_id) in configured.chain(consumed) {
+            if settings.topics.contains_key(topic)
+                && !is_bookkeeping(topic)
+                && let Entry::Vacant(next) = ends.next.entry((topic.to_owned(), queue_id))
+            {
+                next.insert(self.next_offset(topic, queue_id)?);
+            }
+        }
         let delays: Delays = self.table(RequestCode::GET_ALL_DELAY_OFFSET)?;
         // A broker without timers refuses. Without this progress, more is delivered, never less.
         let timers = self

@@ -105,7 +105,7 @@ async fn is_sealed(job: &Job<'_>) -> Result<bool, CommandError> {
     }
     let is_final = takeover.phase == Phase::Imported;
     if is_same && !is_silent && !is_final {
-        let tables = Tables::of(&job.old, &takeover.tables.master).await?;
+        let tables = takeover.tables.again(&job.old).await?;
         return Ok(takeover.tables.check(&tables).is_ok());
     }
     match (is_open, is_final) {
@@ -221,9 +221,14 @@ async fn fence_and_stop(job: &mut Job<'_>, members: Option<Members>) -> Result<(
 /// Reads the rest from fenced members, and brings it to the new brokers.
 async fn seal(job: &mut Job<'_>, members: &[String]) -> Result<(), CommandError> {
     sleep(SETTLE_TIME).await;
-    let tables = Tables::of(&job.old, &members[0]).await?;
+    let has_users = job.takeover()?.told.users.is_some();
+    let users = job.old.users_if(has_users, &members[0]).await?;
+    let tables = Tables::of(&job.old, &members[0], users.as_ref()).await?;
     let log_end = job.old.log_end(members).await?;
-    job.note(|takeover| (takeover.told.log_end, takeover.tables) = (log_end, tables))?;
+    job.note(|takeover| {
+        (takeover.told.log_end, takeover.told.users) = (log_end, users);
+        takeover.tables = tables;
+    })?;
     let mut versions = BTreeMap::new();
     let inventory = job.perform(Task::Seal).await?;
     check_consent(job.args, &job.config.broker_name, &inventory)?;
@@ -267,7 +272,7 @@ async fn stop_sealed(job: &Job<'_>) -> Result<(), CommandError> {
                 )));
             }
         }
-        match Tables::of(&job.old, &sealed.master).await {
+        match sealed.again(&job.old).await {
             Ok(now) => sealed.check(&now),
             Err(_) => Ok(()),
         }

@@ -18,16 +18,28 @@ use super::{error::CommandError, rocketmq::OldBrokers};
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Tables {
-    pub(super) master: String,
+    master: String,
     /// Checksums.
     topics: u32,
     groups: u32,
+    /// `None` without ACL 2.0.
+    users: Option<u32>,
     /// By `topic@group` and queue id.
     offsets: BTreeMap<String, BTreeMap<u32, i64>>,
 }
 
 impl Tables {
-    pub(super) async fn of(old: &OldBrokers, master: &str) -> Result<Self, CommandError> {
+    /// Asks the same master again.
+    pub(super) async fn again(&self, old: &OldBrokers) -> Result<Self, CommandError> {
+        let users = old.users_if(self.users.is_some(), &self.master).await?;
+        Self::of(old, &self.master, users.as_ref()).await
+    }
+
+    pub(super) async fn of(
+        old: &OldBrokers,
+        master: &str,
+        users: Option<&BTreeMap<String, String>>,
+    ) -> Result<Self, CommandError> {
         let mut topics: TopicConfigSerializeWrapper =
             table(old, master, RequestCode::GET_ALL_TOPIC_CONFIG).await?;
         // The broker makes these by itself, and so will the new one.
@@ -39,6 +51,7 @@ impl Tables {
             table(old, master, RequestCode::GET_ALL_CONSUMER_OFFSET).await?;
         Ok(Self {
             master: master.to_owned(),
+            users: users.map(|users| body_crc(&body::encode(users))),
             topics: body_crc(&body::encode(&topics.topic_config_table)),
             groups: body_crc(&body::encode(&groups.subscription_group_table)),
             offsets: offsets.offset_table,
@@ -57,6 +70,7 @@ impl Tables {
         let changes = [
             (self.topics != now.topics, "a topic was changed"),
             (self.groups != now.groups, "a consumer group was changed"),
+            (self.users != now.users, "a user was changed"),
             (
                 self.offsets.iter().any(is_back),
                 "a consumer group was reset",
