@@ -389,6 +389,21 @@ fn a_pop_is_in_flight_until_it_is_acknowledged_or_revived() {
             .popped_messages,
         3
     );
+    // RocketMQ has only just passed this one, and the log has no retry of it yet.
+    let recent = NOW_MS.to_string();
+    let checkpoint = format!(r#"{{"c":"g","t":"T","q":0,"pt":{recent},"it":9,"so":4,"n":1}}"#);
+    folder.append(&MessageRecord {
+        body: checkpoint.into(),
+        ..note((REVIVE, 0), "ck", "")
+    });
+    let popped = |folder: &Folder| {
+        import(options(&[folder.save(true)]))
+            .unwrap()
+            .popped_messages
+    };
+    assert_eq!(popped(&folder), 4);
+    folder.append(&message("%RETRY%g_T", 0, "4", &[("1ST_POP_TIME", &recent)]));
+    assert_eq!(popped(&folder), 3);
 }
 
 #[test]
@@ -668,7 +683,7 @@ fn an_import_that_was_overtaken_while_it_rested_begins_again() {
     complete(&mut resumed);
     assert_eq!(
         (stored(&resumed), resumed.take_notices().len()),
-        (sent(6..30, 1), 1)
+        (sent(5..30, 1), 1)
     );
 }
 

@@ -14,7 +14,7 @@ use raftmq_remoting::{
     message::MessageView,
     name::{
         SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC,
-        TRANSACTION_OP_TOPIC,
+        TRANSACTION_OP_TOPIC, is_retry_topic,
     },
     properties::{
         PROPERTY_REAL_TOPIC, PROPERTY_TIMER_DEL_UNIQKEY, PROPERTY_TIMER_OUT_MS,
@@ -131,6 +131,9 @@ impl Pending {
             queue_id: message.queue_id(),
             queue_offset: message.queue_offset(),
         };
+        if is_retry_topic(message.topic()) {
+            self.pops.observe_retry(message);
+        }
         // Delivered copies keep the properties of their wait, so only the topic says what a record is.
         let identity = match message.topic() {
             TRANSACTION_OP_TOPIC => return self.halves.end_listed(message),

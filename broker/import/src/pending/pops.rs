@@ -5,7 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftmq_remoting::{body, message::MessageView, properties::PROPERTY_TAGS};
+use raftmq_remoting::{
+    body,
+    message::MessageView,
+    name::is_retry_topic,
+    properties::{PROPERTY_FIRST_POP_TIME, PROPERTY_TAGS},
+};
 use serde::Deserialize;
 
 use super::{Place, REVIVE_TOPIC};
@@ -13,6 +18,12 @@ use crate::java::tables::Tables;
 
 /// The group whose offset in the revive topic is the last checkpoint that was dealt with.
 const REVIVER: &str = "CID_RMQ_SYS_REVIVE_GROUP";
+
+/// RocketMQ can move that offset past a checkpoint without writing its retry. For checkpoints that were due this recently,
+/// the log has to show the retry too. Unit: ms.
+const DOUBT_MS: u64 = 600_000;
+/// Pop times of retries that are remembered.
+const RETRIED_MAX: usize = 1 << 20;
 
 /// A checkpoint or an acknowledgement.
 #[derive(Debug, Default, Deserialize)]
@@ -83,15 +94,30 @@ pub(crate) struct Flight {
 pub(super) struct Pops {
     popped: BTreeMap<Key, Popped>,
     revive_topic: String,
+    /// When the messages in retry topics were first popped.
+    retried: BTreeSet<u64>,
+    /// Store time of the newest checkpoint or acknowledgement. Unit: ms since 1970.
+    newest_ms: u64,
 }
 
 impl Pops {
+    /// Takes a record of a retry topic.
+    pub(super) fn observe_retry(&mut self, record: &MessageView<'_>) {
+        let popped_ms = record.property(PROPERTY_FIRST_POP_TIME);
+        self.retried
+            .extend(popped_ms.and_then(|text| text.parse::<u64>().ok()));
+        if self.retried.len() > RETRIED_MAX {
+            self.retried.pop_first();
+        }
+    }
+
     /// Takes a record of the timer topic or, with its place, of the revive topic.
     pub(super) fn observe(&mut self, record: &MessageView<'_>, revive: Option<Place>) {
         // RocketMQ skips what it cannot read too.
         let Ok(note) = body::decode::<Note>(record.body()) else {
             return;
         };
+        self.newest_ms = self.newest_ms.max(record.store_timestamp_ms());
         let key = (
             note.group,
             note.topic,
@@ -143,10 +169,17 @@ impl Pops {
             let last = tables.offset(&self.revive_topic, REVIVER, place.queue_id);
             last.is_some_and(|last| place.queue_offset <= last)
         };
-        let open = self
-            .popped
-            .iter()
-            .filter(|(_, popped)| !popped.revive.is_some_and(is_revived));
+        let lacks_retry = |(_, topic, _, popped_ms, _): &Key, popped: &Popped| {
+            let due_ms = popped_ms.saturating_add(popped.invisible_ms);
+            // Later retries keep the time of the first pop.
+            due_ms.saturating_add(DOUBT_MS) >= self.newest_ms
+                && !is_retry_topic(topic)
+                && !self.retried.contains(popped_ms)
+        };
+        let open = self.popped.iter();
+        let open = open.filter(|(key, popped)| {
+            !popped.revive.is_some_and(is_revived) || lacks_retry(key, popped)
+        });
         let flights = open.map(|((group, topic, queue_id, popped_ms, _), popped)| Flight {
             group: group.clone(),
             topic: topic.clone(),

@@ -106,7 +106,7 @@ async fn is_sealed(job: &Job<'_>) -> Result<bool, CommandError> {
     let is_final = takeover.phase == Phase::Imported;
     if is_same && !is_silent && !is_final {
         let tables = takeover.tables.again(&job.old).await?;
-        return Ok(takeover.tables.check(&tables).is_ok());
+        return Ok(takeover.tables.change(&tables).is_none());
     }
     match (is_open, is_final) {
         (true, true) => Err(CommandError::refused(
@@ -250,14 +250,15 @@ async fn seal(job: &mut Job<'_>, members: &[String]) -> Result<(), CommandError>
     })?
 }
 
-/// Stops the members, unless one loses its fence or the master's tables change first.
+/// Stops the members, unless one loses its fence or the master's tables change first. A command that has begun to stop
+/// them cannot be taken back, so such a change is then only named.
 async fn stop_sealed(job: &Job<'_>) -> Result<(), CommandError> {
     let Takeover {
         tables: sealed,
         fenced,
         ..
     } = job.takeover()?;
-    let check = async || {
+    let check_fences = async || {
         for member in &fenced {
             // Its file may have been replaced before it was started again.
             if job
@@ -272,18 +273,28 @@ async fn stop_sealed(job: &Job<'_>) -> Result<(), CommandError> {
                 )));
             }
         }
-        match sealed.again(&job.old).await {
-            Ok(now) => sealed.check(&now),
-            Err(_) => Ok(()),
-        }
+        Ok(())
     };
+    // A master that does not answer is being stopped.
+    let change = async || sealed.change(&sealed.again(&job.old).await.ok()?);
+    let refusal =
+        |what| CommandError::Refused(format!("{what} after the last read; repeat the cut-over"));
     let watch = async {
+        let mut said = None;
         loop {
             sleep(TABLES_POLL).await;
-            check().await?;
+            check_fences().await?;
+            match change().await {
+                Some(what) if job.args.stop.is_none() => return Err(refusal(what)),
+                Some(what) if said.replace(what) != Some(what) => say(format_args!(
+                    "warning: {what} after the last read, so the new brokers lack that change"
+                )),
+                _ => {}
+            }
         }
     };
-    check().await?;
+    check_fences().await?;
+    change().await.map_or(Ok(()), |what| Err(refusal(what)))?;
     tokio::select! {
         biased;
         stopped = stop(job) => stopped,

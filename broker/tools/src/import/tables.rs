@@ -58,8 +58,8 @@ impl Tables {
         })
     }
 
-    /// Fails if the import would lack a change. Offsets that have only moved on cost duplicates at most.
-    pub(super) fn check(&self, now: &Self) -> Result<(), CommandError> {
+    /// Returns a change that the import would lack. Offsets that have only moved on cost duplicates at most.
+    pub(super) fn change(&self, now: &Self) -> Option<&'static str> {
         let is_back = |(key, queues): (&String, &BTreeMap<u32, i64>)| {
             let offset = |queue_id| now.offsets.get(key)?.get(queue_id);
             let is_of_users = !name::is_system_topic(key) && !key.ends_with("@broadcast");
@@ -76,12 +76,8 @@ impl Tables {
                 "a consumer group was reset",
             ),
         ];
-        match changes.into_iter().find(|(applies, _)| *applies) {
-            Some((_, what)) => Err(CommandError::Refused(format!(
-                "{what} after the last read; repeat the cut-over"
-            ))),
-            None => Ok(()),
-        }
+        let found = changes.into_iter().find(|(applies, _)| *applies);
+        found.map(|(_, what)| what)
     }
 }
 
