@@ -213,6 +213,18 @@ def test_a_producer_may_have_the_route_of_a_topic_before_its_first_message():
         await_status(cluster, "switched", "producers")
 
 
+def test_an_empty_topic_gets_a_name_at_once_only_while_it_is_being_created():
+    with names.running("a", "b") as cluster, Client(cluster["a"]) as client:
+        client.ok(remoting.HEART_BEAT, {}, b'{"clientID":"p","producerDataSet":[{"groupName":"p"}]}')
+        addresses = [cluster[name].all_nodes["n1"]["address"] for name in "ab"]
+        for topic, pause in (("U", 0), ("T", 2.5)):
+            remoting.create_topic(addresses[0], topic, 2, attributes="+message.type=FIFO")
+            time.sleep(pause)
+            remoting.create_topic(addresses[1], topic, 2, attributes="+message.type=FIFO")
+        assert cluster.result("topic resize U --no-wait")["phase"] == "done"
+        await_status(cluster, "switched", "producers")
+
+
 def test_a_resize_onto_a_closed_name_is_refused():
     with names.running("a", "b") as cluster:
         cluster.run("topic create T --type fifo -q 2")

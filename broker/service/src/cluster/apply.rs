@@ -148,6 +148,9 @@ impl CatalogService {
         );
         for key in &keys {
             applied.failed.remove(key);
+            if key.0 == Kind::Topic {
+                self.note_spreading(&key.1);
+            }
             let order = self.order_for(&self.node.machine.state(), key);
             if let Some(order) = order {
                 if self.carry_out(key, order).await? {

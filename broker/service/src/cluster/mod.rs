@@ -114,6 +114,8 @@ struct Known {
     waits: BTreeMap<String, Vec<String>>,
     /// Since when a name server has been silent.
     silent_servers: BTreeMap<String, Instant>,
+    /// When ordered topics that this name lacks were last changed, if that was recently.
+    spreading: BTreeMap<String, Instant>,
 }
 
 impl CatalogService {

@@ -54,6 +54,8 @@ const REST_MAX: Duration = Duration::from_secs(80);
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(35);
 /// How long a name server that is cut off keeps the routes of brokers. Source: RocketMQ, and its scan.
 const ROUTES_EXPIRE: Duration = Duration::from_secs(130);
+/// How long a tool may take from one name to the next while it creates a topic.
+const CREATION_TIME: Duration = Duration::from_secs(2);
 /// Topics that are looked at or sealed at a time.
 const TOPICS_AT_A_TIME: usize = 16;
 /// Most groups that a name tells of.
@@ -448,6 +450,21 @@ impl CatalogService {
         Routes::Awaited(waits)
     }
 
+    /// Notes a change of a topic, if that may be part of its creation under all names.
+    pub(super) fn note_spreading(&self, topic: &str) {
+        let is_elsewhere = {
+            let state = self.node.machine.state();
+            state.catalog.layout(topic).is_some() && state.topic(topic).is_none()
+        };
+        if is_elsewhere {
+            let spreading = &mut self.known().spreading;
+            if spreading.len().is_power_of_two() {
+                spreading.retain(|_, at| at.elapsed() < CREATION_TIME);
+            }
+            spreading.insert(topic.to_owned(), Instant::now());
+        }
+    }
+
     /// Returns when a change of a topic may move its keys: at once only if no name has had a message of it.
     pub(super) async fn timing(&self, topic: &str) -> Timing {
         let names = {
@@ -458,10 +475,12 @@ impl CatalogService {
                 Some(layout) => layout.queues.clone(),
             }
         };
+        let changed = self.known().spreading.get(topic).copied();
+        let is_spreading = changed.is_some_and(|at| at.elapsed() < CREATION_TIME);
         match self.survey(topic, names.keys().collect(), None).await.1 {
             Usage::None => Timing::AtOnce,
             // Tools create a topic name by name.
-            Usage::Expected if !names.contains_key(&self.name) => Timing::AtOnce,
+            Usage::Expected if is_spreading && !names.contains_key(&self.name) => Timing::AtOnce,
             _ => Timing::InOrder,
         }
     }
