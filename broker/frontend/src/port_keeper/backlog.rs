@@ -3,10 +3,7 @@
 
 use std::{net::TcpListener, os::fd::OwnedFd, time::Duration};
 
-use tokio::{
-    net::TcpStream,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 /// Two looks in a row that find a connection take less time than the 3 s after which clients give up.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
@@ -18,10 +15,14 @@ const CONNECTIONS_MAX: usize = 1 << 17;
 #[derive(Default)]
 pub(super) struct Backlog(u32);
 
+#[expect(
+    clippy::disallowed_types,
+    reason = "a keeper has real sockets, and is never simulated"
+)]
 async fn has_connection(socket: &TcpListener) -> bool {
     // Only a stream can be asked whether it is readable, without taking anything from it.
     let copy = socket.try_clone().map(OwnedFd::from);
-    match copy.and_then(|copy| TcpStream::from_std(copy.into())) {
+    match copy.and_then(|copy| tokio::net::TcpStream::from_std(copy.into())) {
         Ok(socket) => timeout(LOOK_TIME, socket.readable()).await.is_ok(),
         Err(_) => false,
     }
