@@ -15,6 +15,7 @@ use bytes::Bytes;
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, KvTable},
+    config_text,
 };
 use serde::de::DeserializeOwned;
 
@@ -121,10 +122,7 @@ impl Broker {
 
     pub(crate) fn config(&self) -> Result<Facts, ImportError> {
         let answer = self.ask(RemotingCommand::request(RequestCode::GET_BROKER_CONFIG))?;
-        let text = String::from_utf8_lossy(&answer.body);
-        let pairs = text.lines().filter_map(|line| line.split_once('='));
-        let pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        Ok(Facts(pairs.collect()))
+        Ok(Facts(config_text::entries(&answer.body)))
     }
 
     fn runtime(&self) -> Result<Facts, ImportError> {

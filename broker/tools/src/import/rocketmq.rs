@@ -18,6 +18,7 @@ use raftmq_import::LeaderState;
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{ClusterInfo, ConsumerOffsetSerializeWrapper, KvTable},
+    config_text,
 };
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -155,11 +156,8 @@ impl OldBrokers {
         let answer = answer.map_err(|error| {
             CommandError::Call("read the configuration of an old broker", error)
         })?;
-        let text = String::from_utf8_lossy(&answer.command.body);
-        let pairs = text.lines().filter_map(|line| line.split_once('='));
-        let pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
         Ok(OldConfig {
-            values: pairs.collect(),
+            values: config_text::entries(&answer.command.body),
             version: answer.command.ext_fields.text("version").to_owned(),
         })
     }
