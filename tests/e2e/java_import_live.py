@@ -144,6 +144,11 @@ def take_over(checks, old, new, traffic, is_elsewhere):
     return begin, imported
 
 
+def repeats(topic, got):
+    """RocketMQ itself commits some transactions twice. Those copies have their own offsets, and are no repeats."""
+    return len(got) - len({event[:3] for event in got} if topic == TRANSACTED else numbers(got))
+
+
 def judge(checks, events, cut_over, pause_max):
     for topic, lost in missing(events).items():
         got = events["got", topic]
@@ -151,9 +156,7 @@ def judge(checks, events, cut_over, pause_max):
         times = [event.time for event in events["sent", topic]]
         pause = e2e.longest_gap(times, cut_over, times[-1])
         waited = e2e.longest_gap([event.time for event in got], cut_over, times[-1])
-        # RocketMQ itself commits some transactions twice.
-        earlier = [event for event in got if event.time < cut_over]
-        duplicates = len(got) - len(numbers(got)) - (len(earlier) - len(numbers(earlier)))
+        duplicates = repeats(topic, got) - repeats(topic, [event for event in got if event.time < cut_over])
         checks.check(duplicates < MESSAGES, f"{topic}: consumers keep their place", f"{duplicates} duplicates")
         print(f"{topic}: {duplicates} duplicates; sends paused for {pause:.2f} s, deliveries for {waited:.2f} s")
         checks.speed(pause <= pause_max, f"{topic}: sends pause for at most {pause_max} s", f"{pause:.2f} s")
