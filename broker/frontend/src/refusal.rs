@@ -7,6 +7,7 @@ use raftmq_remoting::{
     HeaderError, LanguageCode, RemotingCommand, RequestCode, ResponseCode, body::BodyError,
     code::version,
 };
+use raftmq_replica::proposer::SubmitError;
 use raftmq_service::{
     error::{Cause, Error},
     node::Node,
@@ -45,6 +46,11 @@ pub(crate) fn no_leader(node: &Node, request: &RemotingCommand) -> RemotingComma
 /// Builds the response to a request that a leader has received but not answered.
 pub(crate) fn leader_gone(request: &RemotingCommand) -> RemotingCommand {
     Refusal::new(ResponseCode::SYSTEM_ERROR, LEADER_GONE).response(request)
+}
+
+/// Whether Raft has refused a request's proposal. It does so at a serving leader too, while the followers stall.
+pub(crate) fn is_refused_by_raft(response: &RemotingCommand) -> bool {
+    response.remark.as_deref() == Some(&Error::from(SubmitError::NotLeader).text)
 }
 
 /// Corrects the response to a request that was repeated because a leader did not answer it. Codes 2 and 14 promise

@@ -24,7 +24,8 @@ use crate::{
     grpc_relay::{self, Sender, Waits},
     handler::{self, Request, send},
     refusal::{
-        Refusal, after_unknown_outcome, leader_gone, may_follow_a_refusal, no_leader, understood,
+        Refusal, after_unknown_outcome, is_refused_by_raft, leader_gone, may_follow_a_refusal,
+        no_leader, understood,
     },
 };
 
@@ -325,7 +326,8 @@ fn finish(
 
 /// Whether a response stands. Handlers answer 14 if their proposal was refused, so another leader can take over.
 fn is_final(broker: &Broker, response: &RemotingCommand) -> bool {
-    response.code != ResponseCode::SERVICE_NOT_AVAILABLE.0 || broker.is_serving()
+    response.code != ResponseCode::SERVICE_NOT_AVAILABLE.0
+        || broker.is_serving() && !is_refused_by_raft(response)
 }
 
 /// Handles a request that arrived at `since`, on whichever node has to. Returns `None` if no response is

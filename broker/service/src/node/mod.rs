@@ -27,7 +27,7 @@ use raftmq_remoting::body::{PERM_READ, PERM_WRITE};
 use raftmq_replica::{
     disk_guard::DiskGuard,
     machine::Machine,
-    proposer::Proposer,
+    proposer::{Proposer, SubmitError},
     raft::{ChangeError, Consensus},
 };
 use raftmq_state::{Command, Reject, Reply};
@@ -242,7 +242,7 @@ impl Node {
         if !self.accepts_metadata() {
             return Err(Error::disk_full());
         }
-        match self.proposer.propose(command.encode()).await? {
+        match self.propose_while_serving(&command).await? {
             Reply::Rejected {
                 reason: Reject::LimitReached,
             } => {
@@ -254,6 +254,21 @@ impl Node {
             Reply::Rejected { reason } => Err(Error::rejected(reason, "")),
             reply => Ok(reply),
         }
+    }
+
+    /// Raft refuses writes after a short stall of the followers, until they answer again, although this node keeps leading.
+    async fn propose_while_serving(&self, command: &Command) -> Result<Reply, SubmitError> {
+        let (term, deadline) = (self.serving_term(), Instant::now() + CONFIRM_TIMEOUT);
+        let mut outcome = self.proposer.propose(command.encode()).await;
+        while let Some(term) = term
+            && outcome == Err(SubmitError::NotLeader)
+            && self.serving_term() == Some(term)
+            && Instant::now() < deadline
+        {
+            sleep(CONFIRM_PAUSE).await;
+            outcome = self.proposer.propose_in_term(command.encode(), term).await;
+        }
+        outcome
     }
 
     /// Waits until this node serves, so that the leader's tasks cost a follower nothing. Returns at once when
