@@ -98,7 +98,18 @@ impl NamePeers for NameServers {
 /// On Kubernetes there are names for nine name servers, most of which do not exist.
 async fn has_no_address(address: &str) -> bool {
     let found = tokio::time::timeout(RESOLVE_TIMEOUT, raftmq_host::net::resolve_all(address)).await;
-    found.is_ok_and(|found| found.is_err())
+    found.is_ok_and(|found| found.is_err_and(|error| is_unknown_name(&error)))
+}
+
+/// Whether the resolver says that there is no such name, and has not just failed. The standard library gives only the C
+/// library's text.
+fn is_unknown_name(error: &std::io::Error) -> bool {
+    let (text, answers) = (
+        error.to_string(),
+        ["not known", "No address associated", "does not resolve"],
+    );
+    error.kind() == std::io::ErrorKind::NotFound
+        || answers.iter().any(|answer| text.contains(answer))
 }
 
 fn served_by(answer: &RemotingCommand) -> Served {
