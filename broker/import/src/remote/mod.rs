@@ -94,7 +94,7 @@ impl Broker {
     fn try_ask(
         &self,
         request: RemotingCommand,
-    ) -> Result<Result<RemotingCommand, String>, ImportError> {
+    ) -> Result<Result<RemotingCommand, (ResponseCode, String)>, ImportError> {
         let asked = request.code;
         let answer = (self.link.call(request)).map_err(|reason| self.failed(reason))?;
         let (code, remark) = (ResponseCode(answer.code), answer.remark.as_deref());
@@ -102,14 +102,14 @@ impl Broker {
         match code {
             ResponseCode::SUCCESS => Ok(Ok(answer)),
             ResponseCode::SYSTEM_ERROR | ResponseCode::REQUEST_CODE_NOT_SUPPORTED => {
-                Ok(Err(refusal()))
+                Ok(Err((code, refusal())))
             }
             _ => Err(self.failed(refusal())),
         }
     }
 
     fn ask(&self, request: RemotingCommand) -> Result<RemotingCommand, ImportError> {
-        self.try_ask(request)?.map_err(|why| self.failed(why))
+        self.try_ask(request)?.map_err(|(_, why)| self.failed(why))
     }
 
     fn decode<T: DeserializeOwned>(&self, body: &Bytes) -> Result<T, ImportError> {

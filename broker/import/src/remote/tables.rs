@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use bytes::Bytes;
 use raftmq_remoting::{
-    RemotingCommand, RequestCode,
+    RemotingCommand, RequestCode, ResponseCode,
     body::{ConsumerOffsetSerializeWrapper, DataVersion, MessageRequestModes, TopicConfig},
 };
 use serde::{Deserialize, de::IgnoredAny};
@@ -49,18 +49,30 @@ impl Broker {
         Ok(self.versioned_settings()?.0)
     }
 
-    /// Makes a request of RocketMQ 5, which 4.7 would not even refuse. Returns `None` if the broker does not serve it.
-    fn ask_if_5(&self, code: RequestCode) -> Result<Option<Bytes>, ImportError> {
+    /// Makes a request of RocketMQ 5, which 4.7 would not even refuse. Returns `None` if the broker does not know it, or
+    /// answers with `absent`.
+    fn ask_if_5(
+        &self,
+        code: RequestCode,
+        absent: Option<ResponseCode>,
+    ) -> Result<Option<Bytes>, ImportError> {
         if self.runtime()?.text("brokerVersionDesc").starts_with("V4_") {
             return Ok(None);
         }
-        let answer = self.try_ask(RemotingCommand::request(code))?;
-        Ok(answer.ok().map(|answer| answer.body))
+        match self.try_ask(RemotingCommand::request(code))? {
+            Ok(answer) => Ok(Some(answer.body)),
+            Err((code, _))
+                if code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED || Some(code) == absent =>
+            {
+                Ok(None)
+            }
+            Err((_, why)) => Err(self.failed(why)),
+        }
     }
 
     fn versioned_settings(&self) -> Result<(Settings, DataVersion), ImportError> {
         let topics: Topics = self.table(RequestCode::GET_ALL_TOPIC_CONFIG)?;
-        let modes = match self.ask_if_5(RequestCode::GET_ALL_MESSAGE_REQUEST_MODE)? {
+        let modes = match self.ask_if_5(RequestCode::GET_ALL_MESSAGE_REQUEST_MODE, None)? {
             Some(body) => self.decode(&body)?,
             None => MessageRequestModes::default(),
         };
@@ -113,7 +125,11 @@ impl Broker {
         let delays: Delays = self.table(RequestCode::GET_ALL_DELAY_OFFSET)?;
         // A broker without timers refuses. Without this progress, more is delivered, never less.
         let timers = self
-            .ask_if_5(RequestCode::GET_TIMER_CHECK_POINT)?
+            // So a broker says that its timers are off.
+            .ask_if_5(
+                RequestCode::GET_TIMER_CHECK_POINT,
+                Some(ResponseCode::SYSTEM_ERROR),
+            )?
             .unwrap_or_default();
         Ok(Tables::new(settings, offsets.offset_table, delays, &timers))
     }

@@ -25,7 +25,7 @@ use super::{
     error::CommandError,
     job::{HURRIED_POLL, Job},
     link, locks,
-    members::{Members, Presence, presences},
+    members::{Members, Presence, presence, presences},
     output::say,
     rocketmq::OldBrokers,
     tables::Tables,
@@ -294,7 +294,14 @@ async fn stop_sealed(job: &Job<'_>) -> Result<(), CommandError> {
         }
     };
     check_fences().await?;
-    change().await.map_or(Ok(()), |what| Err(refusal(what)))?;
+    match sealed.again(&job.old).await {
+        Ok(tables) => sealed
+            .change(&tables)
+            .map_or(Ok(()), |what| Err(refusal(what)))?,
+        // Unless an earlier attempt has stopped it, the tables may have changed.
+        Err(error) if presence(sealed.master()).await == Presence::Listens => return Err(error),
+        Err(_) => {}
+    }
     tokio::select! {
         biased;
         stopped = stop(job) => stopped,

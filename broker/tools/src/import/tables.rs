@@ -29,6 +29,10 @@ pub(super) struct Tables {
 }
 
 impl Tables {
+    pub(super) fn master(&self) -> &str {
+        &self.master
+    }
+
     /// Asks the same master again.
     pub(super) async fn again(&self, old: &OldBrokers) -> Result<Self, CommandError> {
         let users = old.users_if(self.users.is_some(), &self.master).await?;
