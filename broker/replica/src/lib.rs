@@ -7,6 +7,7 @@ pub mod checkpoint;
 pub mod disk_guard;
 #[doc(hidden)]
 pub mod fuzzing;
+mod kept;
 pub mod lag;
 pub mod layout;
 pub mod long_poll;

@@ -21,7 +21,9 @@ use raftmq_store::{
 };
 use tokio::sync::{broadcast, watch};
 
-use crate::{checkpoint::reset_index, limits::NAMESRV_TOPIC_CHANGES_KEPT, long_poll::LongPoll};
+use crate::{
+    checkpoint::reset_index, kept, limits::NAMESRV_TOPIC_CHANGES_KEPT, long_poll::LongPoll,
+};
 
 /// Lists of half messages buffered for a slow receiver.
 const ASKED_KEPT: usize = 64;
@@ -127,6 +129,7 @@ impl Machine {
         long_poll: Arc<LongPoll>,
         last_store_timestamp_ms: u64,
     ) -> Self {
+        kept::show_all(&index, &state);
         Self {
             level: AtomicU8::new(state.level()),
             users: watch::Sender::new(state.users.clone()),
@@ -249,12 +252,27 @@ impl Machine {
         self.level() == LEVEL_MIN && self.state().topic(SCHEDULE_TOPIC).is_none()
     }
 
-    /// Reads the bytes of one stored message record, as committed: offset fields are still zero.
+    /// Reads the bytes of one stored message record, as committed: offset fields are still zero. If its segment is
+    /// purged, they come from its pack.
     ///
     /// # Errors
     /// When the range is not (or no longer) in the log, or cannot be read.
     pub fn read_record(&self, physical_offset: u64, size: u32) -> Result<Bytes, StoreError> {
-        self.log.read_bytes(physical_offset, size as usize)
+        let (mut location, mut read) = (
+            physical_offset,
+            self.log.read_bytes(physical_offset, size as usize),
+        );
+        // The pack may be purged too before it is read, and then there is a newer one.
+        while matches!(read, Err(StoreError::OutOfRange { .. }))
+            && location < self.log.min_physical()
+            && let Some(copy) = self
+                .index
+                .locate(physical_offset)?
+                .filter(|copy| *copy > location)
+        {
+            (location, read) = (copy, self.log.read_bytes(copy, size as usize));
+        }
+        read
     }
 
     /// Returns the first and next offset of a queue, according to what the log still has. A purge updates the
@@ -311,6 +329,9 @@ impl Machine {
                 .collect();
             self.index.append(&units);
             self.long_poll.wake(&output.appended);
+        }
+        if !output.kept.queues.is_empty() {
+            kept::apply(&self.index, &self.state(), &output.kept);
         }
         // Last: the same entry may contain messages sent before their topic was deleted. A queue number is
         // never reused (state:Q3). Many are removed faster in the order of the index.

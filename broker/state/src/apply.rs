@@ -79,6 +79,7 @@ impl State {
             physical_offset,
             store_timestamp_ms,
         };
+        let removed_before = out.removed_queues.len();
         while let Some(raw) = commands.next()? {
             let result = match self.level.allows(raw.tag) {
                 true if self.catalog.is_resizing() && self.is_sealed_for(&raw) => {
@@ -94,6 +95,9 @@ impl State {
             }
             out.replies
                 .push(result.unwrap_or_else(|reason| Reply::Rejected { reason }));
+        }
+        for number in &out.removed_queues[removed_before..] {
+            self.kept.remove_queue(*number);
         }
         Ok(())
     }
@@ -165,6 +169,9 @@ impl State {
             | Tag::AdoptStarts
             | Tag::SetBroadcast
             | Tag::ChangeCatalog
+            | Tag::Pack
+            | Tag::RaiseFloors
+            | Tag::ForgetPacks
             | Tag::RaiseLevel
             | Tag::RecallTimer
             | Tag::CheckTransactions
@@ -195,6 +202,7 @@ impl State {
             Command::Lite(lite) => self.apply_lite(lite, out),
             Command::Claim(change) => self.change_claims(change),
             Command::Catalog(change) => self.change_catalog(change, now_ms, out),
+            Command::Keep(keep) => self.keep(keep, entry, out),
             Command::PutTopic {
                 config,
                 only_if_absent,
@@ -303,6 +311,12 @@ pub(crate) struct Entry<'a> {
 }
 
 impl Entry<'_> {
+    /// The address of a part of the payload.
+    #[inline]
+    pub(crate) fn address_of(&self, part: &[u8]) -> u64 {
+        self.physical_offset + position_in(self.payload, part) as u64
+    }
+
     /// Assigns the next offset of the queue to a record (invariant Q1).
     #[inline]
     pub(crate) fn place(&self, queue: &mut QueueState, tags_code: i64, record: &[u8]) -> Appended {
@@ -311,7 +325,7 @@ impl Entry<'_> {
         Appended {
             queue: queue.number,
             queue_offset,
-            physical_offset: self.physical_offset + position_in(self.payload, record) as u64,
+            physical_offset: self.address_of(record),
             // Fits: a record is part of a command's body, whose length is a u32.
             size: record.len() as u32,
             tags_code,

@@ -36,6 +36,9 @@
 //!     from version 11 on:
 //!               catalog sequence u64 | number u64 | intent u8 | count u32 (kind u8 | name
 //!                       | lineage, epoch, number, sequence, deletion u64 | value)*
+//!     from version 12 on:
+//!               kept    next_unit u64 | count u32 (number u32 | floor u64 | count u32 (first, end, unit, location,
+//!                       lowest address, highest address, oldest_ms, newest_ms u64)*)*
 //!               CRC-32 of everything before it
 //! ```
 //! All numbers are little endian; JSON and text are preceded by a `u32` length. Equal states have equal bytes.
@@ -56,7 +59,10 @@ use crate::claim::Claims;
 use crate::codec::{DecodeError, Reader};
 use crate::consumer_offset::ConsumerOffsets;
 use crate::group::GroupTable;
-use crate::level::{LEVEL_CATALOG, LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_MAX, LEVEL_MIN, Level};
+use crate::kept::Kept;
+use crate::level::{
+    LEVEL_CATALOG, LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_MAX, LEVEL_MIN, LEVEL_RETENTION, Level,
+};
 use crate::lite::Subscriptions;
 use crate::topic::TopicTable;
 use crate::user::UserTable;
@@ -104,6 +110,9 @@ impl State {
         }
         if self.level.0 >= LEVEL_CATALOG {
             self.catalog.write(&mut out);
+        }
+        if self.level.0 >= LEVEL_RETENTION {
+            self.kept.write(&mut out);
         }
         let checksum = crc32fast::hash(&out);
         out.put_u32_le(checksum);
@@ -179,6 +188,10 @@ impl State {
             true => Catalog::read(reader)?,
             false => Catalog::default(),
         };
+        let kept = match version >= LEVEL_RETENTION {
+            true => Kept::read(reader)?,
+            false => Kept::default(),
+        };
         Ok(Self {
             applied_index,
             level: Level(version),
@@ -198,6 +211,7 @@ impl State {
             lite_subscriptions,
             claims,
             catalog,
+            kept,
         })
     }
 

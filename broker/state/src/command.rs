@@ -42,6 +42,10 @@
 //!  29  AdoptStarts    count u32 (group | topic | is_there u8 | broker name and time_ms u64, if it is there)*
 //!  30  SetBroadcast   group | is_on u8
 //!  31  ChangeCatalog  CatalogChange as JSON
+//!  32  Pack           topic | queue_id u32 | number u32 | first u64
+//!                     | count u32 (address u64 | tags_code i64 | stored_ms u64 | length u32 | record)*
+//!  33  RaiseFloors    count u32 (topic | queue_id u32 | number u32 | floor u64)*
+//!  34  ForgetPacks    before u64
 //! ```
 //! Text is `length u32 | UTF-8`, places are `base u64 | mask u64`. A tag is never reused for another meaning. The level
 //! of commands of feature level 1 is written as 0; see `level`. A token changes nothing in the state: it only lets a
@@ -63,6 +67,7 @@ use crate::command_body::{
     put_records, put_texts, read_append, read_commits, read_delete_group, read_level, read_put,
     read_queues, read_texts, records_bytes,
 };
+use crate::kept::Keep;
 use crate::level::LEVEL_DEDUP;
 use crate::lite::Lite;
 use crate::payload::{PAYLOAD_HEADER_BYTES, records_of};
@@ -184,6 +189,8 @@ pub enum Command {
     Claim(ClaimChange),
     /// A command for the catalog.
     Catalog(CatalogChange),
+    /// A command for floors and packs.
+    Keep(Keep),
 }
 
 /// One consumer offset to commit.
@@ -361,6 +368,7 @@ impl Command {
             Self::Lite(lite) => lite.encode(),
             Self::Claim(change) => change.encode(),
             Self::Catalog(change) => change.encode(),
+            Self::Keep(keep) => keep.encode(),
             Self::PutTopic {
                 config,
                 only_if_absent,
@@ -453,17 +461,7 @@ impl Command {
                 })
             }
             Tag::CommitOffsets => read_commits(body).map(|commits| Self::CommitOffsets { commits }),
-            Tag::LockQueues => {
-                let mut reader = Reader::new(body);
-                let now_ms = reader.u64()?;
-                let (group, client_id, queues) = read_queues(reader.rest())?;
-                Ok(Self::LockQueues {
-                    group,
-                    client_id,
-                    queues,
-                    now_ms,
-                })
-            }
+            Tag::LockQueues => read_lock(body),
             Tag::UnlockQueues => {
                 read_queues(body).map(|(group, client_id, queues)| Self::UnlockQueues {
                     group,
@@ -480,9 +478,24 @@ impl Command {
             Tag::SubscribeLite | Tag::ExpireLite => Lite::from_raw(raw).map(Self::Lite),
             Tag::AdoptStarts | Tag::SetBroadcast => ClaimChange::from_raw(raw),
             Tag::ChangeCatalog => read_config(body).map(Self::Catalog),
+            Tag::Pack | Tag::RaiseFloors | Tag::ForgetPacks => {
+                Keep::from_raw(raw, owner).map(Self::Keep)
+            }
             Tag::DeleteKv => {
                 read_texts(body).map(|[namespace, key]| Self::DeleteKv { namespace, key })
             }
         }
     }
+}
+
+fn read_lock(body: &[u8]) -> Result<Command, DecodeError> {
+    let mut reader = Reader::new(body);
+    let now_ms = reader.u64()?;
+    let (group, client_id, queues) = read_queues(reader.rest())?;
+    Ok(Command::LockQueues {
+        group,
+        client_id,
+        queues,
+        now_ms,
+    })
 }

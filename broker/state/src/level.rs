@@ -14,6 +14,7 @@
 //! | 9 | commands 29-30 and checkpoint version 9 (what groups are owed); between members, digests of their logs |
 //! | 10 | key-values `begun-at-end` and `broker-names` |
 //! | 11 | command 31 and checkpoint version 11 (the catalog); its exchange between broker names; the attribute `resize.pause` |
+//! | 12 | commands 32-34 and checkpoint version 12 (packs and floors); packs between members; attributes for retention |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -35,7 +36,7 @@ use crate::output::Reject;
 pub const LEVEL_MIN: u8 = 1;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 11;
+pub const LEVEL_MAX: u8 = 12;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub const LEVEL_GRPC: u8 = 6;
@@ -55,6 +56,9 @@ pub const LEVEL_LATE_STARTS: u8 = 10;
 
 /// Level from which the broker names of a cluster can share a catalog.
 pub const LEVEL_CATALOG: u8 = 11;
+
+/// Level from which topics have a retention of their own, and messages can outlive their segments.
+pub const LEVEL_RETENTION: u8 = 12;
 
 impl Tag {
     /// The level that this command belongs to.
@@ -87,6 +91,7 @@ impl Tag {
             Self::SubscribeLite | Self::ExpireLite => LEVEL_GRPC,
             Self::AdoptStarts | Self::SetBroadcast => LEVEL_DELIVERY,
             Self::ChangeCatalog => LEVEL_CATALOG,
+            Self::Pack | Self::RaiseFloors | Self::ForgetPacks => LEVEL_RETENTION,
         }
     }
 }

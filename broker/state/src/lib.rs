@@ -23,6 +23,7 @@ mod command_body;
 mod consumer_offset;
 mod group;
 pub mod invariant;
+pub mod kept;
 mod key_value;
 pub mod level;
 pub mod limits;
@@ -35,6 +36,7 @@ mod pop_apply;
 mod pop_command;
 mod pop_order;
 mod queue_lock;
+pub mod retention;
 mod schedule;
 mod timer;
 mod topic;
@@ -112,6 +114,8 @@ pub struct State {
     pub claims: Claims,
     /// What all broker names of the cluster share.
     pub catalog: catalog::Catalog,
+    /// The floors of queues, and the messages that outlive their segments.
+    pub kept: kept::Kept,
 }
 
 impl State {

@@ -33,6 +33,9 @@ pub const ATTRIBUTES_BYTES_MAX: usize = METADATA_COMMAND_BYTES_MAX;
 /// 100,000 queues; about 50 bytes each in memory and in a checkpoint.
 pub const CONSUMER_OFFSETS_MAX: usize = 1 << 22;
 
+/// Most packs. Unit: packs. Full ones hold a terabyte together; 64 bytes each in memory and in a checkpoint.
+pub const PACKS_MAX: usize = 1 << 20;
+
 /// Most orderly queue locks. Unit: (group, topic, queue_id) triples.
 pub const QUEUE_LOCKS_MAX: usize = 1 << 20;
 

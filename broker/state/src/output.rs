@@ -122,6 +122,8 @@ pub struct Output {
     pub asked: Vec<u64>,
     /// Number of scheduled messages dropped at delivery because their topic or queue no longer exists.
     pub undeliverable: u32,
+    /// Changes of floors and packs.
+    pub kept: crate::kept::KeptOutput,
 }
 
 impl Output {
@@ -137,6 +139,8 @@ impl Output {
         self.timers_changed = false;
         self.pops_changed = false;
         self.undeliverable = 0;
+        self.kept.messages.clear();
+        self.kept.queues.clear();
     }
 }
 

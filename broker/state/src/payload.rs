@@ -262,6 +262,10 @@ impl Held {
             | Tag::AdoptStarts
             | Tag::SetBroadcast
             | Tag::ChangeCatalog
+            // The records of a pack were stored before, and stay as they are.
+            | Tag::Pack
+            | Tag::RaiseFloors
+            | Tag::ForgetPacks
             | Tag::CheckTransactions
             | Tag::Pop
             | Tag::AckPops

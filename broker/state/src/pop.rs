@@ -127,6 +127,16 @@ impl Pops {
         runs.map(|run| u64::from(run.mask.count_ones())).sum()
     }
 
+    /// No message before this offset of one queue is popped by a group; `None` if none is.
+    pub fn first_in(&self, group: &str, topic: &str, queue_id: u32) -> Option<u64> {
+        self.queues
+            .get(group, topic, queue_id)?
+            .runs
+            .keys()
+            .next()
+            .copied()
+    }
+
     /// The earliest deadline of a popped message. Unit: ms since 1970.
     pub fn next_due_ms(&self) -> Option<u64> {
         self.due.first().map(|(due_ms, ..)| *due_ms)

@@ -20,6 +20,7 @@ pub fn reset_index(index: &QueueIndex, state: &State) {
     for (_, topic) in state.topics.lite.after("") {
         index.begin_queue(topic.queue.number, topic.queue.next_offset);
     }
+    crate::kept::begin(index, state);
 }
 
 impl Checkpoints {

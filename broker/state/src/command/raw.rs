@@ -42,6 +42,9 @@ pub(crate) enum Tag {
     AdoptStarts = 29,
     SetBroadcast = 30,
     ChangeCatalog = 31,
+    Pack = 32,
+    RaiseFloors = 33,
+    ForgetPacks = 34,
 }
 
 impl Tag {

@@ -5,6 +5,7 @@ mod catalog;
 mod checkpoint;
 mod claims;
 mod fuzz;
+mod kept;
 mod level;
 mod lite;
 mod metadata;

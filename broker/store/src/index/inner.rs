@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::kept::Kept;
 use super::manifest::{Manifest, QueueRow};
 use super::memory::{FrozenPart, MemoryPart};
 use super::run::Run;
@@ -31,6 +32,8 @@ pub(crate) struct QueueEntry {
 #[derive(Debug, Default)]
 pub(crate) struct Inner {
     pub(crate) queues: BTreeMap<QueueNo, QueueEntry>,
+    /// The queues that have a floor or packs.
+    pub(crate) kept: BTreeMap<QueueNo, Arc<Kept>>,
     /// Units since the last freeze.
     pub(crate) active: MemoryPart,
     /// The part being written; newer than every run, older than `active`.
@@ -114,6 +117,7 @@ impl Inner {
 
     pub(crate) fn remove_queue(&mut self, queue: QueueNo) {
         self.queues.remove(&queue);
+        self.kept.remove(&queue);
         self.active.remove(queue);
     }
 

@@ -21,6 +21,7 @@
 mod check;
 mod format;
 mod inner;
+mod kept;
 mod manifest;
 mod memory;
 pub(crate) mod merge;
@@ -35,10 +36,12 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 pub use self::check::{IndexSummary, check_index};
-use self::inner::Inner;
+use self::inner::{Inner, QueueEntry};
+pub use self::kept::{PACKED, Pack};
 use self::manifest::{Manifest, QueueRow};
 use self::memory::FrozenPart;
 use self::merge::RUNS_PER_MERGE;
@@ -92,6 +95,10 @@ pub struct QueueIndex {
     /// Held during a merge, because two concurrent ones would take the same inputs.
     merging: Mutex<()>,
     run_units_max: u64,
+    /// False if no queue has a floor or packs, so that reads need not look for them.
+    has_kept: AtomicBool,
+    /// The queue in whose packs an address was found last.
+    last_located: AtomicU32,
 }
 
 impl QueueIndex {
@@ -136,6 +143,8 @@ impl QueueIndex {
             inner: RwLock::new(inner),
             merging: Mutex::new(()),
             run_units_max: merge::RUN_UNITS_MAX,
+            has_kept: AtomicBool::default(),
+            last_located: AtomicU32::default(),
         })
     }
 
@@ -173,6 +182,23 @@ impl QueueIndex {
 
     /// Reads up to `units_max` units, dense from `from_offset`; empty outside the bounds of the queue.
     pub fn read(
+        &self,
+        queue: QueueNo,
+        from_offset: u64,
+        units_max: usize,
+    ) -> Result<Vec<IndexUnit>, StoreError> {
+        if self.kept(queue).is_none() {
+            let units = self.read_own(queue, from_offset, units_max)?;
+            // They may have got their first pack, and been purged, since the look above.
+            if !units.is_empty() || self.kept(queue).is_none() {
+                return Ok(units);
+            }
+        }
+        self.read_kept(queue, from_offset, units_max)
+    }
+
+    /// Like [`Self::read`], without regard to floors and packs.
+    fn read_own(
         &self,
         queue: QueueNo,
         from_offset: u64,
@@ -226,13 +252,25 @@ impl QueueIndex {
         let frozen = frozen.filter(|part| part.run_id >= entry.born);
         let frozen = frozen.and_then(|part| part.memory.slice(queue));
         let memory_from = frozen.map_or(active_from, |slice| slice.base);
-        entry.min_for == Some(inner.min_physical) && memory_from <= from_offset.max(entry.min)
+        let is_known = |entry: &QueueEntry| entry.min_for == Some(inner.min_physical);
+        let needs_packs = inner.kept.get(&queue).is_some_and(|kept| {
+            kept.has_packs()
+                && (from_offset < entry.min || !inner.queues.get(&PACKED).is_none_or(is_known))
+        });
+        is_known(entry) && memory_from <= from_offset.max(entry.min) && !needs_packs
     }
 
     /// Returns (min, max) of a queue: the offset of the first unit that is not purged, and that of the next unit. Both
     /// are 0 for an unknown queue. The first call after a purge may read a few blocks. A damaged unit counts as
     /// present, so that the read that follows reports it.
     pub fn bounds(&self, queue: QueueNo) -> (u64, u64) {
+        let (own, end) = self.own_bounds(queue);
+        let first = self.kept(queue).map(|kept| self.first_kept(&kept, own));
+        (first.unwrap_or(own).min(end), end)
+    }
+
+    /// Like [`Self::bounds`], without regard to floors and packs.
+    fn own_bounds(&self, queue: QueueNo) -> (u64, u64) {
         let (entry, min_physical) = {
             let inner = self.read_lock();
             let Some(entry) = inner.queues.get(&queue) else {

@@ -49,9 +49,13 @@ pub(crate) enum Wanted {
 
 impl Wanted {
     fn may_be_in(self, units: &Summary) -> bool {
+        self.may_be_within((units.oldest_ms, units.newest_ms))
+    }
+
+    pub(crate) fn may_be_within(self, (oldest_ms, newest_ms): (u64, u64)) -> bool {
         match self {
-            Self::FirstSince(time_ms) => units.newest_ms >= time_ms,
-            Self::LastUntil(time_ms) => units.oldest_ms <= time_ms,
+            Self::FirstSince(time_ms) => newest_ms >= time_ms,
+            Self::LastUntil(time_ms) => oldest_ms <= time_ms,
         }
     }
 
@@ -152,7 +156,29 @@ impl QueueIndex {
         queue: QueueNo,
         wanted: Wanted,
     ) -> Result<(Range<u64>, Option<u64>), StoreError> {
-        let (min, _) = self.bounds(queue);
+        loop {
+            let basis = self.read_lock().min_physical;
+            let first = self.bounds(queue).0;
+            let own = first.max(self.own_bounds(queue).0);
+            let (bounds, among_own) = self.find_own(queue, own, wanted)?;
+            let found = wanted.among([true, false].into_iter(), |is_packed| match is_packed {
+                true => self.find_packed(queue, &(first..own), wanted).transpose(),
+                false => among_own.map(Ok),
+            });
+            // Otherwise a purge has come between, and the message may be in a pack by now.
+            if basis == self.read_lock().min_physical {
+                return Ok((first..bounds.end, found.transpose()?));
+            }
+        }
+    }
+
+    /// The same among the queue's own units from `min` on.
+    fn find_own(
+        &self,
+        queue: QueueNo,
+        min: u64,
+        wanted: Wanted,
+    ) -> Result<(Range<u64>, Option<u64>), StoreError> {
         let (bounds, view, active) = {
             let inner = self.read_lock();
             let Some(entry) = inner.queues.get(&queue) else {

@@ -1,0 +1,162 @@
+//! The attributes of topics and groups that say how long messages stay. They change nothing in the state by themselves.
+
+use std::collections::BTreeMap;
+
+use raftmq_remoting::{body::SubscriptionGroupConfig, name};
+
+use crate::{State, lite};
+
+/// Of a topic: its messages stay this long, and no longer.
+pub const TIME: &str = "retention.time";
+/// Of a topic: its oldest messages go when it is larger, under each broker name.
+pub const BYTES: &str = "retention.bytes";
+/// Of a topic: its messages stay at least this many hours. Source: RocketMQ, where 0 and -1 mean "as all others".
+pub const RESERVE_TIME: &str = "reserve.time";
+/// Of a group: what it has not consumed stays up to this age.
+pub const UNREAD: &str = "retention.unread";
+
+/// The age that no message reaches. Unit: ms.
+pub const FOREVER: u64 = u64::MAX;
+/// How long dead letters stay at least, unless their topic has a time of its own. Unit: ms.
+pub const DEAD_LETTERS_MS: u64 = 14 * 24 * HOUR_MS;
+const HOUR_MS: u64 = 3_600_000;
+/// A smaller limit is more likely a number without its unit. Unit: bytes.
+const BYTES_MIN: u64 = 1 << 10;
+
+/// What a topic asks for. Unit of the ages: ms.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Retention {
+    pub time_ms: Option<u64>,
+    pub bytes: Option<u64>,
+    /// From `reserve.time`, or because the messages are dead letters.
+    pub at_least_ms: Option<u64>,
+}
+
+impl Retention {
+    /// Reads the attributes of a topic. A value that is not valid counts as missing.
+    pub fn of(topic: &str, attributes: &BTreeMap<String, String>) -> Self {
+        let get = |key, parse: fn(&str) -> Option<u64>| parse(attributes.get(key)?);
+        let time_ms = get(TIME, age_ms);
+        let dead_ms = (name::is_dlq_topic(topic) && time_ms.is_none()).then_some(DEAD_LETTERS_MS);
+        Self {
+            time_ms,
+            bytes: get(BYTES, size),
+            at_least_ms: get(RESERVE_TIME, hours_ms)
+                .filter(|ms| *ms > 0)
+                .max(dead_ms),
+        }
+    }
+}
+
+/// Returns up to which age a group keeps what it has not consumed. Unit: ms.
+pub fn unread_ms(group: &SubscriptionGroupConfig) -> Option<u64> {
+    age_ms(group.attributes.get(UNREAD)?)
+}
+
+/// Whether this is one of the attributes of topics above.
+pub fn is_of_topics(key: &str) -> bool {
+    [TIME, BYTES, RESERVE_TIME].contains(&key)
+}
+
+/// Returns what the value of an attribute has to be, if it is one of those above and the value is not valid.
+pub fn expected_instead(key: &str, value: &str) -> Option<&'static str> {
+    let (parsed, expected) = match key {
+        TIME | UNREAD => (
+            age_ms(value),
+            "a time of at least a second, such as 36h or 14d, or forever",
+        ),
+        BYTES => (size(value), "a size of at least 1KiB, such as 10GiB"),
+        RESERVE_TIME => (hours_ms(value), "a number of hours, or -1"),
+        _ => return None,
+    };
+    parsed.is_none().then_some(expected)
+}
+
+fn age_ms(text: &str) -> Option<u64> {
+    if text == "forever" {
+        return Some(FOREVER);
+    }
+    let age = humantime::parse_duration(text).ok()?;
+    u64::try_from(age.as_millis())
+        .ok()
+        .filter(|ms| *ms >= 1_000)
+}
+
+fn size(text: &str) -> Option<u64> {
+    parse_size::parse_size(text)
+        .ok()
+        .filter(|bytes| *bytes >= BYTES_MIN)
+}
+
+fn hours_ms(text: &str) -> Option<u64> {
+    let hours = text.parse::<i64>().ok().filter(|hours| *hours >= -1)?;
+    Some(hours.max(0).unsigned_abs().saturating_mul(HOUR_MS))
+}
+
+impl State {
+    /// Whether messages of a topic or lite topic may have to outlive the segments in which they were stored.
+    pub fn may_outlive_log(&self, topic: &str) -> bool {
+        let parent = lite::split(topic).map_or(topic, |(parent, _)| parent);
+        let Some(found) = self.topic(parent) else {
+            return false;
+        };
+        let retention = Retention::of(parent, &found.config.attributes);
+        retention.time_ms.or(retention.at_least_ms).is_some()
+            || (self.offsets.groups_of_topic(topic))
+                .filter_map(|group| self.group(group))
+                .any(|group| unread_ms(group).is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(topic: &str, attributes: &[(&str, &str)]) -> (Option<u64>, Option<u64>, Option<u64>) {
+        let owned = attributes
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let found = Retention::of(topic, &owned.collect());
+        (found.time_ms, found.bytes, found.at_least_ms)
+    }
+
+    #[test]
+    fn values_have_units_and_dead_letters_have_a_default() {
+        assert_eq!(of("T", &[]), (None, None, None));
+        let all = [(TIME, "36h"), (BYTES, "2Gi"), (RESERVE_TIME, "48")];
+        assert_eq!(
+            of("T", &all),
+            (Some(36 * HOUR_MS), Some(2 << 30), Some(48 * HOUR_MS))
+        );
+        assert_eq!(
+            of("T", &[(TIME, "forever"), (RESERVE_TIME, "-1")]),
+            (Some(FOREVER), None, None)
+        );
+        assert_eq!(
+            of("%DLQ%g", &[(RESERVE_TIME, "1")]).2,
+            Some(DEAD_LETTERS_MS)
+        );
+        assert_eq!(of("%DLQ%g", &[(TIME, "1h")]), (Some(HOUR_MS), None, None));
+    }
+
+    #[test]
+    fn a_value_that_could_be_misread_is_refused() {
+        let wrong = [
+            (TIME, "72"),
+            (TIME, "0"),
+            (TIME, "-1"),
+            (TIME, "5ms"),
+            (UNREAD, ""),
+            (BYTES, "10"),
+            (BYTES, "-1"),
+            (RESERVE_TIME, "3d"),
+            (RESERVE_TIME, "-2"),
+        ];
+        for (key, value) in wrong {
+            assert!(expected_instead(key, value).is_some(), "{key}={value}");
+        }
+        assert_eq!(expected_instead(RESERVE_TIME, "0"), None);
+        assert_eq!(expected_instead("other", ""), None);
+    }
+}
