@@ -98,6 +98,10 @@ impl Unanswered {
         (Self { room, max, taken }, answered)
     }
 
+    pub(super) fn bytes(&self) -> u64 {
+        u64::from(self.max) - self.room.available_permits() as u64
+    }
+
     /// Waits until there is room for a request. One beyond the limit must be alone.
     pub(super) async fn add(&self, bytes: u64) {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.max);
@@ -122,6 +126,7 @@ mod tests {
         }
         assert!(unanswered.add(41).now_or_never().is_none());
         drop(answered.try_recv().unwrap());
+        assert_eq!(unanswered.bytes(), 99);
         assert!(unanswered.add(41).now_or_never().is_none());
         drop(answered.try_recv().unwrap());
         unanswered.add(41).await;

@@ -392,7 +392,7 @@ impl Appends {
             EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_BYTES_SMALL,
         });
         let payloads: u64 = payloads.sum();
-        if !has_room(&self.log, self.limits, payloads).await {
+        if !has_room(&self.log, self.limits, payloads, &self.unanswered).await {
             tracing::debug!("append stream closed: the disk has no room for its entries");
             return None;
         }
@@ -403,9 +403,15 @@ impl Appends {
 
 /// Returns whether there is room for `payloads` bytes of entries, after waiting a while for it. A
 /// node with a full disk then falls behind, because a failed write would end its process.
-async fn has_room(log: &CommitLog, limits: RoomLimits, payloads: u64) -> bool {
+async fn has_room(
+    log: &CommitLog,
+    limits: RoomLimits,
+    payloads: u64,
+    unanswered: &Unanswered,
+) -> bool {
     for _ in 0..ROOM_LOOKS_MAX {
-        if payloads == 0 || room(log) >= limits.follower_room + payloads {
+        // Those that Raft has not answered may not be written yet.
+        if payloads == 0 || room(log) >= limits.follower_room + payloads + unanswered.bytes() {
             return true;
         }
         sleep(ROOM_PAUSE).await;
