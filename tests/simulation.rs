@@ -3,8 +3,8 @@
 //!
 //! `RAFTMQ_SIM_SEEDS` sets the number of seeds, `RAFTMQ_SIM_SEED` the first one, `RAFTMQ_SIM_SECONDS`
 //! how long each has faults, in simulated time, `RAFTMQ_SIM_JOBS` how many run in parallel. With
-//! `RAFTMQ_SIM_MODE=master-slave` the brokers are a master and its slaves, and `delivery` runs `sim/delivery.rs`.
-//! Use the dev profile, whose
+//! `RAFTMQ_SIM_MODE=master-slave` the brokers are a master and its slaves, and `delivery` and `retention` run the lives of
+//! `sim/delivery.rs` and `sim/retention.rs`. Use the dev profile, whose
 //! line tables `sim/cost.rs` needs:
 //!
 //!     RAFTMQ_SIM_SEEDS=200 RAFTMQ_SIM_SECONDS=1800 cargo run -p raftmq-tests --bin simulation
@@ -32,9 +32,9 @@ use std::time::{Duration, Instant};
 use raftmq::config::BrokerRole;
 use raftmq_tests::sim::classes::Classes;
 use raftmq_tests::sim::cluster::{STEP_MS, STEPS};
-use raftmq_tests::sim::delivery;
 use raftmq_tests::sim::random::Random;
 use raftmq_tests::sim::trial::{Plan, Report, run};
+use raftmq_tests::sim::{delivery, retention};
 
 /// Environment variable with the seed of a child process.
 const CHILD: &str = "RAFTMQ_SIM_CHILD";
@@ -73,15 +73,22 @@ fn setting(name: &str, default: u64) -> u64 {
 fn master_of(seed: u64) -> Option<BrokerRole> {
     let mode = std::env::var("RAFTMQ_SIM_MODE").ok();
     match mode.as_deref() {
-        None | Some("group" | "delivery") => None,
+        None | Some("group" | "delivery" | "retention") => None,
         Some("master-slave") if seed.is_multiple_of(2) => Some(BrokerRole::AsyncMaster),
         Some("master-slave") => Some(BrokerRole::SyncMaster),
-        Some(other) => panic!("RAFTMQ_SIM_MODE is group, master-slave or delivery, not {other}"),
+        Some(other) => {
+            panic!("RAFTMQ_SIM_MODE is group, master-slave, delivery or retention, not {other}")
+        }
     }
 }
 
-fn is_delivery() -> bool {
-    std::env::var("RAFTMQ_SIM_MODE").is_ok_and(|mode| mode == "delivery")
+/// Returns the life of this mode, and the word that results have for it.
+fn kind_of_life() -> (fn(Plan) -> Report, &'static str) {
+    match std::env::var("RAFTMQ_SIM_MODE").as_deref() {
+        Ok("delivery") => (delivery::run, "delivery "),
+        Ok("retention") => (retention::run, "retention "),
+        _ => (run, ""),
+    }
 }
 
 fn main() -> ExitCode {
@@ -148,7 +155,7 @@ fn live(seed: u64, seconds: u64) -> ExitCode {
     // On its own thread, whose hash keys have not been drawn yet, so that logging changes nothing.
     let life = std::thread::spawn(move || {
         CHANCE.set(seed);
-        let run = if is_delivery() { delivery::run } else { run };
+        let (run, _) = kind_of_life();
         run(Plan {
             seed,
             faults_ms: seconds * 1_000,
@@ -218,7 +225,7 @@ fn problems(lines: &[String]) -> impl Iterator<Item = &String> {
 
 /// Prints the result of one life.
 fn tell_life(seed: u64, lines: &[String]) {
-    let other = if is_delivery() { "delivery " } else { "" };
+    let (_, other) = kind_of_life();
     let mode = master_of(seed).map_or(other, |_| "master-slave ");
     let problems: String = problems(lines).map(|line| format!("\n  {line}")).collect();
     println!(

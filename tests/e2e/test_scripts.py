@@ -79,6 +79,7 @@ RELEASE = [
     # Some examples need RocketMQ's default port, which the documents use too.
     alone("java_examples.py"),
     "growing.py",
+    "retention_volume.py",
     "dead_machine.py keepalived 3",
     "dead_machine.py haproxy 3",
     "java_failover.py 3 --client client49 --spread 3",
@@ -112,6 +113,7 @@ RELEASE = [
 BENCH = [
     "security_cost.py",
     "dedup_cost.py",
+    "retention_cost.py",
     "catalog_cost.py",
     "archive_cost.py cost",
     "archive_cost.py lag",

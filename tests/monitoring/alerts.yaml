@@ -514,6 +514,21 @@ tests:
           - {labels: '{alertname="RaftmqArchiveLagging"}', value: 6}
       - {expr: 'sum(sum_over_time(broker:raftmq_raft_new_leader:timestamp[1h]))', eval_time: 15m, exp_samples: [{value: 660}]}
 
+  - name: unread messages that a full disk would delete are an alert at once
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_problem{namespace="prod", instance="1", reason="UnreadAtRisk"}', values: '0x4 1'}
+      - {series: 'raftmq_problem{namespace="prod", instance="2", reason="UnreadAtRisk"}', values: '0x5'}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: RaftmqUnreadAtRisk
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: prod, instance: 1, reason: UnreadAtRisk}
+            exp_annotations:
+              summary: the disk of prod/1 is filling up with unread messages
+              description: The largest backlogs will lose their oldest messages.
+              runbook: broker/docs/monitoring.md#raftmqunreadatrisk
+
   - name: what can go wrong around a restore; a standby that keeps up and a group that fills up are no alert
     interval: 1m
     input_series:

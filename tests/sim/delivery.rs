@@ -14,6 +14,7 @@ use std::time::Duration;
 use raftmq::status::RaftRole;
 
 use self::scene::{GROUPS, Mode, NAMES, Scene};
+pub(super) use self::staff::send;
 use super::classes::Classes;
 use super::client::Client;
 use super::cluster::{Cluster, STEP_MS};

@@ -19,6 +19,7 @@ pub mod net;
 pub mod node;
 pub mod oracle;
 pub mod replicas;
+pub mod retention;
 pub mod scenario;
 pub mod trial;
 pub mod vote_file;

@@ -32,6 +32,8 @@ pub enum Replayed {
     Entry(u64),
     /// The last entry has stored this record at this physical offset.
     Message(u64, Bytes),
+    /// The last entry has a copy of the record that was stored at this physical offset. There may be several.
+    Packed(u64, Bytes),
 }
 
 impl Replay {
@@ -112,6 +114,14 @@ impl Replay {
                     let record = entry.payload.slice(at..at + unit.size as usize);
                     visit(&self.state, Replayed::Message(last, record));
                 }
+            }
+            for packed in &self.output.kept.messages {
+                let at = (packed.location - entry.payload_physical()) as usize;
+                let record = entry.payload.slice(at..at + packed.original.size as usize);
+                visit(
+                    &self.state,
+                    Replayed::Packed(packed.original.physical_offset, record),
+                );
             }
         }
         Ok(true)

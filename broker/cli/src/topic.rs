@@ -3,6 +3,7 @@
 mod change;
 mod list;
 pub(crate) mod resize;
+mod retention;
 mod stats;
 
 use clap::{Args, Subcommand};
@@ -11,6 +12,7 @@ use self::change::{DeleteArgs, PutArgs};
 pub(crate) use self::change::{messages_of, remove as remove_topic};
 pub(crate) use self::list::{config_of as topic_config, is_of_users, made_by_brokers};
 use self::resize::ResizeArgs;
+use self::retention::{PurgeArgs, UsageArgs};
 use self::stats::StatsArgs;
 pub(crate) use self::stats::{TopicStats, stats_of as topic_stats};
 use crate::brokers::BrokerArgs;
@@ -35,6 +37,10 @@ pub enum TopicCommand {
     Stats(StatsArgs),
     /// Change the queues or broker names of an ordered topic, without reordering any key.
     Resize(ResizeArgs),
+    /// Show how much space a topic takes, and who still needs its messages.
+    Usage(UsageArgs),
+    /// Delete the messages of a topic, and keep the topic.
+    Purge(PurgeArgs),
 }
 
 /// `raftmq topic list`.
@@ -70,5 +76,7 @@ pub(crate) async fn run(command: &TopicCommand) -> Result<(), CliError> {
         TopicCommand::Delete(args) => change::delete(args).await,
         TopicCommand::Stats(args) => stats::run(args).await,
         TopicCommand::Resize(args) => resize::run(args).await,
+        TopicCommand::Usage(args) => retention::usage(args).await,
+        TopicCommand::Purge(args) => retention::purge(args).await,
     }
 }

@@ -219,6 +219,8 @@ request_codes! {
     RAFTMQ_EXCHANGE_CATALOG = 21109, ConfirmedLeader;
     RAFTMQ_CATALOG = 21110, Leader;
     RAFTMQ_TRANSFER_LEADER = 21111, Leader;
+    RAFTMQ_TOPIC_USAGE = 21112, Leader;
+    RAFTMQ_PURGE_TOPIC = 21113, LeaderOnce;
     POP_MESSAGE = 200050, Leader;
     ACK_MESSAGE = 200051, Leader;
     PEEK_MESSAGE = 200052, Leader;

@@ -1,6 +1,8 @@
 //! Administrative requests, built from typed arguments. Tools and the console share them, so that the fields of each
 //! are named once.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::{
@@ -35,6 +37,26 @@ pub fn put_topic(config: &TopicConfig, attribute_changes: &str) -> RemotingComma
 #[must_use]
 pub fn delete_topic(topic: &str) -> RemotingCommand {
     RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER).with_ext("topic", topic)
+}
+
+/// Asks what a topic takes, and what these changes of its attributes would delete. A key `-name` removes one.
+#[must_use]
+pub fn topic_usage(topic: &str, attribute_changes: &BTreeMap<String, String>) -> RemotingCommand {
+    let request =
+        RemotingCommand::request(RequestCode::RAFTMQ_TOPIC_USAGE).with_ext("topic", topic);
+    request.with_body(body::encode(attribute_changes))
+}
+
+/// Deletes the messages of a topic, or only those that were stored before a time. Unit: ms since 1970.
+#[must_use]
+pub fn purge_topic(topic: &str, before_ms: Option<u64>, is_dry_run: bool) -> RemotingCommand {
+    let request = RemotingCommand::request(RequestCode::RAFTMQ_PURGE_TOPIC)
+        .with_ext("topic", topic)
+        .with_ext("dryRun", is_dry_run);
+    match before_ms {
+        Some(time_ms) => request.with_ext("before", time_ms.min(TIME_MAX_MS)),
+        None => request,
+    }
 }
 
 /// Creates or changes a consumer group. Its attributes are changes: `+name` is set and `-name` removed.

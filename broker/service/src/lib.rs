@@ -33,6 +33,7 @@ pub mod produce;
 mod proposals;
 pub mod pull;
 pub mod quotas;
+mod records;
 pub mod replication;
 mod services;
 pub mod settings;

@@ -88,7 +88,9 @@ pub fn find(node: &Node, physical_offset: u64) -> Result<Option<Bytes>, StoreErr
 
 fn find_stored(node: &Node, physical_offset: u64) -> Result<Option<Bytes>, StoreError> {
     let log = node.machine.log();
-    let head = log.read_bytes(physical_offset, MESSAGE_BYTES_MIN)?;
+    let head = node
+        .machine
+        .read_record(physical_offset, MESSAGE_BYTES_MIN as u32)?;
     let Some(size) = head
         .first_chunk::<4>()
         .map(|size| u32::from_be_bytes(*size))

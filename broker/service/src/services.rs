@@ -101,7 +101,7 @@ pub struct Services {
     pub timers: Arc<TimerService>,
     pub transactions: Arc<TransactionService>,
     pub users: Arc<UserService>,
-    storage: StorageService,
+    pub storage: StorageService,
     node: Arc<Node>,
     commits: Arc<OffsetCommits>,
     in_sync: Arc<InSync>,

@@ -18,10 +18,11 @@ pub enum Reason {
     ArchiveDamaged,
     NameTaken,
     VotersMissing,
+    UnreadAtRisk,
 }
 
 impl Reason {
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::ArchiveDamaged,
         Self::ClockSkew,
         Self::DiskFull,
@@ -31,6 +32,7 @@ impl Reason {
         Self::LogGap,
         Self::NameTaken,
         Self::ReadForbidden,
+        Self::UnreadAtRisk,
         Self::VotersMissing,
         Self::WriteForbidden,
     ];
@@ -47,6 +49,7 @@ impl Reason {
             Self::LogGap => "LogGap",
             Self::NameTaken => "NameTaken",
             Self::ReadForbidden => "ReadForbidden",
+            Self::UnreadAtRisk => "UnreadAtRisk",
             Self::VotersMissing => "VotersMissing",
             Self::WriteForbidden => "WriteForbidden",
         }

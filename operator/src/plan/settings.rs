@@ -134,6 +134,10 @@ fn unlike_attributes(
 ) -> BTreeMap<String, String> {
     let mut unlike = wanted.clone();
     unlike.retain(|key, value| present.get(key) != Some(&*value));
+    // Brokers do not store this consent, which only goes with other changes.
+    if unlike.keys().all(|key| key == "accept.loss") {
+        unlike.clear();
+    }
     unlike
 }
 

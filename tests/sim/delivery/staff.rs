@@ -59,7 +59,11 @@ pub(super) async fn open(scene: Arc<Scene>, mut client: Client) {
     scene.facts().is_producing = true;
 }
 
-pub(super) fn send((topic, queue_id): (&str, u64), id: u64, body: Vec<u8>) -> RemotingCommand {
+pub(in crate::sim) fn send(
+    (topic, queue_id): (&str, u64),
+    id: u64,
+    body: Vec<u8>,
+) -> RemotingCommand {
     let mut request = RemotingCommand::request(RequestCode::SEND_MESSAGE_V2)
         .with_ext("e", queue_id)
         .with_ext("i", format!("UNIQ_KEY\u{1}{id:032X}\u{2}"))

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use raftmq_client::put_topic;
 use raftmq_remoting::body::{
-    CatalogRequest, PERM_INHERIT, PERM_READ, PERM_WRITE, Presence, TopicConfig, TopicPatch,
-    TopicStatsTable,
+    ACCEPT_LOSS, CatalogRequest, PERM_INHERIT, PERM_READ, PERM_WRITE, Presence, TopicConfig,
+    TopicPatch, TopicStatsTable,
 };
 use raftmq_remoting::{RemotingCommand, RequestCode, name, request};
 use serde::Serialize;
 
 use super::list::{MESSAGE_TYPE, config_of, groups_of, is_of_users, perm_text};
+use super::retention::would_delete;
 use crate::brokers::BrokerArgs;
 use crate::catalog::{Carried, NO_CATALOG};
 use crate::completion;
@@ -39,6 +40,9 @@ pub struct PutArgs {
     topic: String,
     #[command(flatten)]
     settings: SettingArgs,
+    /// Set a retention although it deletes messages.
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     brokers: BrokerArgs,
     #[command(flatten)]
@@ -59,7 +63,7 @@ pub struct DeleteArgs {
 }
 
 /// How a topic is set up.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 struct SettingArgs {
     /// Queues on each broker, for producers and consumers alike [default of a new topic: 8].
     #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..=QUEUES_MAX))]
@@ -79,7 +83,7 @@ struct SettingArgs {
     /// Whether its messages are ordered across all brokers.
     #[arg(long, value_name = "true|false")]
     order: Option<bool>,
-    /// Set an attribute, such as `cleanup.policy=DELETE`; without a value, it is removed.
+    /// Set an attribute, such as `retention.time=30d`; without a value, it is removed.
     #[arg(long, value_name = "NAME[=VALUE]")]
     attribute: Vec<String>,
     /// Whether every broker name gets it, also those that are added later [default of a new topic: unless it is ordered].
@@ -171,14 +175,44 @@ impl SettingArgs {
 }
 
 impl PutArgs {
+    /// Returns the settings, with the consent that brokers ask for if a retention deletes messages.
+    async fn with_consent(
+        &self,
+        context: &mut Context,
+        brokers: &[String],
+    ) -> Result<SettingArgs, CliError> {
+        let (mut settings, changes) = (self.settings.clone(), self.settings.attributes());
+        let is_retention =
+            |key: &String| key.contains("retention.") || key.contains("reserve.time");
+        if !changes.keys().any(is_retention) {
+            return Ok(settings);
+        }
+        let messages = would_delete(context, brokers, &self.topic, &changes).await?;
+        if !self.yes {
+            // The catalog would carry the change to a broker name that is down, and nobody knows what it has.
+            context.check_whole(&self.brokers)?;
+        }
+        match (messages, self.yes) {
+            (0, _) => return Ok(settings),
+            (_, true) => note(&format!("About {messages} messages will be deleted.")),
+            (_, false) => {
+                return Err(CliError::Failed(format!(
+                    "nothing was changed: this retention would delete about {messages} messages; repeat the command with --yes"
+                )));
+            }
+        }
+        settings.attribute.push(format!("{ACCEPT_LOSS}=true"));
+        Ok(settings)
+    }
+
     /// Makes the change in the catalog, if there is one. `config` is the result under one broker name.
     async fn put_everywhere(
         &self,
         context: &mut Context,
         brokers: &[String],
-        (config, presence): (&TopicConfig, Presence),
+        (settings, config, presence): (&SettingArgs, &TopicConfig, Presence),
     ) -> Result<Carried, CliError> {
-        let (settings, mut patch) = (&self.settings, TopicPatch::default());
+        let mut patch = TopicPatch::default();
         let is_set = |given: bool| given || presence == Presence::New;
         patch.read_queues = is_set(settings.read_queues.or(settings.queues).is_some())
             .then_some(config.read_queue_nums);
@@ -256,7 +290,11 @@ pub(super) async fn create(args: &PutArgs) -> Result<(), CliError> {
     let mut config = TopicConfig::new(topic, QUEUES_DEFAULT, 6);
     args.settings.apply(&mut config);
     let carried = args
-        .put_everywhere(&mut context, &brokers, (&config, Presence::New))
+        .put_everywhere(
+            &mut context,
+            &brokers,
+            (&args.settings, &config, Presence::New),
+        )
         .await?;
     let mut changes = Vec::new();
     for broker in brokers
@@ -294,9 +332,14 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
     let brokers = context.brokers_of_topic(topic, &args.brokers).await?;
     let before = config_of(&mut context, &brokers[0], topic).await?;
     let mut after = before.clone();
-    args.settings.apply(&mut after);
+    let settings = args.with_consent(&mut context, &brokers).await?;
+    settings.apply(&mut after);
     let carried = args
-        .put_everywhere(&mut context, &brokers, (&after, Presence::Existing))
+        .put_everywhere(
+            &mut context,
+            &brokers,
+            (&settings, &after, Presence::Existing),
+        )
         .await?;
     for broker in brokers
         .into_iter()
@@ -306,7 +349,7 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
         if carried.members.contains(&broker) {
             changes.push(TopicChange::of(broker, &config));
         } else {
-            args.settings.apply(&mut config);
+            settings.apply(&mut config);
             changes.push(put(&mut context, broker, &config).await?);
         }
     }

@@ -10,11 +10,11 @@ use axum::{
 };
 use raftmq_auth::{Action, Permission};
 use raftmq_remoting::{
-    body::{PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig},
+    body::{self, PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicUsage},
     properties::{PROPERTY_KEYS, PROPERTY_TAGS, Properties},
     request,
 };
-use raftmq_state::limits::QUEUES_PER_TOPIC_MAX;
+use raftmq_state::{limits::QUEUES_PER_TOPIC_MAX, retention};
 use serde::Deserialize;
 
 use super::{Console, Frame, Problem, done, render, requests};
@@ -147,6 +147,8 @@ struct TopicPage {
     rate: Option<Rate>,
     /// Number of messages that have not been deleted.
     kept: u64,
+    /// `None` if no leader responds.
+    usage: Option<TopicUsage>,
     queues: Found<QueueRow>,
     /// Groups with their lag. If there are many, only those with the largest.
     groups: Vec<(String, u64)>,
@@ -155,6 +157,17 @@ struct TopicPage {
 impl TopicPage {
     fn may_change(&self) -> bool {
         self.frame.settings.may_write && self.kind != Kind::System
+    }
+
+    /// Returns its attributes for retention, as they are typed.
+    fn retention(&self) -> String {
+        let own = self
+            .topic
+            .config
+            .attributes
+            .iter()
+            .filter(|(key, _)| retention::is_of_topics(key));
+        Vec::from_iter(own.map(|(key, value)| format!("{key}={value}"))).join(", ")
     }
 
     fn has_perm(&self, perm: &i32) -> bool {
@@ -186,6 +199,11 @@ pub(super) async fn show(
     let (topic, queues, groups) = read.await?.ok_or_else(missing)??;
     let overview = console.overview().await;
     let rates = rates(&console, &overview, vec![topic.name.clone()]).await;
+    let usage = requests::ask_leader(
+        &console,
+        request::topic_usage(&topic.name, &BTreeMap::new()),
+    )
+    .await;
     let frame = Frame::new(
         &console,
         &headers,
@@ -197,6 +215,10 @@ pub(super) async fn show(
         kind: Kind::of(&topic.name, &console.access().settings()),
         rate: rates.map(|rates| Rate(rates.get(&topic.name).copied().unwrap_or(0.0))),
         kept: queues.iter().map(QueueRow::kept).sum(),
+        usage: usage
+            .ok()
+            .flatten()
+            .and_then(|answer| body::decode(&answer.body).ok()),
         queues: page_of(queues, options.page),
         groups: largest(groups, |(_, lag)| *lag),
         topic,

@@ -17,6 +17,7 @@ mod refused;
 mod reply;
 pub(crate) mod report;
 mod reset;
+mod retention;
 mod runtime;
 pub(crate) mod send;
 mod send_back;
@@ -218,6 +219,8 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
         RequestCode::UPDATE_AND_CREATE_STATIC_TOPIC => static_topic::create(broker, request).await,
         RequestCode::DELETE_TOPIC_IN_BROKER => topic::delete(broker, request).await,
         RequestCode::DELETE_TOPIC_IN_BROKER_LIST => topic::delete_list(broker, request).await,
+        RequestCode::RAFTMQ_TOPIC_USAGE => apart(retention::usage(broker, request)).await,
+        RequestCode::RAFTMQ_PURGE_TOPIC => apart(retention::purge(broker, request)).await,
         RequestCode::GET_ALL_TOPIC_CONFIG => topic::all(broker, request).await,
         RequestCode::GET_TOPIC_CONFIG => topic::get(broker, request),
         RequestCode::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topic::system_topics(broker, request),

@@ -1,18 +1,61 @@
-//! 31 GET_MIN_OFFSET between members: where a queue begins in the other's log.
+//! What members ask each other when they purge: where a queue or the log begins, and to store a pack.
 
 use futures::future::BoxFuture;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use raftmq_replica::raft::ForwardError;
 use raftmq_service::{
     access::Caller,
-    node::purged::{self, LogPeers, QueueStart},
+    error::{Cause, Error},
+    node::purged::{self, LogPeers, QueueStart, StorePack},
 };
 use tokio::time::Instant;
 
 use super::PeerClient;
 use crate::broker::Broker;
 
+/// Not RocketMQ's request codes; clients that send them get no response.
+pub(crate) const LOG_START: RequestCode = RequestCode(0x5269);
+pub(crate) const STORE_PACK: RequestCode = RequestCode(0x526A);
+
+fn number(command: &RemotingCommand, field: &str) -> Option<u64> {
+    command.ext_fields.get(field)?.parse().ok()
+}
+
 impl LogPeers for PeerClient {
+    fn log_start(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async move {
+            let answer = self
+                .ask(member, &RemotingCommand::request(LOG_START), deadline)
+                .await;
+            number(&answer.ok()??, "address")
+        })
+    }
+
+    fn store_pack<'a>(
+        &'a self,
+        leader: u64,
+        pack: &'a StorePack,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<u64, Error>> {
+        Box::pin(async move {
+            let command = RemotingCommand::request(STORE_PACK)
+                .with_ext("neededEnd", pack.needed_end)
+                .with_ext("location", pack.location)
+                .with_body(pack.command.clone());
+            let answer = self.ask(leader, &command, deadline).await;
+            let answer = answer.and_then(|answer| answer.ok_or(ForwardError::Unknown));
+            let answer =
+                answer.map_err(|error| Error::new(Cause::OutcomeUnknown, error.to_string()))?;
+            let cause = if answer.ext_fields.contains("noRoom") {
+                Cause::DiskFull
+            } else {
+                Cause::Consensus
+            };
+            number(&answer, "entries")
+                .ok_or_else(|| Error::new(cause, answer.remark.unwrap_or_default()))
+        })
+    }
+
     fn min_offset<'a>(
         &'a self,
         member: u64,
@@ -28,6 +71,38 @@ impl LogPeers for PeerClient {
             Ok(answer.and_then(|answer| answer.ext_fields.get("offset")?.parse().ok()))
         })
     }
+}
+
+pub(crate) fn answer_start(broker: &Broker, command: &RemotingCommand) -> RemotingCommand {
+    let response = RemotingCommand::response_to(command, ResponseCode::SUCCESS);
+    response.with_ext("address", broker.node.log_extent().min_physical)
+}
+
+pub(crate) async fn answer_pack(
+    broker: &Broker,
+    member: &Caller,
+    command: &RemotingCommand,
+) -> Option<RemotingCommand> {
+    let pack = StorePack::new(
+        command.body.clone(),
+        number(command, "neededEnd")?,
+        number(command, "location")?,
+    );
+    let response = RemotingCommand::response_to(command, ResponseCode::SUCCESS);
+    Some(
+        match broker
+            .services
+            .storage
+            .store_pack(member.authorize(pack).ok()?)
+            .await
+        {
+            Ok(entries) => response.with_ext("entries", entries),
+            Err(error) if matches!(error.cause, Cause::DiskFull | Cause::LimitReached) => {
+                response.with_ext("noRoom", true).with_remark(error.text)
+            }
+            Err(error) => response.with_remark(error.text),
+        },
+    )
 }
 
 pub(crate) async fn answer(

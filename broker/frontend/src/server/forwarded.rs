@@ -66,6 +66,8 @@ async fn answer_replica(
         peer::offsets::MEMBER_RESET => peer::offsets::answer_reset(broker, member, command),
         peer::offsets::HELD_OFFSETS => peer::offsets::answer_held(broker, member, command).await,
         RequestCode::GET_MIN_OFFSET => peer::log::answer(broker, member, command).await,
+        peer::log::LOG_START => Some(peer::log::answer_start(broker, command)),
+        peer::log::STORE_PACK => Box::pin(peer::log::answer_pack(broker, member, command)).await,
         _ => return None,
     };
     Some(ForwardOutcome::Handled(answer.map(Box::new)))

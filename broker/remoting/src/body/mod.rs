@@ -9,6 +9,7 @@ mod lenient;
 mod names;
 mod object_keyed;
 mod pop;
+mod retention;
 mod route;
 mod topic;
 
@@ -32,6 +33,7 @@ pub use pop::{
     BatchAck, BatchAckRequest, MessageQueueAssignment, MessageRequestMode, MessageRequestModes,
     QueryAssignmentRequest, QueryAssignmentResponse,
 };
+pub use retention::{ACCEPT_LOSS, Holder, TopicUsage};
 pub use route::{
     BrokerData, ClusterInfo, LAYOUT_ATTRIBUTE, LAYOUT_FIELD, QueueData, RegisterBrokerBody,
     SEND_ONLY_SUFFIX, TopicRouteData,

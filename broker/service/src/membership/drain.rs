@@ -14,9 +14,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_remoting::name;
+use raftmq_remoting::{body::TopicConfig, name};
 use raftmq_replica::{lag, machine::Machine};
-use raftmq_state::{Command, Drain};
+use raftmq_state::{Command, Drain, QueueState, retention::Retention};
 use tokio::{
     spawn,
     sync::{Mutex, watch},
@@ -296,7 +296,35 @@ fn left(backlog: &Backlog) -> Vec<String> {
     left.extend(behind.take(NAMED_MAX));
     let dead = unread_dead_letters(&backlog.node.machine).take(NAMED_MAX);
     left.extend(dead.map(|topic| format!("the dead letters in {topic} to be consumed or deleted")));
+    let kept = kept_topics(&backlog.node).into_iter().take(NAMED_MAX);
+    left.extend(kept.map(|topic| {
+        format!("the messages that the retention of {topic} keeps to expire or be purged")
+    }));
     left
+}
+
+/// Returns the topics that have messages, and a `retention.time` that is longer than the broker's.
+fn kept_topics(node: &Node) -> Vec<String> {
+    let usual_ms = Some(node.config().retention.reserved_ms());
+    let mut topics = {
+        let state = node.machine.state();
+        let is_kept = |config: &TopicConfig| {
+            Retention::of(&config.topic_name, &config.attributes).time_ms > usual_ms
+        };
+        Vec::from_iter(
+            state
+                .topics
+                .iter()
+                .filter(|topic| is_kept(&topic.config))
+                .cloned(),
+        )
+    };
+    let has_messages = |queue: &QueueState| matches!(node.machine.index().bounds(queue.number), (min, max) if min < max);
+    topics.retain(|topic| topic.queues.iter().any(has_messages));
+    topics
+        .into_iter()
+        .map(|topic| topic.config.topic_name)
+        .collect()
 }
 
 /// Returns the dead-letter topics with messages that no group has consumed.

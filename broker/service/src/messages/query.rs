@@ -88,7 +88,18 @@ impl MessageService {
         let (mut found, indexed) = self.indexed(&search).await?;
         // After a purge, up to a segment of messages remains before the first Raft entry.
         let is_purged = self.node.machine.log().min_physical() < indexed.start;
-        let older = is_purged.then_some(0..indexed.start);
+        // The keys of messages in packs are purged with their first segments.
+        let purged_end = self
+            .node
+            .machine
+            .state()
+            .kept
+            .has_packs()
+            .then(|| self.node.machine.log().min_physical());
+        let older = is_purged
+            .then_some(indexed.start)
+            .max(purged_end)
+            .map(|end| 0..end);
         let newer = (!is_whole || indexed.is_empty()).then_some(indexed.end..u64::MAX);
         for addresses in [newer, older].into_iter().flatten() {
             let more = self.scanned(context, &search, addresses).await?;

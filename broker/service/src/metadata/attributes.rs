@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_state::lite::{EXPIRATION, LITE};
+use raftmq_remoting::body::ACCEPT_LOSS;
+use raftmq_state::{
+    lite::{EXPIRATION, LITE},
+    retention,
+};
 
 use crate::{
     catalog::{MESSAGE_TYPE, PRIORITY},
@@ -13,7 +17,8 @@ use crate::{
 
 /// Attributes a topic may have, with their values. Source: RocketMQ `TopicAttributes`, without the
 /// unsupported compaction.
-const ATTRIBUTES: [(&str, &[&str]); 3] = [
+const ATTRIBUTES: [(&str, &[&str]); 4] = [
+    (ACCEPT_LOSS, &["true", "false"]),
     ("cleanup.policy", &["DELETE"]),
     (
         MESSAGE_TYPE,
@@ -56,6 +61,16 @@ pub(super) fn checked_changes(
     let invalid = |text: String| Error::new(Cause::InvalidArgument, text);
     for (key, value) in &changes {
         let Some(value) = value else { continue };
+        if retention::is_of_topics(key) {
+            match retention::expected_instead(key, value) {
+                Some(expected) => {
+                    return Err(invalid(format!(
+                        "value of {key} must be {expected}, not '{value}'"
+                    )));
+                }
+                None => continue,
+            }
+        }
         if key == EXPIRATION {
             if matches!(value.parse(), Ok(-1..=EXPIRATION_MINUTES_MAX)) {
                 continue;

@@ -4,7 +4,12 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use raftmq_remoting::{body::SubscriptionGroupConfig, name};
-use raftmq_state::{Command, lite::GroupSettings};
+use raftmq_state::{
+    Command,
+    level::LEVEL_RETENTION,
+    lite::GroupSettings,
+    retention::{self, UNREAD},
+};
 
 use super::{
     MetadataService,
@@ -14,6 +19,7 @@ use super::{
 use crate::{
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
+    node::Node,
 };
 
 /// Creates groups or changes their settings.
@@ -59,7 +65,11 @@ impl Operation for ListGroups {
 impl MetadataService {
     /// Validates all groups before it changes the first.
     pub async fn put_groups(&self, request: Authorized<'_, PutGroups>) -> Result<(), Error> {
-        let configs = request.into_inner().groups.into_iter().map(checked);
+        let configs = request
+            .into_inner()
+            .groups
+            .into_iter()
+            .map(|config| checked(&self.node, config));
         let configs = configs.collect::<Result<Vec<_>, _>>()?;
         let Some(_bypass) = self.catalog.bypass().await else {
             return self.catalog.put_groups(&configs).await;
@@ -119,12 +129,24 @@ impl MetadataService {
 }
 
 /// Validates a configuration and turns its attributes into changes, as the command needs them.
-fn checked(mut config: SubscriptionGroupConfig) -> Result<SubscriptionGroupConfig, Error> {
+fn checked(
+    node: &Node,
+    mut config: SubscriptionGroupConfig,
+) -> Result<SubscriptionGroupConfig, Error> {
     name::check_group(&config.group_name)
         .map_err(|error| Error::new(Cause::InvalidArgument, error.to_string()))?;
     for (key, value) in &config.attributes {
         let key = key.trim_start_matches('+');
-        if let Some(expected) = GroupSettings::expected_instead(key, value) {
+        let of_retention = (key == UNREAD).then(|| retention::expected_instead(key, value));
+        if of_retention.is_some() {
+            node.require_level(LEVEL_RETENTION, "retention.unread needs")?;
+        } else if key.starts_with("retention.") {
+            let text = format!("{key} is no attribute of a group; it has {UNREAD}");
+            return Err(Error::new(Cause::InvalidArgument, text));
+        }
+        if let Some(expected) =
+            of_retention.unwrap_or_else(|| GroupSettings::expected_instead(key, value))
+        {
             let text = format!("value of {key} must be {expected}, not '{value}'");
             return Err(Error::new(Cause::InvalidArgument, text));
         }

@@ -5,6 +5,7 @@ mod deletion;
 mod groups;
 mod registration;
 mod removal;
+mod retention;
 mod system;
 mod table;
 #[cfg(test)]

@@ -6,9 +6,10 @@ use futures::future::try_join_all;
 use raftmq_remoting::{body::TopicConfig, name};
 use raftmq_state::{
     Command, State,
-    level::{LEVEL_CATALOG, LEVEL_DEDUP, LEVEL_GRPC},
+    level::{LEVEL_CATALOG, LEVEL_DEDUP, LEVEL_GRPC, LEVEL_RETENTION},
     limits::QUEUES_PER_TOPIC_MAX,
     lite::LITE,
+    retention,
 };
 
 use super::{
@@ -98,7 +99,10 @@ impl MetadataService {
     pub async fn put_topics(&self, request: Authorized<'_, PutTopics>) -> Result<(), Error> {
         let topics = request.into_inner().topics.into_iter();
         let configs = topics.map(|wanted| checked(&self.node, wanted));
-        let configs = configs.collect::<Result<Vec<_>, _>>()?;
+        let mut configs = configs.collect::<Result<Vec<_>, _>>()?;
+        for config in &mut configs {
+            super::retention::check(&self.node, &config.topic_name, &mut config.attributes).await?;
+        }
         let bypass = self.catalog.bypass().await;
         let is_shared =
             |config: &TopicConfig| bypass.is_none() && is_shared_topic(&config.topic_name);
@@ -180,25 +184,17 @@ fn check_name(node: &Node, topic: &str) -> Result<(), Error> {
 }
 
 fn check_level(node: &Node, changes: &[AttributeChange]) -> Result<(), Error> {
-    let level = node.machine.level();
     let needs = |(key, value): &AttributeChange| match (key.as_str(), value.as_deref()?) {
         (MESSAGE_TYPE, LITE) => Some(("lite topics need", LEVEL_GRPC)),
         (dedup::WINDOW, _) => Some(("dedup.window needs", LEVEL_DEDUP)),
         (PAUSE, _) => Some(("resize.pause needs", LEVEL_CATALOG)),
+        (key, _) if retention::is_of_topics(key) => {
+            Some(("retention by topic needs", LEVEL_RETENTION))
+        }
         _ => None,
     };
-    let Some((what, needed)) = changes
-        .iter()
-        .filter_map(needs)
-        .find(|(_, needed)| *needed > level)
-    else {
-        return Ok(());
-    };
-    let text = format!(
-        "{what} feature level {needed}, and the group is at {level}: every member must run this \
-         release, and raftFeatureLevelMax must allow it"
-    );
-    Err(Error::new(Cause::FeatureDisabled, text))
+    let mut needed = changes.iter().filter_map(needs);
+    needed.try_for_each(|(what, level)| node.require_level(level, what))
 }
 
 fn check_config(config: &TopicConfig) -> Result<(), Error> {

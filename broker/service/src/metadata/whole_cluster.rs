@@ -6,7 +6,8 @@ use raftmq_remoting::{
 };
 
 use super::{
-    MetadataService, deletion::refuse_system_group, system::refuse_system_topic, topics::checked,
+    MetadataService, deletion::refuse_system_group, retention, system::refuse_system_topic,
+    topics::checked,
 };
 use crate::{
     access::Authorized,
@@ -22,7 +23,10 @@ impl MetadataService {
     ) -> Result<CatalogAnswer, Error> {
         let mut request = asked.0.clone();
         match &mut request {
-            CatalogRequest::PutTopic(patch) => self.check_patch(patch)?,
+            CatalogRequest::PutTopic(patch) => {
+                self.check_patch(patch)?;
+                retention::check(&self.node, &patch.topic, &mut patch.attributes).await?;
+            }
             CatalogRequest::DeleteTopic { topic } => self.check_shared(topic)?,
             CatalogRequest::DeleteGroup { group, .. } => {
                 name::check_group(group)

@@ -78,12 +78,14 @@ pub struct Node {
     pub(crate) archive_is_damaged: AtomicBool,
     /// Whether another group has this broker name at the name servers.
     pub(crate) name_is_taken: AtomicBool,
+    /// Whether the disk is filling up with messages that consumers are still owed.
+    pub(crate) unread_at_risk: AtomicBool,
     pub(crate) startup: startup::Startup,
     pub(crate) opened: opened::Opened,
     branch: Mutex<branch::KnownBranch>,
     /// Which messages the other voters have purged.
     peer_logs: PeerLogs,
-    log_peers: Arc<dyn LogPeers>,
+    pub(crate) log_peers: Arc<dyn LogPeers>,
     /// Prometheus metrics.
     pub metrics: Arc<Metrics>,
     started: Instant,
@@ -117,6 +119,7 @@ impl Node {
             log_differs: AtomicBool::default(),
             archive_is_damaged: AtomicBool::default(),
             name_is_taken: AtomicBool::default(),
+            unread_at_risk: AtomicBool::default(),
             startup: startup::Startup::default(),
             opened: opened::Opened::default(),
             branch: Mutex::default(),
@@ -235,6 +238,19 @@ impl Node {
     /// Returns `brokerPermission` as permission bits of a topic.
     pub fn broker_perm(&self) -> i32 {
         i32::try_from(self.config().broker_permission).unwrap_or(PERM_READ | PERM_WRITE)
+    }
+
+    /// Fails unless the group has a feature level. The error begins with `what`, such as "lite topics need".
+    pub(crate) fn require_level(&self, needed: u8, what: &str) -> Result<(), Error> {
+        let level = self.machine.level();
+        if level >= needed {
+            return Ok(());
+        }
+        let text = format!(
+            "{what} feature level {needed}, and the group is at {level}: every member must run this \
+             release, and raftFeatureLevelMax must allow it"
+        );
+        Err(Error::new(Cause::FeatureDisabled, text))
     }
 
     /// Proposes a `command` other than a message and waits until it is applied. A rejection becomes an error.

@@ -69,7 +69,7 @@ impl Node {
         problems
     }
 
-    fn checks_of_group(&self) -> [(bool, Reason, &'static str); 3] {
+    fn checks_of_group(&self) -> [(bool, Reason, &'static str); 4] {
         [
             (
                 self.archive_is_damaged.load(Ordering::Relaxed),
@@ -82,6 +82,12 @@ impl Node {
                 Reason::NameTaken,
                 "another group runs under this broker name, so clients are not told of this broker, and it refuses \
                  sends; give it name servers of its own, or stop the other group and restart this broker",
+            ),
+            (
+                self.unread_at_risk.load(Ordering::Relaxed),
+                Reason::UnreadAtRisk,
+                "the disk is filling up with unread messages, so the oldest of the largest backlogs will be deleted; let \
+                 the consumers catch up, or enlarge the disk. `raftmq topic usage` shows who holds a topic",
             ),
             (
                 !self.missing_peers().is_empty(),

@@ -6,6 +6,7 @@
 
 use std::{fmt::Debug, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use raftmq_replica::raft::ForwardError;
 use raftmq_telemetry::status::RaftStatus;
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::members::ask_each;
 use crate::{
     access::{Action, Authorized, Operation, Permission},
+    error::{Cause, Error},
     node::Node,
 };
 
@@ -32,6 +34,48 @@ pub trait LogPeers: Debug + Send + Sync {
         queue_id: u32,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Option<u64>, ForwardError>>;
+
+    /// Returns the address at which a member's log begins, if it tells.
+    fn log_start(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async { None })
+    }
+
+    /// Has the leader store a pack. Returns how many entries must be applied to have it.
+    fn store_pack<'a>(
+        &'a self,
+        _leader: u64,
+        _pack: &'a StorePack,
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<u64, Error>> {
+        Box::pin(async { Err(Error::new(Cause::FeatureDisabled, "packs cannot be sent")) })
+    }
+}
+
+/// A member's request to store a pack.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct StorePack {
+    /// The encoded command.
+    pub command: Bytes,
+    /// It is not needed if its messages below this offset are in packs from `location` on.
+    pub needed_end: u64,
+    pub location: u64,
+}
+
+impl StorePack {
+    pub fn new(command: Bytes, needed_end: u64, location: u64) -> Self {
+        Self {
+            command,
+            needed_end,
+            location,
+        }
+    }
+}
+
+impl Operation for StorePack {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Replicate)]
+    }
 }
 
 /// A leader's question where a queue begins in this member's log.
@@ -54,7 +98,8 @@ pub async fn consumer_may_skip(node: &Arc<Node>, topic: &str, queue_id: u32) -> 
     let expired_ms = node.time.expired_ms(kept_ms);
     let mut rolls = node.consensus.checkpoints().rolls().into_iter();
     let first = rolls.find(|roll| roll.physical_offset >= begin);
-    first.is_some_and(|roll| roll.last_store_timestamp_ms <= expired_ms)
+    let has_expired = first.is_some_and(|roll| roll.last_store_timestamp_ms <= expired_ms);
+    has_expired && !node.machine.state().may_outlive_log(topic)
         || may_skip(node, topic, queue_id, u64::MAX).await
 }
 
@@ -79,6 +124,9 @@ pub async fn may_skip(node: &Arc<Node>, topic: &str, queue_id: u32, below: u64) 
     let Some(own) = min_offset(node, topic, queue_id).await else {
         return false;
     };
+    if own <= floor(node, topic, queue_id) {
+        return true;
+    }
     let (below, key) = (below.min(own), (topic.to_owned(), queue_id));
     let logs = &node.peer_logs;
     let gone = logs.with(&status, |known| known.gone_below.get(&key).copied());
@@ -124,6 +172,15 @@ async fn ask(
         Err(ForwardError::NotLeader) => Some(u64::MAX),
         Err(_) => (!progress.answers).then_some(u64::MAX),
     }
+}
+
+/// Returns the offset below which the group has deleted the messages of a queue.
+fn floor(node: &Node, topic: &str, queue_id: u32) -> u64 {
+    let state = node.machine.state();
+    let queue = state.topics.queue_or_lite(topic, queue_id);
+    queue
+        .and_then(|queue| state.kept.get(queue.number))
+        .map_or(0, |kept| kept.floor)
 }
 
 /// Tells a leader where a queue begins on this node.

@@ -13,7 +13,7 @@ use raftmq_remoting::message::{
     MESSAGE_BYTES_MIN, MessageView, patch_physical_offset, patch_queue_offset, views,
 };
 use raftmq_replica::{long_poll::TagFilter, machine::Machine};
-use raftmq_store::{CachedReader, CommitLog, StoreError, index::IndexUnit};
+use raftmq_store::{CachedReader, StoreError, index::IndexUnit};
 use tokio::task::coop::consume_budget;
 
 use super::units::KeptUnits;
@@ -21,6 +21,7 @@ use crate::{
     error::{Cause, Error},
     filter::{is_selected, wants},
     node::Node,
+    records::read_records,
 };
 
 /// Units examined for one pull. Beyond that the consumer is told where to continue, so that a
@@ -28,10 +29,6 @@ use crate::{
 const SCAN_UNITS_MAX: u64 = 16_384;
 /// Units examined per step once the first step found too few matches.
 const SCAN_STEP: usize = 512;
-/// Largest gap between two records that one read spans. Unit: bytes.
-const READ_GAP_MAX: u64 = 4 << 10;
-/// Longest range read. Longer ones would cost more memory than the reads they save. Unit: bytes.
-const READ_SPAN_MAX: u64 = 512 << 10;
 /// Most that one read takes from the page cache on its own task, while the other tasks of the thread wait. Unit: bytes.
 const LOAD_BYTES_MAX: u64 = 1 << 20;
 
@@ -280,22 +277,17 @@ fn copy_cached(
     chosen.iter().take_while(is_copied).count()
 }
 
-/// Appends the records to `body`, and may wait for the disk. Neighbours share one range read.
+/// Appends the records to `body`, and may wait for the disk.
 fn copy_records(
-    log: &CommitLog,
+    machine: &Machine,
+    queue: u32,
     chosen: &[(u64, IndexUnit)],
     mut body: BytesMut,
 ) -> Result<BytesMut, StoreError> {
-    for run in runs(chosen) {
-        let (start, length) = range_of(run);
-        let range = log.read_bytes(start, length)?;
-        for (queue_offset, unit) in run {
-            let at = usize::try_from(unit.physical_offset - start).expect("inside the run");
-            let record = range.get(at..at + unit.size as usize);
-            append_record(&mut body, record, *queue_offset, unit)
-                .ok_or_else(|| StoreError::decode("a message", "it is shorter than any record"))?;
-        }
-    }
+    read_records(machine, queue, chosen, |queue_offset, unit, record| {
+        append_record(&mut body, Some(&record), queue_offset, unit)
+            .ok_or_else(|| StoreError::decode("a message", "it is shorter than any record"))
+    })?;
     Ok(body)
 }
 
@@ -312,43 +304,6 @@ fn append_record(
     patch_queue_offset(&mut body[at..], queue_offset);
     patch_physical_offset(&mut body[at..], unit.physical_offset);
     Some(())
-}
-
-/// Groups units that lie close together in the log.
-fn runs(chosen: &[(u64, IndexUnit)]) -> impl Iterator<Item = &[(u64, IndexUnit)]> {
-    let mut rest = chosen;
-    std::iter::from_fn(move || {
-        let (run, after) = rest.split_at(run_length(rest));
-        rest = after;
-        (!run.is_empty()).then_some(run)
-    })
-}
-
-/// Returns the physical offset and length of a run.
-fn range_of(run: &[(u64, IndexUnit)]) -> (u64, usize) {
-    let start = run.first().map_or(0, |(_, unit)| unit.physical_offset);
-    let end = run.last().map_or(start, |(_, unit)| end_of(unit));
-    let length = usize::try_from(end - start).expect("a run is shorter than one record's limit");
-    (start, length)
-}
-
-fn end_of(unit: &IndexUnit) -> u64 {
-    unit.physical_offset + u64::from(unit.size)
-}
-
-/// Returns how many of the first units lie close together in the log; at least one unless `units` is empty.
-fn run_length(units: &[(u64, IndexUnit)]) -> usize {
-    let Some((_, first)) = units.first() else {
-        return 0;
-    };
-    let is_near = |pair: &[(u64, IndexUnit)]| {
-        let (_, before) = &pair[0];
-        let (_, unit) = &pair[1];
-        let gap = unit.physical_offset.checked_sub(end_of(before));
-        let span = end_of(unit).saturating_sub(first.physical_offset);
-        gap.is_some_and(|gap| gap <= READ_GAP_MAX) && span <= READ_SPAN_MAX
-    };
-    1 + units.windows(2).take_while(|pair| is_near(pair)).count()
 }
 
 impl Status {
@@ -426,8 +381,8 @@ impl Found {
             }
             Ok(body)
         } else {
-            let machine = Arc::clone(&node.machine);
-            let rest = move || copy_records(machine.log(), &chosen[cached..], body);
+            let (machine, queue) = (Arc::clone(&node.machine), self.queue);
+            let rest = move || copy_records(&machine, queue, &chosen[cached..], body);
             cold_reads.run(rest).await?
         };
         match copied {

@@ -1,7 +1,8 @@
 //! Tests for reads of pulls.
 
 use raftmq_simulated_disk::disk::SimDisk;
-use raftmq_store::{Disk, EntryKind, LogConfig, LogId, NewEntry};
+use raftmq_state::State;
+use raftmq_store::{CommitLog, Disk, EntryKind, LogConfig, LogId, NewEntry, index::QueueIndex};
 
 use super::*;
 
@@ -15,25 +16,6 @@ fn unit(physical_offset: u64, size: u32) -> (u64, IndexUnit) {
             store_timestamp_ms: 0,
         },
     )
-}
-
-#[test]
-fn runs_end_at_gaps_and_at_the_longest_span() {
-    assert_eq!(run_length(&[]), 0);
-    assert_eq!(run_length(&[unit(0, 100)]), 1);
-    assert_eq!(
-        run_length(&[unit(0, 100), unit(100, 100), unit(300, 100)]),
-        3
-    );
-    assert_eq!(
-        run_length(&[unit(0, 100), unit(101 + READ_GAP_MAX, 100)]),
-        1
-    );
-    let large = 512 << 10;
-    assert_eq!(
-        run_length(&[unit(0, large), unit(u64::from(large), 100)]),
-        1
-    );
 }
 
 #[test]
@@ -76,13 +58,20 @@ fn records_of_several_entries_are_copied_with_their_places() {
             chosen.push((queue_offset, unit));
         }
     }
-    assert_eq!(run_length(&chosen), chosen.len());
+    let index = QueueIndex::open(Arc::new(SimDisk::default()), "/index".as_ref(), None).unwrap();
+    let machine = Machine::new(
+        State::new(),
+        Arc::new(index),
+        Arc::clone(&log),
+        Arc::default(),
+        0,
+    );
     let mut reader = CachedReader::new(&log, LOAD_BYTES_MAX);
     for cached in 0..=chosen.len() {
         let (first, rest) = chosen.split_at(cached);
         let mut body = BytesMut::new();
         assert_eq!(copy_cached(&mut reader, first, &mut body), cached);
-        assert_eq!(copy_records(&log, rest, body).unwrap(), copied);
+        assert_eq!(copy_records(&machine, 0, rest, body).unwrap(), copied);
     }
     // Nothing is copied from behind a record that is not at hand.
     chosen[2].1.physical_offset = log.max_physical();

@@ -3,23 +3,38 @@
 mod ages;
 pub mod disk_space;
 mod disk_watch;
+mod expiry;
+mod floors;
+mod needs;
+mod packing;
+mod relocation;
 mod retention;
 mod scrub;
+mod sizes;
+mod triage;
+mod usage;
 
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio::sync::Notify;
 
-use crate::{archive::ArchiveService, membership::MembershipService, node::Node, timers::Upcoming};
+pub(crate) use self::usage::would_delete;
+pub use self::{floors::PurgeTopic, usage::GetUsage};
+use self::{packing::Packer, relocation::Relocator};
+use crate::{
+    access::Authorized, archive::ArchiveService, error::Error, membership::MembershipService,
+    node::Node, node::purged::StorePack, timers::Upcoming,
+};
 
-/// Deletes old segments, looks for damage, and watches the space and the speed of the disk.
+/// Deletes old segments and messages, keeps those that are needed, looks for damage, and watches the space and the speed of the disk.
 #[derive(Debug)]
 pub struct StorageService {
     node: Arc<Node>,
     archive: Arc<ArchiveService>,
     membership: Arc<MembershipService>,
     timers: Arc<Upcoming>,
+    packer: Arc<Packer>,
     /// Wakes retention when an administrator asks to delete expired files now.
     clean_asked: Arc<Notify>,
 }
@@ -33,6 +48,7 @@ impl StorageService {
         clean_asked: Arc<Notify>,
     ) -> Self {
         Self {
+            packer: Arc::new(Packer::new(Arc::clone(&node))),
             node,
             archive,
             membership,
@@ -41,13 +57,26 @@ impl StorageService {
         }
     }
 
+    /// As the leader, stores a member's pack. Returns how many entries that member must apply to have it.
+    pub async fn store_pack(&self, pack: Authorized<'_, StorePack>) -> Result<u64, Error> {
+        self.packer.store(&pack).await
+    }
+
     /// Returns the background tasks. Each is spawned by itself, so that none delays the watch for a stalled disk.
     pub fn tasks(&self) -> Vec<BoxFuture<'static, ()>> {
         let node = || Arc::clone(&self.node);
         let (membership, timers) = (Arc::clone(&self.membership), Arc::clone(&self.timers));
         let (archive, asked) = (Arc::clone(&self.archive), Arc::clone(&self.clean_asked));
+        let relocator = Relocator::new(node(), Arc::clone(&timers), Arc::clone(&self.packer));
         vec![
-            Box::pin(retention::run(node(), archive, membership, timers, asked)),
+            Box::pin(retention::run(
+                node(),
+                archive,
+                membership,
+                (timers, relocator),
+                asked,
+            )),
+            Box::pin(floors::run(node())),
             Box::pin(disk_space::run(node())),
             Box::pin(scrub::run(node())),
             Box::pin(disk_watch::run(node())),

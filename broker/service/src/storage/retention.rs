@@ -6,6 +6,8 @@
 //! `cleanFileForciblyEnable` is false. To delete segments, the checkpoint at a segment boundary becomes the
 //! Raft snapshot, and Raft purges the log up to it. Every replica decides for itself.
 //!
+//! Messages that are still needed move to the end of the log first; see [`super::relocation`].
+//!
 //! Popped messages may be needed again if their consumers fail. So they are kept for twice the time, if the
 //! disk has the space and no administrator asks for a cleanup.
 //!
@@ -26,18 +28,17 @@ use std::{sync::Arc, time::Duration};
 
 use raftmq_host::process::blocking;
 use raftmq_remoting::name::TIMER_TOPIC;
-use raftmq_replica::{
-    branch::branches,
-    checkpoint::RollPoint,
-    machine::Machine,
-    raft::{has_ancestor, is_restored},
-};
+use raftmq_replica::{checkpoint::RollPoint, machine::Machine};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
 
-use super::ages::Ages;
+use super::{
+    ages::Ages,
+    expiry::Expiry,
+    relocation::{Pressure, Relocator},
+};
 use crate::{
     archive::ArchiveService,
     error::Error,
@@ -140,6 +141,14 @@ impl Situation {
         self.delete_now || self.disk_used > self.max_used
     }
 
+    fn pressure(&self) -> Pressure {
+        match self.clean_forcibly {
+            Some(limit) if self.disk_used > limit => Pressure::Forced,
+            _ if self.disk_used > self.max_used => Pressure::Short,
+            _ => Pressure::None,
+        }
+    }
+
     /// Whether expired messages may be kept for a while.
     fn is_patient(&self) -> bool {
         !self.is_asked && self.disk_used <= self.max_used && self.gone_until.is_none()
@@ -157,7 +166,7 @@ pub(super) async fn run(
     node: Arc<Node>,
     archive: Arc<ArchiveService>,
     membership: Arc<MembershipService>,
-    timers: Arc<Upcoming>,
+    (timers, mut relocator): (Arc<Upcoming>, Relocator),
     asked: Arc<Notify>,
 ) {
     let mut cleaned = Instant::now();
@@ -170,12 +179,17 @@ pub(super) async fn run(
             () = sleep(node.until_tick(FORCED_INTERVAL)) => false,
         };
         let situation = observe(&node, asked);
-        let is_forced = situation
-            .clean_forcibly
-            .is_some_and(|limit| situation.disk_used > limit);
+        let is_forced = situation.pressure() == Pressure::Forced;
         let is_damaged = situation.gone_until.is_some();
         if asked || is_forced || is_damaged || cleaned.elapsed() >= CLEAN_INTERVAL {
-            clean(&node, &timers, &mut ages, situation, archive.needed_from()).await;
+            clean(
+                &node,
+                (&timers, &mut relocator),
+                &mut ages,
+                situation,
+                archive.needed_from(),
+            )
+            .await;
             leave_damaged_index(&node, &membership, &mut left).await;
             cleaned = Instant::now();
         }
@@ -184,7 +198,7 @@ pub(super) async fn run(
 
 async fn clean(
     node: &Arc<Node>,
-    timers: &Arc<Upcoming>,
+    (timers, relocator): (&Arc<Upcoming>, &mut Relocator),
     ages: &mut Ages,
     mut situation: Situation,
     archived: Option<u64>,
@@ -215,27 +229,54 @@ async fn clean(
         }
         decided = decide(situation, &rolls, purged);
     }
-    if let Some(roll) = decided {
-        tracing::info!(
-            index = roll.id.index,
-            physical_offset = roll.physical_offset,
-            disk_used = situation.disk_used,
-            "purging the log"
-        );
-        let before = log.segment_bases();
-        if let Err(error) = consensus.begin_purge(roll.id.index).await {
-            tracing::warn!(%error, "failed to purge the log");
+    let is_ahead = |roll: &RollPoint| purged.is_none_or(|purged| roll.id.index > purged);
+    let may_be_forced =
+        situation.clean_forcibly.is_some() && situation.pressure() >= Pressure::Short;
+    relocator
+        .assess(may_be_forced && rolls.iter().any(is_ahead))
+        .await;
+    rolls.retain(|roll| {
+        is_ahead(roll) && decided.is_some_and(|last| roll.id.index <= last.id.index)
+    });
+    while let Some(&last) = rolls.last() {
+        let cleared = match situation.gone_until {
+            // The members that have purged it have moved what was needed.
+            Some(_) => Some(last),
+            None => relocator.clear(&rolls, situation.pressure()).await,
+        };
+        let Some(cleared) = cleared else { break };
+        if !purge(node, cleared, situation.disk_used).await {
+            break;
         }
-        let begin = log.min_physical();
-        // Consumers learn of it at once, as the files may take minutes. The next decision needs their space counted.
-        node.machine.index().set_min_physical(begin);
-        consensus.await_removals().await;
-        let removed = before.iter().filter(|base| **base < begin).count();
-        let counter = &node.metrics.log.segments_removed_total;
-        counter.inc_by(removed as u64);
+        rolls.retain(|roll| roll.id.index > cleared.id.index);
     }
     node.machine.index().set_min_physical(log.min_physical());
     tidy(node).await;
+}
+
+/// Returns whether it has succeeded.
+async fn purge(node: &Node, roll: RollPoint, disk_used: u8) -> bool {
+    let (log, consensus) = (node.machine.log(), &node.consensus);
+    tracing::info!(
+        index = roll.id.index,
+        physical_offset = roll.physical_offset,
+        disk_used,
+        "purging the log"
+    );
+    let before = log.segment_bases();
+    let purged = consensus.begin_purge(roll.id.index).await;
+    let begin = log.min_physical();
+    // Consumers learn of it at once, as the files may take minutes. The next decision needs their space counted.
+    node.machine.index().set_min_physical(begin);
+    consensus.await_removals().await;
+    let removed = before.iter().filter(|base| **base < begin).count();
+    node.metrics
+        .log
+        .segments_removed_total
+        .inc_by(removed as u64);
+    purged
+        .inspect_err(|error| tracing::warn!(%error, "failed to purge the log"))
+        .is_ok()
 }
 
 /// Renews the disk reserve, and deletes damaged files of the consume queue.
@@ -268,21 +309,15 @@ async fn tidy(node: &Node) {
 }
 
 /// Makes the messages of a restored log younger by the time from its last message to the restore, for each restore.
-async fn leave_out_time_in_archive(node: &Node, rolls: &mut [RollPoint]) -> Result<(), Error> {
-    if node.branch().await?.is_none() {
-        return Ok(());
-    }
-    let log = Arc::clone(node.machine.log());
-    let mut restores = node.cold_reads.run(move || branches(&log)).await??;
-    restores.retain(|one| is_restored(&one.formation) && has_ancestor(&one.formation));
-    let now_ms = node.clock.now_ms();
+async fn leave_out_time_in_archive(node: &Arc<Node>, rolls: &mut [RollPoint]) -> Result<(), Error> {
+    let restores = Expiry::of(node).await?.restores;
     for roll in rolls {
         // Also the roll points after a restore, as long as they have no newer message.
         let later = restores
             .iter()
-            .filter(|one| (1..=one.until_ms).contains(&roll.last_store_timestamp_ms));
+            .filter(|(until_ms, _)| (1..=*until_ms).contains(&roll.last_store_timestamp_ms));
         let archived_ms: u64 = later
-            .map(|one| one.since_ms.unwrap_or(now_ms).saturating_sub(one.until_ms))
+            .map(|(until_ms, since_ms)| since_ms.saturating_sub(*until_ms))
             .sum();
         roll.last_store_timestamp_ms += archived_ms;
     }

@@ -229,7 +229,10 @@ impl Due {
             let queue = topic.and_then(|topic| topic.queue(0));
             (queue.map(|queue| queue.number), state.timers.delivered())
         };
-        if self.index.is_none() || self.queue != queue {
+        // A pack may bring messages that were purged before this node saw them.
+        let has_more =
+            queue.is_some_and(|queue| node.machine.index().bounds(queue).0 < self.unseen);
+        if self.index.is_none() || self.queue != queue || has_more {
             self.index = None;
             let begun =
                 TimerIndex::begin(Arc::clone(&self.disk), &self.dir, TimerLimits::default());

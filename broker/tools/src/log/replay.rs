@@ -1,8 +1,10 @@
 //! Recovers the queue offsets of messages. The log does not contain them: the state machine assigns them when it
 //! applies an entry. So the state is loaded from a checkpoint and the log replayed on top of it.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use raftmq_state::{EntryPosition, Output, State, visit_records};
+use raftmq_state::{EntryPosition, Output, State, kept::Packed, visit_records};
 use raftmq_store::{EntryKind, EntryView, HEADER_BYTES, OfflineLog, StoreError};
 
 use super::folder::DataFolder;
@@ -35,6 +37,10 @@ pub(super) struct Replay<'a> {
     folder: &'a DataFolder,
     known: Known,
     output: Output,
+    /// Where the log begins.
+    begin: u64,
+    /// The physical offsets of the older messages that were found in packs.
+    unpacked: BTreeSet<u64>,
 }
 
 impl<'a> Replay<'a> {
@@ -48,6 +54,8 @@ impl<'a> Replay<'a> {
             folder,
             known,
             output: Output::default(),
+            begin: log.physical(),
+            unpacked: BTreeSet::new(),
         })
     }
 
@@ -95,6 +103,21 @@ impl<'a> Replay<'a> {
                         physical_offset: unit.physical_offset,
                         record: &payload[at..at + unit.size as usize],
                     });
+                }
+                for Packed {
+                    original, location, ..
+                } in &self.output.kept.messages
+                {
+                    if original.physical_offset < self.begin
+                        && self.unpacked.insert(original.physical_offset)
+                    {
+                        let at = (location - begin) as usize;
+                        visit(Stored {
+                            queue_offset: Some(original.queue_offset),
+                            physical_offset: original.physical_offset,
+                            record: &payload[at..at + original.size as usize],
+                        });
+                    }
                 }
                 return Ok(());
             }

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use clap::Args;
 use raftmq_archive::{Base, Goal, Plan, Replay, Replayed, Source};
 use raftmq_cli::Moment;
@@ -33,6 +34,8 @@ use crate::progress::Progress;
 const HEADING: &str = "One topic";
 /// Messages are collected up to this size, so that the batches of many queues are not tiny. Unit: bytes.
 const ROUND_BYTES: usize = 16 << 20;
+/// Messages that are older than the archive are sorted in memory, up to this size. Unit: bytes.
+const PACKED_BYTES_MAX: usize = 1 << 30;
 /// How long a restore waits for the running broker's uploads, and the pause between two looks.
 const UPLOAD_PATIENCE: Duration = Duration::from_secs(30);
 const UPLOAD_POLL: Duration = Duration::from_millis(500);
@@ -238,6 +241,7 @@ pub(super) async fn run(
             ..Found::default()
         },
     };
+    work.send_packed(&source, base, replay.state()).await?;
     work.send_all(&mut replay).await?;
     let done = Done {
         timeline: id,
@@ -313,11 +317,42 @@ fn first_base(source: &Source, plan: &Plan, from_ms: u64) -> Result<Base, Restor
         base.ok_or_else(|| RestoreError::Refused("no base leads to that point".to_owned()))?;
     if base.newest_ms > from_ms {
         say(format_args!(
-            "the archive leads to that point from {}; older messages are not read",
+            "the archive leads to that point from {}; older messages are not read, unless their topic keeps them",
             Moment(base.newest_ms)
         ));
     }
     Ok(base)
+}
+
+/// Returns the messages of a topic that are older than the beginning of a replay, by their physical offsets. The log has
+/// them in packs, in any order.
+async fn packed_before(
+    mut replay: Replay,
+    topic: &str,
+) -> Result<BTreeMap<u64, Bytes>, RestoreError> {
+    let (begin, mut packed, mut bytes, mut has_more) =
+        (replay.at().physical, BTreeMap::new(), 0, true);
+    while has_more {
+        let take = |_: &State, step| {
+            if let Replayed::Packed(physical, record) = step
+                && physical < begin
+                && MessageView::new(&record).is_ok_and(|view| view.topic() == topic)
+                && packed
+                    .insert(physical, Bytes::copy_from_slice(&record))
+                    .is_none()
+            {
+                bytes += record.len();
+            }
+        };
+        has_more = replay.advance_in_steps(take).await?;
+        if bytes > PACKED_BYTES_MAX {
+            return Err(RestoreError::Refused(format!(
+                "topic {topic} has more than {} MiB that are older than the archive; restore a clone and read it there",
+                PACKED_BYTES_MAX >> 20
+            )));
+        }
+    }
+    Ok(packed)
 }
 
 /// What the replay has found so far.
@@ -345,6 +380,41 @@ struct Work<'a> {
 }
 
 impl Work<'_> {
+    /// Sends what the topic has kept from before a base, which has this state.
+    async fn send_packed(
+        &mut self,
+        source: &Source,
+        base: Base,
+        state: &State,
+    ) -> Result<(), RestoreError> {
+        if base.at.physical == 0 || !state.may_outlive_log(self.topic) {
+            return Ok(());
+        }
+        let replay = Replay::open(
+            &source.archive,
+            &self.note.timeline,
+            base,
+            self.note.log_end,
+        )
+        .await?;
+        for (physical, record) in packed_before(replay, self.topic).await? {
+            self.take(state, Replayed::Message(physical, record));
+            if self.found.bytes >= ROUND_BYTES {
+                self.send_round().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_round(&mut self) -> Result<(), RestoreError> {
+        let config = self.found.config.clone().unwrap_or_default();
+        for (queue, messages) in std::mem::take(&mut self.found.queues) {
+            self.send(&config, queue, &messages).await?;
+        }
+        self.found.bytes = 0;
+        Ok(())
+    }
+
     async fn send_all(&mut self, replay: &mut Replay) -> Result<(), RestoreError> {
         let mut progress = Progress::new(replay.at().physical..self.note.log_end, true);
         loop {
@@ -355,11 +425,7 @@ impl Work<'_> {
                 self.take(replay.state(), Replayed::Entry(0));
             }
             if self.found.bytes >= ROUND_BYTES || !has_more {
-                let config = self.found.config.clone().unwrap_or_default();
-                for (queue, messages) in std::mem::take(&mut self.found.queues) {
-                    self.send(&config, queue, &messages).await?;
-                }
-                self.found.bytes = 0;
+                self.send_round().await?;
             }
             if !has_more {
                 break;

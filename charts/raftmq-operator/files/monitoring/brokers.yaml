@@ -224,6 +224,13 @@ groups:
           summary: "the disk of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is full"
           description: If this broker leads, new messages are refused.
           runbook: broker/docs/monitoring.md#raftmqdiskfull
+      - alert: RaftmqUnreadAtRisk
+        expr: raftmq_problem{reason="UnreadAtRisk"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "the disk of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.instance }} is filling up with unread messages"
+          description: The largest backlogs will lose their oldest messages.
+          runbook: broker/docs/monitoring.md#raftmqunreadatrisk
       # Above 85 %, the oldest messages are deleted before they expire.
       - alert: RaftmqDiskFilling
         # One alert for both folders of a broker, which usually share a disk.

@@ -1,0 +1,228 @@
+//! Deletes messages before their segments go, by raising the floors of their queues. Only the leader does so.
+
+use std::{sync::Arc, time::Duration};
+
+use raftmq_remoting::name;
+use raftmq_replica::lag;
+use raftmq_state::{
+    Command,
+    kept::{Keep, QueueName},
+    level::LEVEL_RETENTION,
+    retention::FOREVER,
+};
+use raftmq_store::StoreError;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    StorageService,
+    expiry::Expiry,
+    needs::{Readers, Subject},
+    relocation::off_thread,
+    sizes::Tally,
+};
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    error::{Cause, Error},
+    node::{Node, members::ask_each},
+};
+
+/// Interval between two checks of ages and sizes.
+const INTERVAL: Duration = Duration::from_secs(10);
+const FLOORS_PER_COMMAND: usize = 1_024;
+/// Longest wait for a member to tell where its log begins.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+type Floors = Vec<(QueueName, u64)>;
+
+/// Deletes the messages of a topic under this broker name.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct PurgeTopic<'a> {
+    pub topic: &'a str,
+    /// Only those that were stored before this time. Unit: ms since 1970.
+    pub before_ms: Option<u64>,
+    pub is_dry_run: bool,
+}
+
+impl<'a> PurgeTopic<'a> {
+    pub fn new(topic: &'a str, before_ms: Option<u64>, is_dry_run: bool) -> Self {
+        Self {
+            topic,
+            before_ms,
+            is_dry_run,
+        }
+    }
+}
+
+impl Operation for PurgeTopic<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::topic(Action::Delete, self.topic)]
+    }
+}
+
+impl StorageService {
+    /// Returns how many messages are deleted.
+    pub async fn purge_topic(&self, request: Authorized<'_, PurgeTopic<'_>>) -> Result<u64, Error> {
+        let (
+            node,
+            PurgeTopic {
+                topic,
+                before_ms,
+                is_dry_run,
+            },
+        ) = (Arc::clone(&self.node), request.into_inner());
+        if name::is_system_topic(topic) {
+            return Err(Error::new(
+                Cause::InvalidArgument,
+                format!("{topic} is a topic of the broker itself"),
+            ));
+        }
+        node.require_level(LEVEL_RETENTION, "purging a topic needs")?;
+        let subject = Subject::of(&node.machine.state(), topic);
+        let subject = subject.ok_or_else(|| {
+            Error::new(
+                Cause::TopicNotFound,
+                format!("topic {topic} does not exist"),
+            )
+        })?;
+        let find = move || {
+            let (mut floors, mut messages) = (Floors::new(), 0);
+            for queue in subject.queues {
+                let (first, end) = node.machine.index().bounds(queue.number);
+                let floor = before_ms
+                    .map_or(Ok(end), |time_ms| node.offset_since(queue.number, time_ms))?;
+                messages += if queue.topic == subject.topic {
+                    floor.saturating_sub(first)
+                } else {
+                    0
+                };
+                // Other members may have older messages than this one. Without a time, those go too.
+                floors.extend(
+                    (floor > first || before_ms.is_none() && floor > 0).then_some((queue, floor)),
+                );
+            }
+            Ok::<_, StoreError>((floors, messages))
+        };
+        let (floors, messages) = self.node.cold_reads.run(find).await??;
+        if !is_dry_run {
+            self.node.confirm_leader().await?;
+            raise(&self.node, floors).await?;
+            tracing::info!(topic, messages, "topic purged");
+        }
+        Ok(messages)
+    }
+}
+
+async fn raise(node: &Node, floors: Floors) -> Result<(), Error> {
+    let commands = floors
+        .chunks(FLOORS_PER_COMMAND)
+        .map(|some| Command::Keep(Keep::RaiseFloors(some.to_vec())));
+    node.propose_all(commands.collect()).await
+}
+
+/// Runs for as long as the process does.
+pub(super) async fn run(node: Arc<Node>) {
+    let mut tally = Tally::default();
+    loop {
+        node.until_serving().await;
+        sleep(node.until_tick(INTERVAL)).await;
+        if !node.is_serving() || node.machine.level() < LEVEL_RETENTION {
+            continue;
+        }
+        for done in [
+            expire(&node, &mut tally).await,
+            forget_purged_packs(&node).await,
+        ] {
+            if let Err(error) = done {
+                tracing::warn!(%error, "failed to apply the retention of topics");
+            }
+        }
+    }
+}
+
+async fn expire(node: &Arc<Node>, tally: &mut Tally) -> Result<(), Error> {
+    let version = || {
+        (
+            node.machine.state().topics.version(),
+            node.machine.state().groups.version(),
+        )
+    };
+    let seen = version();
+    let limited = Subject::all(&node.machine, |one| {
+        one.bytes.is_some() || one.time_ms.is_some_and(|ms| ms < FOREVER)
+    });
+    if limited.is_empty() {
+        *tally = Tally::default();
+        return Ok(());
+    }
+    let (expiry, mut taken) = (Expiry::of(node).await?, std::mem::take(tally));
+    let mut floors;
+    (floors, *tally) = off_thread(move || Ok((due(&expiry, &limited, &mut taken)?, taken))).await?;
+    if version() != seen {
+        // A retention that was lengthened meanwhile must count. The usual changes are those of other topics.
+        let (expiry, mut taken) = (Expiry::of(node).await?, std::mem::take(tally));
+        let limited = Subject::all(&node.machine, |one| {
+            one.bytes.is_some() || one.time_ms.is_some()
+        });
+        (floors, *tally) =
+            off_thread(move || Ok((due(&expiry, &limited, &mut taken)?, taken))).await?;
+    }
+    raise(node, floors).await
+}
+
+/// Returns the floors that the ages and sizes of these topics call for.
+fn due(expiry: &Expiry, subjects: &[Subject], tally: &mut Tally) -> Result<Floors, StoreError> {
+    let (machine, mut floors) = (&expiry.node.machine, Floors::new());
+    let readers = Readers::that_keep(machine);
+    tally.begin_round();
+    for subject in subjects {
+        let own = Vec::from_iter(subject.own_queues().map(|queue| queue.number));
+        let within = subject
+            .retention
+            .bytes
+            .map(|limit| tally.first_within(machine.index(), &own, limit));
+        let within = within.transpose()?.flatten();
+        for need in subject.needs(expiry, &readers)? {
+            let by_age = subject.retention.time_ms.map(|_| need.kept);
+            let by_size = within
+                .map(|address| lag::first_from(machine, need.queue.number, address))
+                .transpose()?;
+            let floor = by_age
+                .max(by_size)
+                .filter(|floor| *floor > machine.index().bounds(need.queue.number).0);
+            floors.extend(floor.map(|floor| (need.queue, floor)));
+        }
+    }
+    Ok(floors)
+}
+
+/// Drops the rows of packs that no member has any more.
+async fn forget_purged_packs(node: &Node) -> Result<(), Error> {
+    let oldest = {
+        let state = node.machine.state();
+        state
+            .kept
+            .iter()
+            .flat_map(|(_, queue)| &queue.packs)
+            .map(|pack| pack.location)
+            .min()
+    };
+    let own = node.machine.log().min_physical();
+    let Some(oldest) = oldest.filter(|oldest| *oldest < own) else {
+        return Ok(());
+    };
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
+    let starts = ask_each(&node.other_members(), |member| {
+        node.log_peers.log_start(member, deadline)
+    })
+    .await;
+    let before = starts
+        .heard
+        .iter()
+        .map(|(_, start)| *start)
+        .fold(own, u64::min);
+    if starts.silent.is_empty() && oldest < before {
+        node.propose(Command::Keep(Keep::Forget { before })).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,339 @@
+//! A life in which a busy topic fills three disks of different sizes again and again. What the quiet topics need must stay.
+//!
+//! The group suffers the usual faults, wrong clocks among them. In every other life it has an archive, whose bucket fails.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
+use raftmq_remoting::message::views;
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, request};
+use tokio::time::{Instant, sleep};
+
+use super::archive::Archiving;
+use super::bucket::{SimBucket, Trouble};
+use super::classes::Classes;
+use super::client::Client;
+use super::cluster::{Cluster, STEP_MS};
+use super::nemesis::Nemesis;
+use super::node::{NodeSettings, lock};
+use super::random::Random;
+use super::trial::{Plan, Report};
+
+/// Kept for ever; not consumed before the end; kept for [`BRIEF`]; consumed at once.
+const TOPICS: [&str; 4] = ["Kept", "Unread", "Brief", "Busy"];
+const KEPT: usize = 0;
+const UNREAD: usize = 1;
+const BRIEF_TOPIC: usize = 2;
+const BUSY: usize = 3;
+const BRIEF: Duration = Duration::from_secs(40);
+/// By how much the clocks of a group may be wrong together, and run too fast.
+const BRIEF_LEEWAY: Duration = Duration::from_secs(25);
+const GROUP: &str = "readers";
+/// The sizes of the disks, by the id of their machine. Unit: bytes.
+const DISKS: [u64; 3] = [3 << 19, 4 << 19, 6 << 19];
+const BUSY_BYTES: usize = 8 << 10;
+/// A fault lasts for seconds, so a life needs this many times as long as others for its disks to fill. Likewise, unit: ms.
+const LONGER: u64 = 3;
+const SOON_MS: u64 = 300_000;
+const PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+struct Facts {
+    is_producing: bool,
+    /// By topic and id, when each acknowledged message was sent, and its offset unless it was delayed.
+    acknowledged: [BTreeMap<u64, (Instant, Option<u64>)>; 3],
+    next_id: u64,
+    pulls: usize,
+    problems: Vec<String>,
+}
+
+/// A client that turns to any broker.
+struct User {
+    client: Client,
+    brokers: Arc<Mutex<Vec<String>>>,
+    facts: Arc<Mutex<Facts>>,
+    random: Random,
+}
+
+fn number(answer: &RemotingCommand, field: &str) -> Option<u64> {
+    answer.ext_fields.get(field)?.parse().ok()
+}
+
+fn in_queue(code: RequestCode, topic: usize) -> RemotingCommand {
+    let request = RemotingCommand::request(code).with_ext("consumerGroup", GROUP);
+    request
+        .with_ext("topic", TOPICS[topic])
+        .with_ext("queueId", 0)
+}
+
+fn commit(topic: usize, offset: u64) -> RemotingCommand {
+    in_queue(RequestCode::UPDATE_CONSUMER_OFFSET, topic).with_ext("commitOffset", offset)
+}
+
+fn body_of(id: u64) -> Vec<u8> {
+    id.to_be_bytes().repeat(4)
+}
+
+impl User {
+    fn facts(&self) -> MutexGuard<'_, Facts> {
+        self.facts.lock().expect("a panic ends the simulation")
+    }
+
+    async fn call(&mut self, request: RemotingCommand) -> Option<RemotingCommand> {
+        let brokers = self
+            .brokers
+            .lock()
+            .expect("a panic ends the simulation")
+            .clone();
+        let broker = &brokers[self.random.below(brokers.len() as u64) as usize];
+        self.client.call(broker, request).await.ok()
+    }
+
+    async fn ask(&mut self, request: RemotingCommand) -> Option<RemotingCommand> {
+        self.call(request)
+            .await
+            .filter(|answer| answer.code == ResponseCode::SUCCESS.0)
+    }
+
+    async fn open(mut self) {
+        let brief = format!("+retention.time={}s", BRIEF.as_secs());
+        let topics = TOPICS
+            .into_iter()
+            .zip(["+retention.time=forever", "", &brief, ""]);
+        let topics = topics.map(|(topic, attributes)| {
+            request::put_topic(&TopicConfig::new(topic, 1, 6), attributes)
+        });
+        let group = request::put_group(&SubscriptionGroupConfig::new(GROUP));
+        for request in Vec::from_iter(topics.chain([group, commit(UNREAD, 0), commit(BUSY, 0)])) {
+            while self.ask(request.clone()).await.is_none() {
+                sleep(PAUSE).await;
+            }
+        }
+        self.facts().is_producing = true;
+    }
+
+    async fn send(&mut self, topic: usize, properties: &str, body: Vec<u8>) -> Option<u64> {
+        let request = super::delivery::send((TOPICS[topic], 0), 0, body).with_ext("i", properties);
+        number(&self.ask(request).await?, "queueOffset")
+    }
+
+    async fn flood(mut self) {
+        while self.facts().is_producing {
+            match self.send(BUSY, "", vec![7; BUSY_BYTES]).await {
+                Some(offset) => drop(self.ask(commit(BUSY, offset + 1)).await),
+                None => sleep(PAUSE).await,
+            }
+        }
+    }
+
+    async fn trickle(mut self) {
+        while self.facts().is_producing {
+            sleep(Duration::from_millis(self.random.below(400))).await;
+            let topic = self.random.below(3) as usize;
+            let delays = ["", "DELAY\u{1}4\u{2}", "TIMER_DELAY_SEC\u{1}45\u{2}"];
+            let delay = delays[if topic == UNREAD {
+                self.random.below(3) as usize
+            } else {
+                0
+            }];
+            let (id, sent) = (self.facts().next_id, Instant::now());
+            self.facts().next_id += 1;
+            if let Some(offset) = self.send(topic, delay, body_of(id)).await {
+                self.facts().acknowledged[topic]
+                    .insert(id, (sent, delay.is_empty().then_some(offset)));
+            }
+        }
+    }
+
+    /// Returns the ids of the messages from an offset on, or where the broker moves the consumer.
+    async fn pull(&mut self, topic: usize, offset: u64) -> Option<Result<Vec<u64>, u64>> {
+        let request = in_queue(RequestCode::PULL_MESSAGE, topic).with_ext("queueOffset", offset);
+        let request = request
+            .with_ext("maxMsgNums", 32)
+            .with_ext("sysFlag", 4)
+            .with_ext("subscription", "*");
+        let answer = self.call(request).await?;
+        self.facts().pulls += 1;
+        let id_of = |body: &[u8]| {
+            body.first_chunk()
+                .map(|id| u64::from_be_bytes(*id))
+                .filter(|id| body == body_of(*id))
+        };
+        match ResponseCode(answer.code) {
+            ResponseCode::SUCCESS => Some(Ok(views(&answer.body)
+                .flatten()
+                .map(|view| id_of(view.body()).unwrap_or(u64::MAX))
+                .collect())),
+            ResponseCode::PULL_OFFSET_MOVED => number(&answer, "nextBeginOffset")
+                .filter(|next| *next > offset)
+                .map(Err),
+            _ => None,
+        }
+    }
+
+    /// Asks for acknowledged messages at random.
+    async fn probe(mut self) {
+        while self.facts().is_producing {
+            sleep(PAUSE).await;
+            let (topic, drawn) = (self.random.below(3) as usize, self.random.number() as usize);
+            let known = self.facts().acknowledged[topic].clone();
+            let Some((&id, &(sent, Some(offset)))) = known.iter().nth(drawn % known.len().max(1))
+            else {
+                continue;
+            };
+            let problem = match self.pull(topic, offset).await {
+                Some(Ok(ids)) if ids.first() != Some(&id) => {
+                    format!("K1: offset {offset} has {ids:?} and not {id}")
+                }
+                Some(Err(next))
+                    if topic != BRIEF_TOPIC || sent.elapsed() + BRIEF_LEEWAY < BRIEF =>
+                {
+                    format!(
+                        "K2: a consumer is moved from {offset} to {next} after {:?}",
+                        sent.elapsed()
+                    )
+                }
+                _ => continue,
+            };
+            self.facts()
+                .problems
+                .push(format!("{problem}, in {}", TOPICS[topic]));
+        }
+    }
+
+    /// Ends when all that is needed has been read, and the brief topic is empty.
+    async fn read_all(mut self) {
+        for topic in [KEPT, UNREAD] {
+            let mut offset = 0;
+            while !self.facts().acknowledged[topic].is_empty() {
+                let Some(Ok(ids)) = self.pull(topic, offset).await else {
+                    sleep(10 * PAUSE).await;
+                    continue;
+                };
+                offset += ids.len() as u64;
+                self.facts().acknowledged[topic].retain(|id, _| !ids.contains(id));
+            }
+        }
+        let newest = self.facts().acknowledged[BRIEF_TOPIC]
+            .values()
+            .filter_map(|(_, offset)| *offset)
+            .max();
+        while let Some(offset) = newest
+            && !matches!(self.pull(BRIEF_TOPIC, offset).await, Some(Err(_)))
+        {
+            sleep(10 * PAUSE).await;
+        }
+        self.facts().acknowledged[BRIEF_TOPIC].clear();
+    }
+}
+
+/// Runs one seed.
+pub fn run(plan: Plan) -> Report {
+    let mut random = Random::new(plan.seed);
+    let mut cluster = Cluster::new(
+        NodeSettings {
+            disk_bytes: DISKS[2],
+            ..NodeSettings::SMALL
+        },
+        random.number(),
+    );
+    cluster.configure(vec!["cleanFileForciblyEnable=true".to_owned()]);
+    let bucket = SimBucket::new(random.number());
+    if random.once_in(2) {
+        cluster.archive_to(Archiving {
+            bucket: bucket.clone(),
+            interval_ms: 1_000,
+        });
+    }
+    let mut nemesis = Nemesis::new(random.number(), 5_000, false, Classes::default());
+    let facts = Arc::<Mutex<Facts>>::default();
+    let mut user = |cluster: &Cluster| User {
+        client: Client::new(Arc::clone(&cluster.clients_net)),
+        brokers: Arc::clone(&cluster.brokers),
+        facts: Arc::clone(&facts),
+        random: Random::new(random.number()),
+    };
+    let [opener, flooder, other_flooder, producer, prober, reader] =
+        std::array::from_fn(|_| user(&cluster));
+    let seen = || facts.lock().expect("a panic ends the simulation");
+    if cluster.await_client(SOON_MS, opener.open()).is_none() {
+        seen()
+            .problems
+            .push("V1: the topics cannot be created".to_owned());
+    }
+    cluster.with_clients(|| {
+        [
+            tokio::spawn(flooder.flood()),
+            tokio::spawn(other_flooder.flood()),
+            tokio::spawn(producer.trickle()),
+            tokio::spawn(prober.probe()),
+        ]
+    });
+    for _ in 0..LONGER * plan.faults_ms / STEP_MS {
+        nemesis.act(&mut cluster);
+        for node in cluster
+            .nodes
+            .iter()
+            .filter(|node| node.full_since_ms.is_none())
+        {
+            node.disk()
+                .set_quota(Some(DISKS[usize::from(node.id) % DISKS.len()]));
+        }
+        if random.once_in(8_000 / STEP_MS) {
+            match Trouble::ALL.get(random.below(2 * Trouble::ALL.len() as u64) as usize) {
+                Some(trouble) => bucket.trouble(*trouble, None),
+                None => bucket.heal(),
+            }
+        }
+        cluster.step();
+    }
+    seen().is_producing = false;
+    bucket.heal();
+    cluster.heal();
+    cluster.nodes.iter().for_each(|node| node.set_clock(0));
+    cluster.step_until(10_000, |_| false);
+    let acknowledged = seen().acknowledged.iter().map(BTreeMap::len).sum();
+    let is_read = cluster.await_client(SOON_MS, reader.read_all()).is_some();
+    let mut facts = seen();
+    if let Some((topic, left)) = facts
+        .acknowledged
+        .iter()
+        .enumerate()
+        .find(|(_, left)| !is_read && !left.is_empty())
+    {
+        let what = if topic == BRIEF_TOPIC {
+            "K4: never deleted"
+        } else {
+            "K3: never delivered"
+        };
+        let problem = format!("{what}: {} messages of {}", left.len(), TOPICS[topic]);
+        facts.problems.push(problem);
+    }
+    let mut report = Report {
+        acknowledged,
+        operations: facts.pulls,
+        problems: std::mem::take(&mut facts.problems),
+        ..Report::default()
+    };
+    report.problems.append(&mut cluster.problems);
+    report
+        .problems
+        .extend(lock(&cluster.ledger).take_problems());
+    report.faults.extend(
+        nemesis
+            .done
+            .iter()
+            .map(|(fault, times)| (format!("{fault:?}"), *times)),
+    );
+    let starts = cluster
+        .nodes
+        .iter()
+        .filter_map(|node| Some(node.admin()?.log_start() / node.segment_bytes()));
+    report
+        .faults
+        .insert("PurgedSegment".to_owned(), starts.max().unwrap_or(0));
+    (report.simulated_ms, report.trace) = (cluster.now_ms, cluster.network.trace());
+    report
+}
