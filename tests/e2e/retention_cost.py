@@ -5,6 +5,7 @@ Its bytes on disk; its replay against that of the same messages in the log; send
 level; and memory and restart time after ten times the history.
 """
 
+import functools
 import json
 import signal
 import statistics
@@ -70,8 +71,8 @@ def run(checks):
         brokers.settings["fileReservedTime"] = 72
         restart(brokers)
         bench(brokers, "produce", "-t", "Fresh", "-m", KEPT * ROUNDS, "--size", 1024)
-        replay = [lambda topic=topic: bench(brokers, "consume", "-t", topic, "--until-empty") for topic in ("Kept", "Fresh")]
-        speed = ratio(*replay)
+        replay = functools.partial(bench, brokers, "consume", "--until-empty", "-t")
+        speed = ratio(lambda: replay("Kept"), lambda: replay("Fresh"))
         checks.speed(speed >= 0.5, "a replay from packs is at least half as fast as from the log", f"{speed:.2f}")
     with configured.running_brokers({}) as new, configured.running_brokers({"raftFeatureLevelMax": 11}) as old:
         sends = [lambda group=group: bench(group, "produce", "-c", 8, "-i", 64, "-s", 2) for group in (new, old)]

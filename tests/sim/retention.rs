@@ -34,8 +34,9 @@ const GROUP: &str = "readers";
 /// The sizes of the disks, by the id of their machine. Unit: bytes.
 const DISKS: [u64; 3] = [3 << 19, 4 << 19, 6 << 19];
 const BUSY_BYTES: usize = 8 << 10;
-/// A fault lasts for seconds, so a life needs this many times as long as others for its disks to fill. Likewise, unit: ms.
-const LONGER: u64 = 3;
+/// A life is this many times as long as others, so that its logs turn over.
+const LONGER: u64 = 5;
+/// Time limit for the first topics, and for reading everything. Unit: ms.
 const SOON_MS: u64 = 300_000;
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -229,16 +230,24 @@ impl User {
     }
 }
 
+/// The end of a fault gives a disk its usual size again. They keep that in the end: delayed messages need the room.
+fn shrink_disks(cluster: &Cluster) {
+    for node in cluster
+        .nodes
+        .iter()
+        .filter(|node| node.full_since_ms.is_none())
+    {
+        node.disk()
+            .set_quota(Some(DISKS[usize::from(node.id) % DISKS.len()]));
+    }
+}
+
 /// Runs one seed.
 pub fn run(plan: Plan) -> Report {
     let mut random = Random::new(plan.seed);
-    let mut cluster = Cluster::new(
-        NodeSettings {
-            disk_bytes: DISKS[2],
-            ..NodeSettings::SMALL
-        },
-        random.number(),
-    );
+
+    let mut cluster = Cluster::new(NodeSettings::SMALL, random.number());
+    shrink_disks(&cluster);
     cluster.configure(vec!["cleanFileForciblyEnable=true".to_owned()]);
     let bucket = SimBucket::new(random.number());
     if random.once_in(2) {
@@ -273,14 +282,7 @@ pub fn run(plan: Plan) -> Report {
     });
     for _ in 0..LONGER * plan.faults_ms / STEP_MS {
         nemesis.act(&mut cluster);
-        for node in cluster
-            .nodes
-            .iter()
-            .filter(|node| node.full_since_ms.is_none())
-        {
-            node.disk()
-                .set_quota(Some(DISKS[usize::from(node.id) % DISKS.len()]));
-        }
+        shrink_disks(&cluster);
         if random.once_in(8_000 / STEP_MS) {
             match Trouble::ALL.get(random.below(2 * Trouble::ALL.len() as u64) as usize) {
                 Some(trouble) => bucket.trouble(*trouble, None),

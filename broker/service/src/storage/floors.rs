@@ -8,7 +8,7 @@ use raftmq_state::{
     Command,
     kept::{Keep, QueueName},
     level::LEVEL_RETENTION,
-    retention::FOREVER,
+    retention::{FOREVER, Retention},
 };
 use raftmq_store::StoreError;
 use tokio::time::{Instant, sleep};
@@ -141,13 +141,7 @@ pub(super) async fn run(node: Arc<Node>) {
 }
 
 async fn expire(node: &Arc<Node>, tally: &mut Tally) -> Result<(), Error> {
-    let version = || {
-        (
-            node.machine.state().topics.version(),
-            node.machine.state().groups.version(),
-        )
-    };
-    let seen = version();
+    let groups = node.machine.state().groups.version();
     let limited = Subject::all(&node.machine, |one| {
         one.bytes.is_some() || one.time_ms.is_some_and(|ms| ms < FOREVER)
     });
@@ -156,18 +150,26 @@ async fn expire(node: &Arc<Node>, tally: &mut Tally) -> Result<(), Error> {
         return Ok(());
     }
     let (expiry, mut taken) = (Expiry::of(node).await?, std::mem::take(tally));
-    let mut floors;
-    (floors, *tally) = off_thread(move || Ok((due(&expiry, &limited, &mut taken)?, taken))).await?;
-    if version() != seen {
-        // A retention that was lengthened meanwhile must count. The usual changes are those of other topics.
-        let (expiry, mut taken) = (Expiry::of(node).await?, std::mem::take(tally));
-        let limited = Subject::all(&node.machine, |one| {
-            one.bytes.is_some() || one.time_ms.is_some()
-        });
-        (floors, *tally) =
-            off_thread(move || Ok((due(&expiry, &limited, &mut taken)?, taken))).await?;
+    let found = off_thread(move || Ok((due(&expiry, &limited, &mut taken)?, limited, taken)));
+    let (floors, limited, taken) = found.await?;
+    *tally = taken;
+    // A retention that was lengthened meanwhile counts. The next round finds the floors again.
+    let is_current = {
+        let state = node.machine.state();
+        let now = |topic| {
+            state
+                .topic(topic)
+                .map(|one| Retention::of(topic, &one.config.attributes))
+        };
+        state.groups.version() == groups
+            && limited
+                .iter()
+                .all(|one| now(&one.topic).is_none_or(|now| now == one.retention))
+    };
+    match is_current {
+        true => raise(node, floors).await,
+        false => Ok(()),
     }
-    raise(node, floors).await
 }
 
 /// Returns the floors that the ages and sizes of these topics call for.
