@@ -122,10 +122,11 @@ impl User {
 
     async fn flood(mut self) {
         while self.facts().is_producing {
-            match self.send(BUSY, "", vec![7; BUSY_BYTES]).await {
-                Some(offset) => drop(self.ask(commit(BUSY, offset + 1)).await),
-                None => sleep(PAUSE).await,
+            if let Some(offset) = self.send(BUSY, "", vec![7; BUSY_BYTES]).await {
+                self.ask(commit(BUSY, offset + 1)).await;
             }
+            // About as fast as a broker purges, so that it refuses sends only now and then.
+            sleep(Duration::from_millis(self.random.below(360))).await;
         }
     }
 

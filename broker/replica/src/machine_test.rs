@@ -1,5 +1,7 @@
 //! Entries with several commands, as the proposer makes them of waiting ones.
 
+#[path = "kept_test.rs"]
+mod kept;
 #[path = "leader_test.rs"]
 mod leader;
 
