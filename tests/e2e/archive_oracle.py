@@ -247,7 +247,8 @@ class Comparison:
         cut, found, before = self.cut, self.read(topic), self.before_cut(topic)
         old = {record for record in found if record.physical < cut.end}
         new = [record for record in found if record.physical >= cut.end]
-        wanted = {record for record in before if record.physical >= self.start}
+        # Dead letters outlive their segments.
+        wanted = {record for record in before if record.physical >= self.start or topic.startswith("%DLQ%")}
         self.expect_none(f"messages of {topic} differ from the original's", map(dataclasses.astuple, old ^ wanted))
         if topic not in (*GROWING, POP_RETRIES):
             self.expect_none(f"messages were added to {topic}", (record.key for record in new))

@@ -43,10 +43,10 @@ def lead(group, name):
 
 
 @contextlib.contextmanager
-def short_leader(checks, prepare=None):
+def short_leader(checks, prepare=None, **other):
     """Yields a group whose leader has purged what `prepare` sent, and the beginning of topic T."""
     settings = {"mappedFileSizeCommitLog": 1 << 20, "maxMessageSize": 200_000, "messageDelayLevel": "15s"}
-    with configured.running_brokers(settings, volumes(64)) as group:
+    with configured.running_brokers(settings | other, volumes(64)) as group:
         leader = group.await_leader()
         at, short = address(group, leader), next(name for name in group.all_nodes if name != leader)
         e2e.await_that("all features", 30, lambda: group.status(leader)["featureLevel"] >= 3)
@@ -99,8 +99,10 @@ def short_log_pop(checks):
 
 
 def short_log_delays(checks):
+    """From feature level 12 on, a broker would keep them."""
     for properties in ({"DELAY": 1}, {"TIMER_DELAY_SEC": 15}):
-        with short_leader(checks, lambda at, properties=properties: send(at, "Later", **properties)) as group:
+        prepare = lambda at, properties=properties: send(at, "Later", **properties)  # noqa: E731
+        with short_leader(checks, prepare, raftFeatureLevelMax=11) as group:
             count = e2e.await_that("the delivery", 40, lambda group=group: end_of(group, "Later"))
             checks.check(count == 1, f"a message with {properties} that the leader had purged is delivered once")
 

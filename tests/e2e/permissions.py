@@ -17,6 +17,7 @@ CLUSTER = "Cluster:E2eCluster"
 
 # RaftMQ's own requests about broker names.
 LIST_STARTS, LIST_NAMES, FORGET_NAME, EXCHANGE_CATALOG, CATALOG, TRANSFER_LEADER = range(21106, 21112)
+TOPIC_USAGE, PURGE_TOPIC = 21112, 21113
 
 PUBLISH = {TOPIC: "Pub"}
 CONSUME = {TOPIC: "Sub", GROUP: "Sub"}
@@ -149,6 +150,8 @@ MANAGING = [
     Row(Request(CATALOG, {}, {"deleteTopic": {"topic": "$T"}}), {TOPIC: "Delete"}),
     Row(Request(CATALOG, {}, {"deleteGroup": {"group": "$G", "cleanOffset": True}}), {GROUP: "Delete"}),
     Row(Request(CATALOG, {}, {"setQuota": {"key": "quotaSendBytesPerUser", "value": ""}}), MANAGE),
+    Row(Request(TOPIC_USAGE, {"topic": "$T"}), {TOPIC: "Get"}),
+    Row(Request(PURGE_TOPIC, {"topic": "$T"}), {TOPIC: "Delete"}),
     Row(Request(TRANSFER_LEADER, {"brokerId": 77}), MANAGE, answer=29),
     *stock_rows({TOPIC: "Create"}, 17),
     Row(Request(513, stock.topic_fields("$T2"), stock.FIRST_MAPPING), {SECOND_TOPIC: "Create"}),

@@ -218,8 +218,9 @@ def test_a_member_that_was_wiped_gets_the_kept_messages_and_leads_with_them():
 def test_a_drain_waits_for_what_a_topic_keeps(broker, client):
     client.topic("Orders", attributes=FOREVER)
     client.send("Orders", *ORDERS)
-    archived.must("admin", "drain", "--address", client.node["httpAddress"], "--notice", "500ms")
-    e2e.await_that("the reason", SOON, lambda: "retention of Orders" in str(broker.status("n1")))
+    address = ("--address", client.node["httpAddress"])
+    archived.must("admin", "drain", *address, "--notice", "500ms")
+    e2e.await_that("the reason", SOON, lambda: "retention of Orders" in archived.run("status", *address).stdout)
 
 
 def test_an_archive_that_began_later_than_a_kept_message_restores_it(tmp_path, monkeypatch):

@@ -24,6 +24,7 @@ E2E = [
     "mishaps.py",
     "history.py",
     "full_disk.py",
+    "retention_pressure.py",
     "pops.py",
     "repair.py",
     "master_slave.py",

@@ -50,6 +50,23 @@ struct Facts {
     problems: Vec<String>,
 }
 
+impl Facts {
+    /// Describes the first topic that [`User::read_all`] has not finished.
+    fn unread(&self) -> Option<String> {
+        let topic = self.acknowledged.iter().position(|left| !left.is_empty())?;
+        let what = if topic == BRIEF_TOPIC {
+            "K4: never deleted"
+        } else {
+            "K3: never delivered"
+        };
+        Some(format!(
+            "{what}: {} messages of {}",
+            self.acknowledged[topic].len(),
+            TOPICS[topic]
+        ))
+    }
+}
+
 /// A client that turns to any broker.
 struct User {
     client: Client,
@@ -243,6 +260,25 @@ fn shrink_disks(cluster: &Cluster) {
     }
 }
 
+fn suffer(
+    cluster: &mut Cluster,
+    nemesis: &mut Nemesis,
+    (bucket, random): (&SimBucket, &mut Random),
+    ms: u64,
+) {
+    for _ in 0..ms / STEP_MS {
+        nemesis.act(cluster);
+        shrink_disks(cluster);
+        if random.once_in(8_000 / STEP_MS) {
+            match Trouble::ALL.get(random.below(2 * Trouble::ALL.len() as u64) as usize) {
+                Some(trouble) => bucket.trouble(*trouble, None),
+                None => bucket.heal(),
+            }
+        }
+        cluster.step();
+    }
+}
+
 /// Runs one seed.
 pub fn run(plan: Plan) -> Report {
     let mut random = Random::new(plan.seed);
@@ -281,17 +317,12 @@ pub fn run(plan: Plan) -> Report {
             tokio::spawn(prober.probe()),
         ]
     });
-    for _ in 0..LONGER * plan.faults_ms / STEP_MS {
-        nemesis.act(&mut cluster);
-        shrink_disks(&cluster);
-        if random.once_in(8_000 / STEP_MS) {
-            match Trouble::ALL.get(random.below(2 * Trouble::ALL.len() as u64) as usize) {
-                Some(trouble) => bucket.trouble(*trouble, None),
-                None => bucket.heal(),
-            }
-        }
-        cluster.step();
-    }
+    suffer(
+        &mut cluster,
+        &mut nemesis,
+        (&bucket, &mut random),
+        LONGER * plan.faults_ms,
+    );
     seen().is_producing = false;
     bucket.heal();
     cluster.heal();
@@ -300,26 +331,20 @@ pub fn run(plan: Plan) -> Report {
     let acknowledged = seen().acknowledged.iter().map(BTreeMap::len).sum();
     let is_read = cluster.await_client(SOON_MS, reader.read_all()).is_some();
     let mut facts = seen();
-    if let Some((topic, left)) = facts
-        .acknowledged
-        .iter()
-        .enumerate()
-        .find(|(_, left)| !is_read && !left.is_empty())
-    {
-        let what = if topic == BRIEF_TOPIC {
-            "K4: never deleted"
-        } else {
-            "K3: never delivered"
-        };
-        let problem = format!("{what}: {} messages of {}", left.len(), TOPICS[topic]);
-        facts.problems.push(problem);
-    }
+    let unread = facts.unread().filter(|_| !is_read);
+    facts.problems.extend(unread);
     let mut report = Report {
         acknowledged,
         operations: facts.pulls,
         problems: std::mem::take(&mut facts.problems),
         ..Report::default()
     };
+    add_group(&mut report, &mut cluster, &nemesis);
+    report
+}
+
+/// Adds the problems and the faults of the group to a report.
+fn add_group(report: &mut Report, cluster: &mut Cluster, nemesis: &Nemesis) {
     report.problems.append(&mut cluster.problems);
     report
         .problems
@@ -338,5 +363,4 @@ pub fn run(plan: Plan) -> Report {
         .faults
         .insert("PurgedSegment".to_owned(), starts.max().unwrap_or(0));
     (report.simulated_ms, report.trace) = (cluster.now_ms, cluster.network.trace());
-    report
 }

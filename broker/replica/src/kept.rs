@@ -1,5 +1,7 @@
 //! Tells the consume queue of the floors and packs in the state.
 
+use std::collections::BTreeSet;
+
 use raftmq_state::{
     State,
     kept::{KeptOutput, PACKED_QUEUE, Packed},
@@ -40,7 +42,7 @@ pub(crate) fn apply(index: &QueueIndex, state: &State, output: &KeptOutput) {
             (*unit, original, *location)
         },
     ));
-    for queue in &output.queues {
+    for queue in BTreeSet::from_iter(&output.queues) {
         show(index, state, *queue);
     }
 }

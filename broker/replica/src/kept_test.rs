@@ -156,8 +156,17 @@ impl Model {
         }
         for (unit, copy) in &self.messages[first as usize..] {
             let location = index.locate(unit.physical_offset).unwrap();
-            assert_eq!(location.map(|location| location / ENTRY * ENTRY), *copy);
+            assert_eq!(
+                location.map(|(_, location)| location / ENTRY * ENTRY),
+                *copy
+            );
             assert_eq!(index.locate(unit.physical_offset + 1).unwrap(), None);
+        }
+        let islands = Vec::from_iter(index.islands(0, first).into_iter().flatten());
+        for (offset, message) in (0..first).zip(&self.messages) {
+            let wanted = (offset >= self.floor && !is_gone(message)).then_some(message.0);
+            assert_eq!(index.read_anywhere(0, offset, 1).unwrap().pop(), wanted);
+            assert_eq!(islands.contains(&offset), wanted.is_some());
         }
         let time_of = |offset: &u64| units[*offset as usize].store_timestamp_ms;
         let since = (first..end).find(|offset| time_of(offset) >= time_ms);

@@ -265,10 +265,10 @@ impl Machine {
         // The pack may be purged too before it is read, and then there is a newer one.
         while matches!(read, Err(StoreError::OutOfRange { .. }))
             && location < self.log.min_physical()
-            && let Some(copy) = self
+            && let Some((_, copy)) = self
                 .index
                 .locate(physical_offset)?
-                .filter(|copy| *copy > location)
+                .filter(|(_, copy)| *copy > location)
         {
             (location, read) = (copy, self.log.read_bytes(copy, size as usize));
         }

@@ -110,10 +110,16 @@ fn find_stored(node: &Node, physical_offset: u64) -> Result<Option<Bytes>, Store
     let Some(queue) = queue_number(node, view.topic(), queue_id) else {
         return Ok(None);
     };
-    let Some(queue_offset) = queue_offset_of(node, queue, physical_offset)? else {
-        return Ok(None);
-    };
-    Ok(Some(patched(&record, queue_offset, physical_offset)))
+    let mut queue_offset = queue_offset_of(node, queue, physical_offset)?;
+    if queue_offset.is_none() && physical_offset < log.min_physical() {
+        // It was kept without its neighbours, or by its lite topic.
+        queue_offset = node
+            .machine
+            .index()
+            .locate(physical_offset)?
+            .map(|(offset, _)| offset);
+    }
+    Ok(queue_offset.map(|queue_offset| patched(&record, queue_offset, physical_offset)))
 }
 
 /// Copies a stored record and sets its two offsets.

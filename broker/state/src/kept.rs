@@ -103,8 +103,12 @@ impl Kept {
     /// Returns those of these offsets that are in no pack at or behind a location.
     pub fn unpacked(&self, queue: u32, offsets: Range<u64>, location: u64) -> Vec<Range<u64>> {
         let (mut gaps, mut from) = (Vec::new(), offsets.start);
-        let packs = self.get(queue).into_iter().flat_map(|queue| &queue.packs);
-        for pack in packs.filter(|pack| pack.location >= location && pack.first < offsets.end) {
+        let packs = self.get(queue).map_or(&[][..], |queue| &queue.packs);
+        let packs = packs[packs.partition_point(|pack| pack.end <= from)..].iter();
+        for pack in packs
+            .take_while(|pack| pack.first < offsets.end)
+            .filter(|pack| pack.location >= location)
+        {
             gaps.extend((from < pack.first).then_some(from..pack.first));
             from = from.max(pack.end);
         }

@@ -127,14 +127,15 @@ impl Pops {
         runs.map(|run| u64::from(run.mask.count_ones())).sum()
     }
 
-    /// No message before this offset of one queue is popped by a group; `None` if none is.
-    pub fn first_in(&self, group: &str, topic: &str, queue_id: u32) -> Option<u64> {
-        self.queues
-            .get(group, topic, queue_id)?
-            .runs
-            .keys()
-            .next()
-            .copied()
+    /// The offsets of the messages that a group has popped from one queue, run by run. The first is the lowest.
+    pub fn offsets_in(&self, group: &str, topic: &str, queue_id: u32) -> impl Iterator<Item = u64> {
+        let taken = self.queues.get(group, topic, queue_id);
+        let runs = taken.into_iter().flat_map(|taken| &taken.runs);
+        runs.flat_map(|(base, run)| {
+            (0..64)
+                .filter(|bit| run.mask >> bit & 1 == 1)
+                .map(move |bit| base + bit)
+        })
     }
 
     /// The earliest deadline of a popped message. Unit: ms since 1970.

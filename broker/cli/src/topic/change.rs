@@ -176,29 +176,35 @@ impl SettingArgs {
 
 impl PutArgs {
     /// Returns the settings, with the consent that brokers ask for if a retention deletes messages.
-    async fn with_consent(
-        &self,
-        context: &mut Context,
-        brokers: &[String],
-    ) -> Result<SettingArgs, CliError> {
+    async fn with_consent(&self, context: &mut Context) -> Result<SettingArgs, CliError> {
         let (mut settings, changes) = (self.settings.clone(), self.settings.attributes());
         let is_retention =
             |key: &String| key.contains("retention.") || key.contains("reserve.time");
         if !changes.keys().any(is_retention) {
             return Ok(settings);
         }
-        let messages = would_delete(context, brokers, &self.topic, &changes).await?;
-        if !self.yes {
-            // The catalog would carry the change to a broker name that is down, and nobody knows what it has.
-            context.check_whole(&self.brokers)?;
-        }
-        match (messages, self.yes) {
-            (0, _) => return Ok(settings),
-            (_, true) => note(&format!("About {messages} messages will be deleted.")),
-            (_, false) => {
-                return Err(CliError::Failed(format!(
-                    "nothing was changed: this retention would delete about {messages} messages; repeat the command with --yes"
-                )));
+        // A catalog carries the change to all broker names, whichever are named, and also to those that are down.
+        let all = context
+            .brokers_of_topic(&self.topic, &BrokerArgs::all())
+            .await?;
+        let Some(messages) = would_delete(context, &all, &self.topic, &changes).await? else {
+            return Ok(settings);
+        };
+        let unknown = context.down.names().first();
+        let loss = match unknown {
+            Some(name) => {
+                format!("about {messages} messages, and perhaps some at {name}, which is down")
+            }
+            None => format!("about {messages} messages"),
+        };
+        match (messages > 0 || unknown.is_some(), self.yes) {
+            (false, _) => {}
+            (true, true) => note(&format!("This retention deletes {loss}.")),
+            (true, false) => {
+                let text = format!(
+                    "nothing was changed: this retention would delete {loss}; repeat the command with --yes"
+                );
+                return Err(CliError::Failed(text));
             }
         }
         settings.attribute.push(format!("{ACCEPT_LOSS}=true"));
@@ -332,7 +338,7 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
     let brokers = context.brokers_of_topic(topic, &args.brokers).await?;
     let before = config_of(&mut context, &brokers[0], topic).await?;
     let mut after = before.clone();
-    let settings = args.with_consent(&mut context, &brokers).await?;
+    let settings = args.with_consent(&mut context).await?;
     settings.apply(&mut after);
     let carried = args
         .put_everywhere(

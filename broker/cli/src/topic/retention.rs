@@ -129,25 +129,25 @@ pub(super) async fn usage(args: &UsageArgs) -> Result<(), CliError> {
     args.listing.print(shown).await
 }
 
-/// Returns about how many messages these changes of attributes would delete.
+/// Returns about how many messages these changes of attributes would delete; `None` if a broker has no such retention.
 pub(super) async fn would_delete(
     context: &mut Context,
     brokers: &[String],
     topic: &str,
     changes: &BTreeMap<String, String>,
-) -> Result<u64, CliError> {
+) -> Result<Option<u64>, CliError> {
     let mut messages = 0;
     for broker in brokers {
         let answered = context
             .cluster
             .ask_leader(broker, &request::topic_usage(topic, changes))
             .await?;
-        // Such a broker refuses the attributes, or deletes nothing for them.
-        if answered.code() != ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
-            messages += answered.success()?.body::<TopicUsage>()?.would_delete;
+        if answered.code() == ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
+            return Ok(None);
         }
+        messages += answered.success()?.body::<TopicUsage>()?.would_delete;
     }
-    Ok(messages)
+    Ok(Some(messages))
 }
 
 pub(super) async fn purge(args: &PurgeArgs) -> Result<(), CliError> {
@@ -157,10 +157,20 @@ pub(super) async fn purge(args: &PurgeArgs) -> Result<(), CliError> {
     for broker in context.brokers_of_topic(&args.topic, &args.brokers).await? {
         purges.push(args.ask(&mut context, broker, false).await?);
     }
+    if let Some(name) = context
+        .down
+        .names()
+        .first()
+        .filter(|_| !args.brokers.names_brokers())
+    {
+        let text = format!(
+            "nothing was deleted: {name} is down; repeat the command when it is back, or name the others with --broker"
+        );
+        return Err(CliError::Failed(text));
+    }
     if !args.yes {
         note("Nothing was deleted. Repeat the command with --yes to delete.");
     } else {
-        context.check_whole(&args.brokers)?;
         for at in 0..purges.len() {
             match args
                 .ask(&mut context, purges[at].broker.clone(), true)
@@ -172,9 +182,7 @@ pub(super) async fn purge(args: &PurgeArgs) -> Result<(), CliError> {
         }
         note("Delayed messages and open transactions still arrive. Backups keep what they have.");
     }
-    context
-        .print(&purges)
-        .and(context.check_whole(&args.brokers))
+    context.print(&purges)
 }
 
 impl PurgeArgs {

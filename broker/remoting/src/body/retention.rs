@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Given as `true` with attributes of a topic, it allows a retention that deletes messages. It is not stored.
 pub const ACCEPT_LOSS: &str = "accept.loss";
 
-/// The answer to [`crate::RequestCode::RAFTMQ_TOPIC_USAGE`]. Bytes of more than a few thousand messages are estimates.
+/// The answer to [`crate::RequestCode::RAFTMQ_TOPIC_USAGE`]. The bytes of more than a million messages are an estimate at first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]

@@ -1,6 +1,6 @@
 //! Checks a change of a topic's retention against its other attributes, and against its messages.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use raftmq_remoting::body::ACCEPT_LOSS;
 use raftmq_state::{
@@ -8,49 +8,68 @@ use raftmq_state::{
     retention::{RESERVE_TIME, Retention, TIME},
 };
 
+use super::MetadataService;
 use crate::{
+    access::{Action, Caller, Permission},
+    cluster::is_shared_topic,
     dedup,
     error::{Cause, Error},
-    node::Node,
-    storage::would_delete,
+    storage::{is_stricter, would_delete},
 };
 
-/// Takes the consent to a loss out of the changes, which are marked with their signs.
-pub(super) async fn check(
-    node: &Arc<Node>,
-    topic: &str,
-    changes: &mut BTreeMap<String, String>,
-) -> Result<(), Error> {
-    let accepts_loss = changes
-        .remove(&format!("+{ACCEPT_LOSS}"))
-        .is_some_and(|value| value == "true");
-    let changed = changed_attributes(
-        node.machine
-            .state()
-            .topic(topic)
-            .map(|one| &one.config.attributes),
-        changes.clone(),
-    );
-    if let Some(text) = changed
-        .ok()
-        .and_then(|changed| contradiction(topic, changes, &changed))
-    {
-        return Err(Error::new(Cause::InvalidArgument, text));
-    }
-    match if accepts_loss {
-        0
-    } else {
-        would_delete(node, topic, changes.clone()).await?
-    } {
-        0 => Ok(()),
-        messages => {
-            let name = node.config().broker_name.clone();
-            let text = format!(
-                "this retention would delete about {messages} messages of {topic} at {name}; to accept that, also give the \
-                 attribute {ACCEPT_LOSS}=true"
-            );
+impl MetadataService {
+    /// Takes the consent to a loss out of the changes, which are marked with their signs.
+    pub(super) async fn check_retention(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        changes: &mut BTreeMap<String, String>,
+    ) -> Result<(), Error> {
+        let (node, refuse) = (&self.node, |text| {
             Err(Error::new(Cause::InvalidArgument, text))
+        });
+        let accepts_loss = changes
+            .remove(&format!("+{ACCEPT_LOSS}"))
+            .is_some_and(|value| value == "true");
+        let present = node.topic(topic, |config| config.attributes.clone());
+        let Ok(changed) = changed_attributes(present.as_ref(), changes.clone()) else {
+            // The state machine refuses that.
+            return Ok(());
+        };
+        if let Some(text) = contradiction(topic, changes, &changed) {
+            return refuse(text);
         }
+        let Some(present) = present else {
+            return Ok(());
+        };
+        let (messages, name) = (
+            would_delete(node, topic, changes.clone()).await?,
+            node.config().broker_name.clone(),
+        );
+        // The catalog carries the change to broker names whose messages this one cannot count.
+        let is_shared = is_shared_topic(topic) && self.catalog.member_names().len() > 1;
+        let elsewhere = is_shared
+            && is_stricter(
+                node,
+                Retention::of(topic, &changed),
+                Retention::of(topic, &present),
+            );
+        if messages == 0 && !elsewhere {
+            return Ok(());
+        }
+        caller.require(Permission::topic(Action::Delete, topic))?;
+        if accepts_loss {
+            return Ok(());
+        }
+        let others = if elsewhere {
+            ", and may delete some at the other broker names"
+        } else {
+            ""
+        };
+        refuse(format!(
+            "this retention would delete about {messages} messages of {topic} at {name}{others}; to accept that, also give the \
+             attribute {ACCEPT_LOSS}=true"
+        ))
     }
 }
 

@@ -97,11 +97,12 @@ impl Operation for ListTopics {
 impl MetadataService {
     /// Validates all topics before it changes the first, and then waits for the name servers.
     pub async fn put_topics(&self, request: Authorized<'_, PutTopics>) -> Result<(), Error> {
-        let topics = request.into_inner().topics.into_iter();
+        let (caller, topics) = (request.caller(), request.into_inner().topics.into_iter());
         let configs = topics.map(|wanted| checked(&self.node, wanted));
         let mut configs = configs.collect::<Result<Vec<_>, _>>()?;
         for config in &mut configs {
-            super::retention::check(&self.node, &config.topic_name, &mut config.attributes).await?;
+            self.check_retention(caller, &config.topic_name, &mut config.attributes)
+                .await?;
         }
         let bypass = self.catalog.bypass().await;
         let is_shared =

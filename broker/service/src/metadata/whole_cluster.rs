@@ -6,8 +6,7 @@ use raftmq_remoting::{
 };
 
 use super::{
-    MetadataService, deletion::refuse_system_group, retention, system::refuse_system_topic,
-    topics::checked,
+    MetadataService, deletion::refuse_system_group, system::refuse_system_topic, topics::checked,
 };
 use crate::{
     access::Authorized,
@@ -25,7 +24,8 @@ impl MetadataService {
         match &mut request {
             CatalogRequest::PutTopic(patch) => {
                 self.check_patch(patch)?;
-                retention::check(&self.node, &patch.topic, &mut patch.attributes).await?;
+                self.check_retention(asked.caller(), &patch.topic, &mut patch.attributes)
+                    .await?;
             }
             CatalogRequest::DeleteTopic { topic } => self.check_shared(topic)?,
             CatalogRequest::DeleteGroup { group, .. } => {

@@ -11,6 +11,7 @@ mod problems;
 pub mod purged;
 pub mod queries;
 mod search;
+mod sizes;
 pub(crate) mod startup;
 pub(crate) mod time;
 
@@ -80,6 +81,7 @@ pub struct Node {
     pub(crate) name_is_taken: AtomicBool,
     /// Whether the disk is filling up with messages that consumers are still owed.
     pub(crate) unread_at_risk: AtomicBool,
+    pub(crate) sizes: sizes::Sizes,
     pub(crate) startup: startup::Startup,
     pub(crate) opened: opened::Opened,
     branch: Mutex<branch::KnownBranch>,
@@ -120,6 +122,7 @@ impl Node {
             archive_is_damaged: AtomicBool::default(),
             name_is_taken: AtomicBool::default(),
             unread_at_risk: AtomicBool::default(),
+            sizes: sizes::Sizes::default(),
             startup: startup::Startup::default(),
             opened: opened::Opened::default(),
             branch: Mutex::default(),

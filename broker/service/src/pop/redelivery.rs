@@ -301,7 +301,11 @@ fn read(node: &Node, due: &DuePop) -> Result<Option<MessageRecord>, StoreError> 
         return Ok(None);
     };
     let index = node.machine.index();
-    let Some(unit) = index.read(queue, due.queue_offset, 1)?.first().copied() else {
+    let Some(unit) = index
+        .read_anywhere(queue, due.queue_offset, 1)?
+        .first()
+        .copied()
+    else {
         return match due.queue_offset < index.bounds(queue).0 {
             true => Ok(None),
             false => Err(StoreError::decode(

@@ -18,7 +18,6 @@ use super::{
     expiry::Expiry,
     needs::{Readers, Subject},
     relocation::off_thread,
-    sizes::Tally,
 };
 use crate::{
     access::{Action, Authorized, Operation, Permission},
@@ -86,22 +85,20 @@ impl StorageService {
             )
         })?;
         let find = move || {
-            let (mut floors, mut messages) = (Floors::new(), 0);
-            for queue in subject.queues {
-                let (first, end) = node.machine.index().bounds(queue.number);
-                let floor = before_ms
-                    .map_or(Ok(end), |time_ms| node.offset_since(queue.number, time_ms))?;
-                messages += if queue.topic == subject.topic {
-                    floor.saturating_sub(first)
-                } else {
-                    0
-                };
+            let (index, mut floors, mut counts) = (node.machine.index(), Floors::new(), Vec::new());
+            for queue in &subject.queues {
+                let (first, end) = index.bounds(queue.number);
+                let floor = before_ms.map_or(Ok(end), |time_ms| {
+                    index.offset_by_time(queue.number, time_ms)
+                })?;
+                counts.push((queue, floor.saturating_sub(first)));
                 // Other members may have older messages than this one. Without a time, those go too.
                 floors.extend(
-                    (floor > first || before_ms.is_none() && floor > 0).then_some((queue, floor)),
+                    (floor > first || before_ms.is_none() && floor > 0)
+                        .then(|| (queue.clone(), floor)),
                 );
             }
-            Ok::<_, StoreError>((floors, messages))
+            Ok::<_, StoreError>((floors, subject.total(counts)))
         };
         let (floors, messages) = self.node.cold_reads.run(find).await??;
         if !is_dry_run {
@@ -122,17 +119,13 @@ async fn raise(node: &Node, floors: Floors) -> Result<(), Error> {
 
 /// Runs for as long as the process does.
 pub(super) async fn run(node: Arc<Node>) {
-    let mut tally = Tally::default();
     loop {
         node.until_serving().await;
         sleep(node.until_tick(INTERVAL)).await;
         if !node.is_serving() || node.machine.level() < LEVEL_RETENTION {
             continue;
         }
-        for done in [
-            expire(&node, &mut tally).await,
-            forget_purged_packs(&node).await,
-        ] {
+        for done in [expire(&node).await, forget_purged_packs(&node).await] {
             if let Err(error) = done {
                 tracing::warn!(%error, "failed to apply the retention of topics");
             }
@@ -140,19 +133,16 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
-async fn expire(node: &Arc<Node>, tally: &mut Tally) -> Result<(), Error> {
+async fn expire(node: &Arc<Node>) -> Result<(), Error> {
     let groups = node.machine.state().groups.version();
     let limited = Subject::all(&node.machine, |one| {
         one.bytes.is_some() || one.time_ms.is_some_and(|ms| ms < FOREVER)
     });
     if limited.is_empty() {
-        *tally = Tally::default();
         return Ok(());
     }
-    let (expiry, mut taken) = (Expiry::of(node).await?, std::mem::take(tally));
-    let found = off_thread(move || Ok((due(&expiry, &limited, &mut taken)?, limited, taken)));
-    let (floors, limited, taken) = found.await?;
-    *tally = taken;
+    let expiry = Expiry::of(node).await?;
+    let (floors, limited) = off_thread(move || Ok((due(&expiry, &limited)?, limited))).await?;
     // A retention that was lengthened meanwhile counts. The next round finds the floors again.
     let is_current = {
         let state = node.machine.state();
@@ -173,16 +163,15 @@ async fn expire(node: &Arc<Node>, tally: &mut Tally) -> Result<(), Error> {
 }
 
 /// Returns the floors that the ages and sizes of these topics call for.
-fn due(expiry: &Expiry, subjects: &[Subject], tally: &mut Tally) -> Result<Floors, StoreError> {
+fn due(expiry: &Expiry, subjects: &[Subject]) -> Result<Floors, StoreError> {
     let (machine, mut floors) = (&expiry.node.machine, Floors::new());
     let readers = Readers::that_keep(machine);
-    tally.begin_round();
     for subject in subjects {
         let own = Vec::from_iter(subject.own_queues().map(|queue| queue.number));
         let within = subject
             .retention
             .bytes
-            .map(|limit| tally.first_within(machine.index(), &own, limit));
+            .map(|limit| expiry.node.sizes.first_within(machine.index(), &own, limit));
         let within = within.transpose()?.flatten();
         for need in subject.needs(expiry, &readers)? {
             let by_age = subject.retention.time_ms.map(|_| need.kept);

@@ -7,10 +7,11 @@ mod expiry;
 mod floors;
 mod needs;
 mod packing;
+mod plan;
 mod relocation;
 mod retention;
+mod scatter;
 mod scrub;
-mod sizes;
 mod triage;
 mod usage;
 
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::sync::Notify;
 
-pub(crate) use self::usage::would_delete;
+pub(crate) use self::usage::{is_stricter, would_delete};
 pub use self::{floors::PurgeTopic, usage::GetUsage};
 use self::{packing::Packer, relocation::Relocator};
 use crate::{

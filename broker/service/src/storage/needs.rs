@@ -1,18 +1,24 @@
 //! Works out which messages of each queue are still needed, and how badly. All of it may wait for the disk.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
 
 use raftmq_remoting::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC};
 use raftmq_replica::{lag, machine::Machine};
 use raftmq_state::{
-    State,
+    State, TimerPlace,
     kept::QueueName,
-    lite,
     retention::{Retention, unread_ms},
 };
-use raftmq_store::StoreError;
+use raftmq_store::{StoreError, index::IndexUnit};
 
-use super::expiry::Expiry;
+use super::{
+    expiry::Expiry,
+    scatter::{self, Run},
+};
 use crate::{timers::Upcoming, unread_lite::unread_lite_topics};
 
 /// Topics examined under one lock of the state.
@@ -31,6 +37,8 @@ pub(super) struct Need {
     pub(super) owed: u64,
     /// The oldest message that has not expired.
     pub(super) unexpired: u64,
+    /// Older messages than the owed ones that are owed too.
+    pub(super) scattered: Vec<Run>,
 }
 
 /// Where a consumer group continues in a queue.
@@ -38,13 +46,26 @@ pub(super) struct Need {
 pub(super) struct Reader {
     pub(super) group: Arc<str>,
     pub(super) next: u64,
+    /// The offsets below that which it has popped and not acknowledged; the lowest comes first.
+    popped: Vec<u64>,
     /// Its `retention.unread`. Unit: ms.
     unread_ms: Option<u64>,
 }
 
-/// The readers of each queue, by its number.
+impl Reader {
+    /// The first message that it has not finished.
+    fn oldest(&self) -> u64 {
+        self.popped.first().copied().unwrap_or(self.next)
+    }
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Readers(BTreeMap<u32, Vec<Reader>>);
+pub(super) struct Readers {
+    /// By the number of their queue.
+    of_queues: BTreeMap<u32, Vec<Reader>>,
+    /// The topics that have some.
+    topics: BTreeSet<String>,
+}
 
 impl Readers {
     pub(super) fn of_topics(machine: &Machine, is_wanted: impl Fn(&str) -> bool) -> Self {
@@ -66,43 +87,65 @@ impl Readers {
             if must_keep && unread_ms.is_none() {
                 continue;
             }
-            for topic in lag::topics_of(machine, &group)
-                .iter()
-                .filter(|topic| is_wanted(topic))
-            {
-                for (queue, next) in places(machine, &group, topic) {
-                    let group = Arc::clone(&group);
-                    readers.0.entry(queue).or_default().push(Reader {
-                        group,
+            let mut topics = BTreeSet::from_iter(lag::topics_of(machine, &group));
+            // One member that broadcasts by mistake takes nothing from the group.
+            topics.extend(
+                machine
+                    .state()
+                    .offsets
+                    .topics_of_group(&group)
+                    .map(str::to_owned),
+            );
+            for topic in topics.into_iter().filter(|topic| is_wanted(topic)) {
+                for (queue, next, popped) in places(machine, &group, &topic) {
+                    let reader = Reader {
+                        group: Arc::clone(&group),
                         next,
+                        popped,
                         unread_ms,
-                    });
+                    };
+                    readers.of_queues.entry(queue).or_default().push(reader);
                 }
+                readers.topics.insert(topic);
             }
         }
         readers
     }
 
     pub(super) fn of(&self, queue: u32) -> &[Reader] {
-        self.0.get(&queue).map_or(&[], Vec::as_slice)
+        self.of_queues.get(&queue).map_or(&[], Vec::as_slice)
     }
 }
 
-/// Returns the queues in which a group is owed a topic, each with the first message that it has not finished.
-fn places(machine: &Machine, group: &str, topic: &str) -> Vec<(u32, u64)> {
+/// Returns the queues in which a group is owed a topic, with the fields of its [`Reader`].
+fn places(machine: &Machine, group: &str, topic: &str) -> Vec<(u32, u64, Vec<u64>)> {
     let (queues, unread) = (
         lag::queues_of(machine, group, topic),
         unread_lite_topics(machine, group, topic),
     );
+    let mut listed = Vec::from_iter(queues.iter().map(|queue| queue.number));
+    listed.sort_unstable();
     let state = machine.state();
+    let is_unlisted = |(number, _): &(u32, u64)| listed.binary_search(number).is_err();
     let begun = (0..).zip(queues).map(|(queue_id, queue)| {
-        let popped = state.pops.first_in(group, topic, queue_id);
+        let (next, popped) = (
+            queue.committed.unwrap_or(0),
+            state.pops.offsets_in(group, topic, queue_id),
+        );
         (
             queue.number,
-            queue.committed.unwrap_or(0).min(popped.unwrap_or(u64::MAX)),
+            next,
+            popped.filter(|offset| *offset < next).collect(),
         )
     });
-    begun.chain(unread).collect()
+    begun
+        .chain(
+            unread
+                .into_iter()
+                .filter(is_unlisted)
+                .map(|(queue, first)| (queue, first, Vec::new())),
+        )
+        .collect()
 }
 
 /// A topic with its retention and its queues. Those of its lite topics come last.
@@ -155,15 +198,24 @@ impl Subject {
             .take_while(|queue| queue.topic == self.topic)
     }
 
-    /// Whether no group commits offsets in a queue. Broadcasts and some frameworks commit none, so everything is owed then.
-    pub(super) fn is_untracked(&self, state: &State, readers: &Readers, queue: &QueueName) -> bool {
-        match lite::split(&queue.topic) {
-            // Finished lite topics have offsets, but no readers.
-            Some(_) => state.offsets.groups_of_topic(&queue.topic).next().is_none(),
-            None => self
-                .own_queues()
-                .all(|queue| readers.of(queue.number).is_empty()),
+    /// Adds up a number of each queue. A message of a lite topic may be left there, in its parent, or in both.
+    pub(super) fn total<'a>(&self, numbers: impl IntoIterator<Item = (&'a QueueName, u64)>) -> u64 {
+        let mut sums = [0, 0];
+        for (queue, number) in numbers {
+            sums[usize::from(queue.topic == self.topic)] += number;
         }
+        sums[0].max(sums[1])
+    }
+
+    /// Whether no group commits offsets in a queue. Broadcasts and some frameworks commit none, so everything is owed then. The
+    /// messages of a parent are owed in its lite topics.
+    pub(super) fn is_untracked(&self, readers: &Readers, queue: &QueueName) -> bool {
+        let is_parent = queue.topic == self.topic
+            && self
+                .queues
+                .last()
+                .is_some_and(|last| last.topic != self.topic);
+        !is_parent && !readers.topics.contains(&self.topic)
     }
 
     /// Returns the needs of the queues that have messages.
@@ -172,17 +224,16 @@ impl Subject {
         expiry: &Expiry,
         readers: &Readers,
     ) -> Result<Vec<Need>, StoreError> {
-        let (machine, mut needs) = (&expiry.node.machine, Vec::new());
+        let (index, mut needs) = (expiry.node.machine.index(), Vec::new());
         let Retention {
             time_ms,
             at_least_ms,
             ..
         } = self.retention;
         let life_ms = time_ms.unwrap_or(expiry.node.config().retention.reserved_ms());
-        let mut is_untracked = None;
         for queue in &self.queues {
-            let (first, end) = machine.index().bounds(queue.number);
-            if first >= end {
+            let ((first, end), own) = (index.bounds(queue.number), readers.of(queue.number));
+            if first >= end && own.iter().all(|reader| reader.popped.is_empty()) {
                 continue;
             }
             let younger = |age_ms| {
@@ -193,22 +244,24 @@ impl Subject {
             let unexpired = younger(life_ms)?;
             let promised = time_ms.map_or(end, |_| unexpired);
             let mut kept = promised.min(at_least_ms.map_or(Ok(end), younger)?);
-            let mut unread = end;
-            for reader in readers.of(queue.number) {
-                unread = unread.min(reader.next);
-                if let Some(age_ms) = reader.unread_ms.filter(|_| reader.next < kept) {
-                    kept = kept.min(reader.next.max(younger(age_ms)?));
+            for reader in own {
+                if let Some(age_ms) = reader.unread_ms.filter(|_| reader.oldest() < kept) {
+                    kept = kept.min(reader.oldest().max(younger(age_ms)?));
                 }
             }
-            if is_untracked.is_none() || queue.topic != self.topic {
-                is_untracked = Some(self.is_untracked(&machine.state(), readers, queue));
-            }
-            let owed = if is_untracked == Some(true) {
+            let unread = own.iter().map(|reader| reader.next).fold(end, u64::min);
+            let owed = kept.min(if self.is_untracked(readers, queue) {
                 unexpired
             } else {
                 unread.max(unexpired)
-            };
-            let (queue, owed, unexpired) = (queue.clone(), owed.min(kept), unexpired.min(kept));
+            });
+            let popped =
+                BTreeSet::from_iter(own.iter().flat_map(|reader| reader.popped.iter().copied()));
+            let oldest = popped.first().copied().unwrap_or(owed);
+            let scattered = scatter::needed(index, queue.number, oldest..owed, |offset, _| {
+                popped.contains(&offset)
+            })?;
+            let (queue, unexpired) = (queue.clone(), unexpired.min(kept));
             needs.push(Need {
                 queue,
                 end,
@@ -216,51 +269,70 @@ impl Subject {
                 kept,
                 owed,
                 unexpired,
+                scattered,
             });
         }
         Ok(needs)
     }
 
-    /// The same for a topic in which messages wait for their time or for their producer; `None` for all others.
+    /// The same for a queue in which messages wait for their time or for their producer.
     fn waiting(
         &self,
         machine: &Machine,
         timers: &Upcoming,
-    ) -> Option<Result<Vec<Need>, StoreError>> {
-        let first_waiting = |queue: &QueueName| match self.topic.as_str() {
-            SCHEDULE_TOPIC => Ok(machine.state().schedule.get(queue.queue_id + 1)),
-            TIMER_TOPIC => match timers.oldest(queue.number) {
-                (Some(address), next) => {
-                    Ok(lag::first_from(machine, queue.number, address)?.min(next))
-                }
-                (None, next) => Ok(next),
-            },
-            _ => Ok(machine
-                .state()
-                .half_messages
-                .iter_from(0)
-                .next()
-                .map_or(u64::MAX, |(offset, _)| offset)),
-        };
-        let need = |queue: &QueueName| {
-            let (first, end) = machine.index().bounds(queue.number);
-            let owed = first_waiting(queue).map(|offset: u64| offset.clamp(first, end))?;
-            Ok(Need {
-                queue: queue.clone(),
-                end,
-                promised: end,
-                kept: end,
-                owed,
-                unexpired: owed,
-            })
-        };
-        let is_for_waiting =
-            [SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC].contains(&self.topic.as_str());
-        is_for_waiting.then(|| {
-            self.queues
-                .iter()
-                .map(need)
-                .collect::<Result<_, StoreError>>()
+        queue: &QueueName,
+    ) -> Result<Need, StoreError> {
+        let (index, number) = (machine.index(), queue.number);
+        let ((first, end), mut scattered) = (index.bounds(number), Vec::new());
+        let mut owed = end;
+        match self.topic.as_str() {
+            SCHEDULE_TOPIC => {
+                owed = machine
+                    .state()
+                    .schedule
+                    .get(queue.queue_id + 1)
+                    .clamp(first, end)
+            }
+            TIMER_TOPIC => {
+                let (delivered, (oldest, indexed)) =
+                    (machine.state().timers.delivered(), timers.oldest(number));
+                let from =
+                    indexed
+                        .min(oldest.map_or(Ok(end), |address| {
+                            lag::first_from(machine, number, address)
+                        })?);
+                let waits = |_, unit: &IndexUnit| {
+                    let due_ms = u64::try_from(unit.tags_code).unwrap_or(0);
+                    TimerPlace {
+                        due_ms,
+                        physical_offset: unit.physical_offset,
+                    } > delivered
+                };
+                // Those behind a hole are few, and the due index may not have them yet.
+                scattered = scatter::needed(index, number, 0..first, waits)?;
+                scattered.extend(scatter::needed(index, number, from.max(first)..end, waits)?);
+            }
+            _ => {
+                let open = BTreeSet::from_iter(
+                    machine
+                        .state()
+                        .half_messages
+                        .iter_from(0)
+                        .map(|(offset, _)| offset),
+                );
+                let from = open.first().copied().unwrap_or(end);
+                scattered =
+                    scatter::needed(index, number, from..end, |offset, _| open.contains(&offset))?;
+            }
+        }
+        Ok(Need {
+            queue: queue.clone(),
+            end,
+            promised: end,
+            kept: end,
+            owed,
+            unexpired: owed,
+            scattered,
         })
     }
 }
@@ -271,30 +343,28 @@ impl Need {
     }
 }
 
-/// Returns the needs of all topics, by their names. [`Need::owed`] is right only if `with_owed`.
+/// Returns the needs of all topics. Only those that outlive their segments are complete, unless `with_owed`.
 pub(super) fn survey(
     expiry: &Expiry,
     timers: &Upcoming,
     with_owed: bool,
-) -> Result<BTreeMap<String, Vec<Need>>, StoreError> {
+) -> Result<Vec<Need>, StoreError> {
     let machine = &expiry.node.machine;
     let readers = match with_owed {
         true => Readers::of_topics(machine, |_| true),
         false => Readers::that_keep(machine),
     };
-    let mut all = BTreeMap::new();
+    let mut all = Vec::new();
     for subject in Subject::all(machine, |_| true) {
-        let is_read = || {
-            subject
-                .queues
-                .iter()
-                .any(|queue| !readers.of(queue.number).is_empty())
-        };
-        if with_owed || subject.retention != Retention::default() || is_read() {
-            let needs = subject
-                .waiting(machine, timers)
-                .unwrap_or_else(|| subject.needs(expiry, &readers))?;
-            all.insert(subject.topic, needs);
+        if [SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC].contains(&subject.topic.as_str()) {
+            for queue in subject.queues.iter().filter(|_| with_owed) {
+                all.push(subject.waiting(machine, timers, queue)?);
+            }
+        } else if with_owed
+            || subject.retention != Retention::default()
+            || readers.topics.contains(&subject.topic)
+        {
+            all.extend(subject.needs(expiry, &readers)?);
         }
     }
     Ok(all)

@@ -182,11 +182,18 @@ fn read(
     (full_bytes, filled_bytes): (u64, u64),
 ) -> Result<Vec<PackedMessage>, StoreError> {
     let (index, queue) = (machine.index(), next.queue.number);
-    next.offsets.start = next.offsets.start.max(index.bounds(queue).0);
+    let first = index.bounds(queue).0;
+    if index
+        .read_anywhere(queue, next.offsets.start, 1)?
+        .is_empty()
+    {
+        // A floor has risen meanwhile.
+        next.offsets.start = next.offsets.start.max(first);
+    }
     let (mut chosen, mut bytes) = (Vec::new(), 0);
     while !next.offsets.is_empty() {
         let from = next.offsets.start + chosen.len() as u64;
-        let units = index.read(
+        let units = index.read_anywhere(
             queue,
             from,
             next.reach.saturating_sub(from).min(UNITS_AT_A_TIME) as usize,

@@ -34,11 +34,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{
-    ages::Ages,
-    expiry::Expiry,
-    relocation::{Pressure, Relocator},
-};
+use super::{ages::Ages, expiry::Expiry, plan::Pressure, relocation::Relocator};
 use crate::{
     archive::ArchiveService,
     error::Error,
@@ -141,14 +137,6 @@ impl Situation {
         self.delete_now || self.disk_used > self.max_used
     }
 
-    fn pressure(&self) -> Pressure {
-        match self.clean_forcibly {
-            Some(limit) if self.disk_used > limit => Pressure::Forced,
-            _ if self.disk_used > self.max_used => Pressure::Short,
-            _ => Pressure::None,
-        }
-    }
-
     /// Whether expired messages may be kept for a while.
     fn is_patient(&self) -> bool {
         !self.is_asked && self.disk_used <= self.max_used && self.gone_until.is_none()
@@ -179,7 +167,10 @@ pub(super) async fn run(
             () = sleep(node.until_tick(FORCED_INTERVAL)) => false,
         };
         let situation = observe(&node, asked);
-        let is_forced = situation.pressure() == Pressure::Forced;
+        let is_forced = matches!(
+            pressure(&node, &situation),
+            Pressure::Strict | Pressure::Forced
+        );
         let is_damaged = situation.gone_until.is_some();
         if asked || is_forced || is_damaged || cleaned.elapsed() >= CLEAN_INTERVAL {
             clean(
@@ -230,8 +221,11 @@ async fn clean(
         decided = decide(situation, &rolls, purged);
     }
     let is_ahead = |roll: &RollPoint| purged.is_none_or(|purged| roll.id.index > purged);
-    let may_be_forced =
-        situation.clean_forcibly.is_some() && situation.pressure() >= Pressure::Short;
+    let pressure = pressure(node, &situation);
+    if pressure == Pressure::Strict {
+        decided = decided.or(rolls.iter().copied().find(is_ahead));
+    }
+    let may_be_forced = situation.clean_forcibly.is_some() && pressure != Pressure::None;
     relocator
         .assess(may_be_forced && rolls.iter().any(is_ahead))
         .await;
@@ -242,7 +236,7 @@ async fn clean(
         let cleared = match situation.gone_until {
             // The members that have purged it have moved what was needed.
             Some(_) => Some(last),
-            None => relocator.clear(&rolls, situation.pressure()).await,
+            None => relocator.clear(&rolls, pressure).await,
         };
         let Some(cleared) = cleared else { break };
         if !purge(node, cleared, situation.disk_used).await {
@@ -254,8 +248,26 @@ async fn clean(
     tidy(node).await;
 }
 
+fn pressure(node: &Node, situation: &Situation) -> Pressure {
+    let is_full = situation.disk_used > node.config().retention.clean_forcibly_ratio;
+    // Without floors, nothing in an unexpired segment has been deleted.
+    let has_floors = || {
+        node.machine
+            .state()
+            .kept
+            .iter()
+            .any(|(_, queue)| queue.floor > 0)
+    };
+    match situation.clean_forcibly {
+        Some(limit) if situation.disk_used > limit => Pressure::Forced,
+        None if is_full && has_floors() => Pressure::Strict,
+        _ if situation.disk_used > situation.max_used => Pressure::Short,
+        _ => Pressure::None,
+    }
+}
+
 /// Returns whether it has succeeded.
-async fn purge(node: &Node, roll: RollPoint, disk_used: u8) -> bool {
+async fn purge(node: &Arc<Node>, roll: RollPoint, disk_used: u8) -> bool {
     let (log, consensus) = (node.machine.log(), &node.consensus);
     tracing::info!(
         index = roll.id.index,
@@ -269,6 +281,9 @@ async fn purge(node: &Node, roll: RollPoint, disk_used: u8) -> bool {
     // Consumers learn of it at once, as the files may take minutes. The next decision needs their space counted.
     node.machine.index().set_min_physical(begin);
     consensus.await_removals().await;
+    let pruner = Arc::clone(node);
+    // A task that does not panic is lost only when the runtime shuts down.
+    let _ = blocking(move || pruner.sizes.prune(pruner.machine.index())).await;
     let removed = before.iter().filter(|base| **base < begin).count();
     node.metrics
         .log

@@ -1,5 +1,7 @@
 //! Decides whether the needed messages are worth moving out of old segments, and which are given up on a full disk.
 
+use std::collections::BTreeSet;
+
 /// The needed messages of a topic in the whole log, as large as they would be in packs. Unit: bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stake {
@@ -41,10 +43,10 @@ pub(super) fn is_at_risk(stakes: &[Stake], log_bytes: u64) -> bool {
 }
 
 /// Returns the topics whose oldest owed messages are deleted to make room: those with the largest backlogs.
-pub(super) fn given_up(stakes: &[Stake], log_bytes: u64) -> Vec<&str> {
+pub(super) fn given_up(stakes: &[Stake], log_bytes: u64) -> BTreeSet<&str> {
     let (mut owed, room) = owed_and_room(stakes, log_bytes);
     if is_within(owed, OWED_PERCENT_MAX, room) {
-        return Vec::new();
+        return BTreeSet::new();
     }
     let mut largest = Vec::from_iter(stakes);
     largest.sort_by_key(|stake| std::cmp::Reverse(stake.owed));
@@ -68,7 +70,7 @@ mod tests {
                 promised,
                 owed,
             };
-            given_up(&Vec::from_iter(stakes.iter().map(stake)), 1_000).join(" ")
+            Vec::from_iter(given_up(&Vec::from_iter(stakes.iter().map(stake)), 1_000)).join(" ")
         };
         assert_eq!(of(&[("orders", 0, 1), ("clicks", 0, 799)]), "");
         assert_eq!(of(&[("orders", 0, 1), ("clicks", 0, 800)]), "clicks");

@@ -13,7 +13,6 @@ use super::{
     StorageService,
     expiry::Expiry,
     needs::{Readers, Subject},
-    sizes::estimate,
 };
 use crate::{
     access::{Action, Authorized, Operation, Permission},
@@ -21,6 +20,8 @@ use crate::{
     node::Node,
 };
 
+/// Blocks of the consume queue that one request reads for their sizes, about 30 MB. The next one goes on from there.
+const BLOCKS_MAX: usize = 512;
 /// Most holders in an answer.
 const HOLDERS_MAX: usize = 20;
 
@@ -47,7 +48,7 @@ impl Operation for GetUsage<'_> {
 
 impl StorageService {
     pub async fn usage(&self, request: Authorized<'_, GetUsage<'_>>) -> Result<TopicUsage, Error> {
-        let (topic, expiry) = (request.topic, Expiry::forecast(&self.node));
+        let (topic, expiry) = (request.topic, Expiry::of(&self.node).await?);
         let (subject, mut attributes) = {
             let state = self.node.machine.state();
             let found = Subject::of(&state, topic)
@@ -91,21 +92,22 @@ fn measure(
 ) -> Result<(TopicUsage, Holders), StoreError> {
     let machine = &expiry.node.machine;
     let readers = Readers::of_topics(machine, |topic| topic == subject.topic);
-    let (mut usage, mut holders) = (
-        TopicUsage::default(),
-        BTreeMap::<String, (_, Holder)>::new(),
-    );
+    let mut holders = BTreeMap::<String, (_, Holder)>::new();
+    let mut blocks = BLOCKS_MAX;
     let reserved = reserve.unwrap_or_else(|| "dead letters, for 14 days".to_owned());
     for need in subject.needs(expiry, &readers)? {
         let (queue, first) = (
             need.queue.number,
             machine.index().bounds(need.queue.number).0,
         );
-        let size = |offsets: Range<u64>| {
+        let mut size = |offsets: Range<u64>| {
             let offsets = offsets.start.max(first)..offsets.end;
             Ok::<_, StoreError>((
                 offsets.end.saturating_sub(offsets.start),
-                estimate(machine.index(), queue, offsets)?,
+                expiry
+                    .node
+                    .sizes
+                    .estimate(machine.index(), queue, offsets, &mut blocks)?,
             ))
         };
         let mut held = Vec::from_iter(readers.of(queue).iter().map(|reader| {
@@ -116,13 +118,11 @@ fn measure(
             )
         }));
         if need.queue.topic == subject.topic {
-            let (messages, bytes) = size(need.from(first))?;
-            (usage.messages, usage.bytes) = (usage.messages + messages, usage.bytes + bytes);
             held.push((time.clone(), None, need.promised));
             if let Some(age_ms) = subject.retention.at_least_ms {
                 held.push((reserved.clone(), None, expiry.first_younger(queue, age_ms)?));
             } else if subject.retention.time_ms.is_none()
-                && subject.is_untracked(&machine.state(), &readers, &need.queue)
+                && subject.is_untracked(&readers, &need.queue)
             {
                 held.push((
                     "any consumer, as no group commits offsets".to_owned(),
@@ -140,6 +140,8 @@ fn measure(
                 (name, holder.messages + messages, holder.bytes + bytes);
         }
     }
+    let (left, mut usage) = (Left::of(expiry, subject)?, TopicUsage::default());
+    (usage.messages, usage.bytes) = (left.all, left.bytes);
     Ok((usage, holders.into_values().collect()))
 }
 
@@ -167,27 +169,79 @@ pub(crate) async fn would_delete(
     if then.retention == now.retention {
         return Ok(0);
     }
-    let expiry = Expiry::forecast(node);
-    let count =
-        move || Ok::<_, StoreError>(left(&expiry, &now)?.saturating_sub(left(&expiry, &then)?));
+    // What has expired by the group's time is lost anyway. What will have by this clock is at stake.
+    let (believed, forecast) = (Expiry::of(node).await?, Expiry::forecast(node));
+    let count = move || {
+        let (now_left, then_left) = (Left::of(&believed, &now)?, Left::of(&forecast, &then)?);
+        let (old, new) = (now.retention, then.retention);
+        let is_lower = |new: Option<u64>, old: Option<u64>| {
+            new.is_some() && old.is_none_or(|old| new < Some(old))
+        };
+        let mut deleted = 0;
+        if new.time_ms.is_some()
+            && (is_lower(new.time_ms, old.time_ms) || new.at_least_ms < old.at_least_ms)
+        {
+            // A floor also takes the expired messages that could still be read.
+            deleted = then_left.all - then_left.unexpired;
+        } else if life_ms(&forecast.node, new) < life_ms(&forecast.node, old) {
+            deleted = now_left.unexpired.saturating_sub(then_left.unexpired);
+        }
+        if let Some(limit) = new
+            .bytes
+            .filter(|limit| is_lower(new.bytes, old.bytes) && *limit < then_left.bytes)
+        {
+            let fitting =
+                u128::from(then_left.all) * u128::from(limit) / u128::from(then_left.bytes);
+            deleted = deleted.max(then_left.all - fitting as u64);
+        }
+        Ok::<_, StoreError>(deleted)
+    };
     Ok(node.cold_reads.run(count).await??)
 }
 
-/// Returns about how many messages of a topic its retention leaves.
-fn left(expiry: &Expiry, subject: &Subject) -> Result<u64, StoreError> {
-    let (machine, mut messages, mut bytes) = (&expiry.node.machine, 0, 0);
-    for need in subject.needs(expiry, &Readers::that_keep(machine))? {
-        if need.queue.topic == subject.topic {
-            messages += need.end - need.unexpired;
-            bytes += estimate(
-                machine.index(),
-                need.queue.number,
-                need.from(need.unexpired),
-            )?;
+/// Returns how long the messages of a topic stay. Unit: ms.
+fn life_ms(node: &Node, retention: Retention) -> u64 {
+    let own_ms = retention
+        .time_ms
+        .unwrap_or(node.config().retention.reserved_ms());
+    own_ms.max(retention.at_least_ms.unwrap_or(0))
+}
+
+/// Whether a topic keeps less with the new retention.
+pub(crate) fn is_stricter(node: &Node, new: Retention, old: Retention) -> bool {
+    life_ms(node, new) < life_ms(node, old)
+        || new.bytes.unwrap_or(u64::MAX) < old.bytes.unwrap_or(u64::MAX)
+}
+
+/// The messages of a topic.
+struct Left {
+    all: u64,
+    unexpired: u64,
+    /// Of all.
+    bytes: u64,
+}
+
+impl Left {
+    fn of(expiry: &Expiry, subject: &Subject) -> Result<Self, StoreError> {
+        let (node, mut blocks) = (&expiry.node, BLOCKS_MAX);
+        let needs = subject.needs(expiry, &Readers::that_keep(&node.machine))?;
+        let (index, mut rows) = (node.machine.index(), Vec::new());
+        for need in &needs {
+            let first = index.bounds(need.queue.number).0.min(need.unexpired);
+            let bytes =
+                node.sizes
+                    .estimate(index, need.queue.number, need.from(first), &mut blocks)?;
+            rows.push((
+                &need.queue,
+                [need.end - first, need.end - need.unexpired, bytes],
+            ));
         }
+        let [all, unexpired, bytes] =
+            [0, 1, 2].map(|at| subject.total(rows.iter().map(|(queue, row)| (*queue, row[at]))));
+        Ok(Self {
+            all,
+            unexpired,
+            bytes,
+        })
     }
-    let limit = subject.retention.bytes.filter(|limit| *limit < bytes);
-    let fitting =
-        |limit: u64| (u128::from(messages) * u128::from(limit) / u128::from(bytes)) as u64;
-    Ok(limit.map_or(messages, fitting))
 }

@@ -29,6 +29,7 @@ use raftmq_remoting::{
 use raftmq_state::{Command, Reject, Reply, State, TimerPlace, Waiting as WaitingCommand};
 use raftmq_store::{
     Disk, StoreError,
+    index::IndexUnit,
     timer::{TimerIndex, TimerLimits, TimerUnit},
 };
 use tokio::time::sleep;
@@ -36,6 +37,7 @@ use tokio::time::sleep;
 use super::{
     damaged::DamagedPlaces,
     delay::waits_until,
+    holes::Holes,
     rounds::Rounds,
     upcoming::{Pending, Upcoming},
 };
@@ -64,6 +66,8 @@ struct Due {
     next: u64,
     /// Messages below this queue offset may have been purged before they were indexed.
     unseen: u64,
+    /// Those of them that are still missing. Packs may bring them.
+    holes: Holes,
     /// Address of the newest indexed message.
     newest: u64,
     /// Number of messages when the index was last complete.
@@ -133,6 +137,7 @@ pub(super) async fn run(node: Arc<Node>, upcoming: &Upcoming, disk: Arc<dyn Disk
         queue: None,
         next: 0,
         unseen: 0,
+        holes: Holes::default(),
         newest: 0,
         damaged: DamagedPlaces::default(),
         rounds: Rounds::default(),
@@ -216,6 +221,14 @@ async fn look(
     Ok(found.await??)
 }
 
+fn timer_unit(unit: &IndexUnit) -> TimerUnit {
+    TimerUnit {
+        due_ms: u64::try_from(unit.tags_code).unwrap_or(0),
+        physical_offset: unit.physical_offset,
+        size: unit.size,
+    }
+}
+
 impl Due {
     fn look(
         &mut self,
@@ -229,10 +242,7 @@ impl Due {
             let queue = topic.and_then(|topic| topic.queue(0));
             (queue.map(|queue| queue.number), state.timers.delivered())
         };
-        // A pack may bring messages that were purged before this node saw them.
-        let has_more =
-            queue.is_some_and(|queue| node.machine.index().bounds(queue).0 < self.unseen);
-        if self.index.is_none() || self.queue != queue || has_more {
+        if self.index.is_none() || self.queue != queue {
             self.index = None;
             let begun =
                 TimerIndex::begin(Arc::clone(&self.disk), &self.dir, TimerLimits::default());
@@ -240,6 +250,7 @@ impl Due {
             self.queue = queue;
             self.next = 0;
             self.unseen = 0;
+            self.holes = Holes::default();
             self.newest = 0;
         }
         let (Some(index), Some(queue)) = (&mut self.index, queue) else {
@@ -248,18 +259,18 @@ impl Due {
         index.remove_through((delivered.due_ms, delivered.physical_offset))?;
         let (min, max) = node.machine.index().bounds(queue);
         if self.next < min {
+            self.holes.add(self.next..min);
             (self.next, self.unseen) = (min, min);
         }
+        self.holes.fill(node.machine.index(), queue, |units| {
+            self.newest = units
+                .iter()
+                .fold(self.newest, |newest, unit| newest.max(unit.physical_offset));
+            index.insert(&Vec::from_iter(units.iter().map(timer_unit)))
+        })?;
         if self.next < max {
             let units = node.machine.index().read(queue, self.next, TAKE_UNITS)?;
-            let taken: Vec<TimerUnit> = units
-                .iter()
-                .map(|unit| TimerUnit {
-                    due_ms: u64::try_from(unit.tags_code).unwrap_or(0),
-                    physical_offset: unit.physical_offset,
-                    size: unit.size,
-                })
-                .collect();
+            let taken = Vec::from_iter(units.iter().map(timer_unit));
             index.insert(&taken)?;
             self.next += taken.len() as u64;
             if let Some(last) = taken.last() {

@@ -4,6 +4,7 @@
 mod damaged;
 pub(crate) mod delay;
 mod delivery;
+mod holes;
 pub(crate) mod recall;
 mod rounds;
 pub(crate) mod schedule;

@@ -111,12 +111,11 @@ impl QueueIndex {
                 }),
             );
         }
-        self.has_kept
-            .store(!inner.kept.is_empty(), Ordering::Release);
+        self.kept_version.fetch_add(1, Ordering::Release);
     }
 
     pub(super) fn kept(&self, queue: QueueNo) -> Option<Arc<Kept>> {
-        let has_any = self.has_kept.load(Ordering::Acquire);
+        let has_any = self.kept_version() > 0;
         has_any.then(|| self.read_lock().kept.get(&queue).cloned())?
     }
 
@@ -218,14 +217,57 @@ impl QueueIndex {
             .collect())
     }
 
-    /// Returns where the copy of the message with this address is in the log. Every queue with packs may have it, so the
-    /// one that had the last message is searched first.
-    pub fn locate(&self, address: u64) -> Result<Option<u64>, StoreError> {
+    /// Returns the offsets below `first`, the first one of the queue, that are still in packs. A hole cuts them off.
+    pub fn islands(&self, queue: QueueNo, first: u64) -> Vec<Range<u64>> {
+        let Some(kept) = self.kept(queue).filter(|kept| kept.has_packs()) else {
+            return Vec::new();
+        };
+        let packed = self.own_bounds(PACKED).0;
+        let packs = kept
+            .within(&(kept.floor..first))
+            .iter()
+            .filter(|pack| pack.unit >= packed);
+        packs
+            .map(|pack| pack.offsets.start.max(kept.floor)..pack.offsets.end.min(first))
+            .collect()
+    }
+
+    /// Like [`Self::read`], but also in [`Self::islands`].
+    pub fn read_anywhere(
+        &self,
+        queue: QueueNo,
+        from: u64,
+        units_max: usize,
+    ) -> Result<Vec<IndexUnit>, StoreError> {
+        loop {
+            let (version, units) = (self.kept_version(), self.read(queue, from, units_max)?);
+            let Some(kept) = self
+                .kept(queue)
+                .filter(|kept| units.is_empty() && from >= kept.floor)
+            else {
+                return Ok(units);
+            };
+            let found = self.packed(&kept, from..from.saturating_add(units_max as u64))?;
+            // Otherwise the pack may have been replaced and purged meanwhile.
+            if !found.is_empty() || version == self.kept_version() {
+                return Ok(found.into_iter().map(|(unit, _)| unit).collect());
+            }
+        }
+    }
+
+    /// Changes whenever the floor or the packs of a queue do.
+    pub fn kept_version(&self) -> u64 {
+        self.kept_version.load(Ordering::Acquire)
+    }
+
+    /// Returns the queue offset of the message with this address, and where its copy is in the log. Every queue with packs
+    /// may have it, so the one that had the last message is searched first.
+    pub fn locate(&self, address: u64) -> Result<Option<(u64, u64)>, StoreError> {
         let last = self.last_located.load(Ordering::Relaxed);
         if let Some(kept) = self.kept(last)
-            && let Some(location) = self.locate_in(&kept, address)?
+            && let Some(found) = self.locate_in(&kept, address)?
         {
-            return Ok(Some(location));
+            return Ok(Some(found));
         }
         let others = {
             let inner = self.read_lock();
@@ -236,15 +278,15 @@ impl QueueIndex {
             Vec::from_iter(with_packs.map(|(queue, kept)| (*queue, Arc::clone(kept))))
         };
         for (queue, kept) in others {
-            if let Some(location) = self.locate_in(&kept, address)? {
+            if let Some(found) = self.locate_in(&kept, address)? {
                 self.last_located.store(queue, Ordering::Relaxed);
-                return Ok(Some(location));
+                return Ok(Some(found));
             }
         }
         Ok(None)
     }
 
-    fn locate_in(&self, kept: &Kept, address: u64) -> Result<Option<u64>, StoreError> {
+    fn locate_in(&self, kept: &Kept, address: u64) -> Result<Option<(u64, u64)>, StoreError> {
         let at = kept
             .packs
             .partition_point(|pack| pack.addresses.1 < address);
@@ -255,13 +297,13 @@ impl QueueIndex {
         else {
             return Ok(None);
         };
-        let mut offsets = pack.offsets.clone();
+        let mut offsets = pack.offsets.start.max(kept.floor)..pack.offsets.end;
         while !offsets.is_empty() {
             let middle = offsets.start.midpoint(offsets.end - 1);
             match self.in_pack(pack, middle..middle + 1)?.pop() {
                 Some((unit, _)) if unit.physical_offset < address => offsets.start = middle + 1,
                 Some((unit, _)) if unit.physical_offset > address => offsets.end = middle,
-                found => return Ok(found.map(|(_, location)| location)),
+                found => return Ok(found.map(|(_, location)| (middle, location))),
             }
         }
         Ok(None)

@@ -36,7 +36,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 pub use self::check::{IndexSummary, check_index};
@@ -95,8 +95,8 @@ pub struct QueueIndex {
     /// Held during a merge, because two concurrent ones would take the same inputs.
     merging: Mutex<()>,
     run_units_max: u64,
-    /// False if no queue has a floor or packs, so that reads need not look for them.
-    has_kept: AtomicBool,
+    /// Counts changes of floors and packs. Reads need not look for them while it is 0.
+    kept_version: AtomicU64,
     /// The queue in whose packs an address was found last.
     last_located: AtomicU32,
 }
@@ -143,7 +143,7 @@ impl QueueIndex {
             inner: RwLock::new(inner),
             merging: Mutex::new(()),
             run_units_max: merge::RUN_UNITS_MAX,
-            has_kept: AtomicBool::default(),
+            kept_version: AtomicU64::default(),
             last_located: AtomicU32::default(),
         })
     }

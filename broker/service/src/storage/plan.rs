@@ -1,0 +1,286 @@
+//! Plans a purge: which messages have to move first, and whether that pays. All of it may wait for the disk.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use raftmq_replica::{checkpoint::RollPoint, lag};
+use raftmq_state::kept::PackedMessage;
+use raftmq_store::StoreError;
+
+use super::{
+    expiry::Expiry,
+    needs::{Need, survey},
+    packing::Move,
+    triage::{self, MOVED_PERCENT_MAX, PRESSED_MOVED_PERCENT_MAX, Stake, is_within},
+};
+use crate::{node::Node, timers::Upcoming};
+
+/// What a pack takes in the log besides its messages and the name of their topic. Unit: bytes.
+const PACK_HEAD_BYTES: u64 = 128;
+
+/// How short of space the disk is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pressure {
+    None,
+    /// Expired segments go at any hour.
+    Short,
+    /// Unexpired ones go too, but no unexpired message does.
+    Strict,
+    /// Unexpired messages may go.
+    Forced,
+}
+
+/// Which messages of a queue are to stay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Claim {
+    Promised,
+    Kept,
+    Owed,
+    Unexpired,
+}
+
+/// What has to be done before the next purge.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) until: RollPoint,
+    pub(super) moves: Vec<Move>,
+    /// Whether some of those must never be given up.
+    pub(super) has_promised: bool,
+    /// The topics and lite topics that lose owed messages.
+    pub(super) losers: Vec<String>,
+}
+
+struct Planner<'a> {
+    node: &'a Node,
+    needs: Vec<Need>,
+}
+
+impl Claim {
+    /// Returns the offsets that it covers, each with its size if that is known.
+    fn on(self, need: &Need) -> impl Iterator<Item = (Range<u64>, Option<u64>)> {
+        let (first, scattered) = match self {
+            Self::Promised => (need.promised, &[][..]),
+            Self::Kept => (need.kept, &[][..]),
+            Self::Owed => (need.owed, &need.scattered[..]),
+            Self::Unexpired => (need.unexpired, &need.scattered[..]),
+        };
+        let scattered = scattered
+            .iter()
+            .filter(move |run| run.offsets.start < first);
+        let all = scattered
+            .map(|run| (run.offsets.clone(), Some(run.bytes)))
+            .chain([(need.from(first), None)]);
+        all.filter(|(offsets, _)| !offsets.is_empty())
+    }
+}
+
+/// Returns how much of the log messages of this size take in a pack. Unit: bytes.
+fn packed(topic: &str, offsets: &Range<u64>, bytes: u64) -> u64 {
+    bytes
+        + (offsets.end - offsets.start) * PackedMessage::HEAD_BYTES as u64
+        + PACK_HEAD_BYTES
+        + topic.len() as u64
+}
+
+impl Planner<'_> {
+    fn log_bytes(&self, until: u64) -> u64 {
+        let log = self.node.machine.log();
+        until
+            .min(log.max_physical())
+            .saturating_sub(log.min_physical())
+    }
+
+    fn claimed_bytes(&self, need: &Need, claim: Claim) -> Result<u64, StoreError> {
+        let size = |(offsets, known): (Range<u64>, Option<u64>)| {
+            let read = || {
+                self.node.sizes.exact(
+                    self.node.machine.index(),
+                    need.queue.number,
+                    offsets.clone(),
+                )
+            };
+            Ok(packed(
+                &need.queue.topic,
+                &offsets,
+                known.map_or_else(read, Ok)?,
+            ))
+        };
+        claim.on(need).map(size).sum()
+    }
+
+    /// A lite topic has a stake of its own.
+    fn stakes(&self, promised: Claim) -> Result<Vec<Stake>, StoreError> {
+        let mut stakes = BTreeMap::<&str, Stake>::new();
+        for need in &self.needs {
+            let topic = &need.queue.topic;
+            let stake = stakes.entry(topic).or_insert_with(|| Stake {
+                topic: topic.clone(),
+                ..Stake::default()
+            });
+            let promised = self.claimed_bytes(need, promised)?;
+            stake.promised += promised;
+            stake.owed += self
+                .claimed_bytes(need, Claim::Owed)?
+                .saturating_sub(promised);
+        }
+        Ok(stakes.into_values().collect())
+    }
+
+    /// Returns the claimed messages that are only in the log before a roll point.
+    fn moves(
+        &self,
+        roll: RollPoint,
+        claim_of: impl Fn(&Need) -> Claim,
+    ) -> Result<Vec<Move>, StoreError> {
+        let (machine, until, mut moves) = (&*self.node.machine, roll.physical_offset, Vec::new());
+        for need in &self.needs {
+            let (number, mut claimed) = (need.queue.number, claim_of(need).on(need).peekable());
+            let Some((oldest, _)) = claimed.peek() else {
+                continue;
+            };
+            let oldest = machine
+                .index()
+                .read_anywhere(number, oldest.start, 1)?
+                .pop();
+            if oldest.is_some_and(|unit| unit.physical_offset >= until) {
+                continue;
+            }
+            let (first, boundary) = (
+                machine.index().bounds(number).0,
+                lag::first_from(machine, number, until)?,
+            );
+            for (offsets, known) in claimed {
+                // Scattered messages were just read, and may lie behind a hole.
+                let start = if known.is_some() {
+                    offsets.start
+                } else {
+                    offsets.start.max(first)
+                };
+                let gaps =
+                    machine
+                        .state()
+                        .kept
+                        .unpacked(number, start..offsets.end.min(boundary), until);
+                let reaches = Vec::from_iter(
+                    gaps.iter()
+                        .skip(1)
+                        .map(|next| next.start)
+                        .chain([offsets.end]),
+                );
+                moves.extend(gaps.into_iter().zip(reaches).map(|(offsets, reach)| Move {
+                    queue: need.queue.clone(),
+                    offsets,
+                    reach,
+                }));
+            }
+        }
+        Ok(moves)
+    }
+
+    /// Whether these messages take at most a share of the log before a roll point.
+    fn is_cheap(&self, moves: &[Move], roll: RollPoint, percent: u64) -> Result<bool, StoreError> {
+        let size = |one: &Move| {
+            let bytes = self.node.sizes.exact(
+                self.node.machine.index(),
+                one.queue.number,
+                one.offsets.clone(),
+            )?;
+            Ok(packed(&one.queue.topic, &one.offsets, bytes))
+        };
+        let bytes = moves.iter().map(size).sum::<Result<u64, StoreError>>()?;
+        Ok(is_within(
+            bytes,
+            percent,
+            self.log_bytes(roll.physical_offset),
+        ))
+    }
+
+    /// Takes the largest backlogs out of a plan, if it has to be. Returns whether the whole log can be made to shrink.
+    fn triage(&self, plan: &mut Plan, promised: Claim) -> Result<bool, StoreError> {
+        let (stakes, log_bytes) = (self.stakes(promised)?, self.log_bytes(u64::MAX));
+        let losers = triage::given_up(&stakes, log_bytes);
+        if promised == Claim::Promised && !losers.is_empty() {
+            let is_loser = |topic: &str| losers.contains(topic);
+            let spared = self.moves(plan.until, |need| {
+                if is_loser(&need.queue.topic) {
+                    promised
+                } else {
+                    Claim::Owed
+                }
+            })?;
+            let lost = plan
+                .moves
+                .iter()
+                .filter(|one| is_loser(&one.queue.topic) && !spared.contains(one));
+            plan.losers = lost.map(|one| one.queue.topic.clone()).collect();
+            plan.moves = spared;
+        }
+        Ok(is_within(
+            stakes.iter().map(|stake| stake.promised).sum(),
+            PRESSED_MOVED_PERCENT_MAX,
+            log_bytes,
+        ))
+    }
+}
+
+/// Whether owed messages are close to being given up.
+pub(super) fn is_at_risk(expiry: &Expiry, timers: &Upcoming) -> Result<bool, StoreError> {
+    let planner = Planner {
+        node: &expiry.node,
+        needs: survey(expiry, timers, true)?,
+    };
+    Ok(triage::is_at_risk(
+        &planner.stakes(Claim::Promised)?,
+        planner.log_bytes(u64::MAX),
+    ))
+}
+
+/// Plans the purge of all these roll points if nothing has to move, and else that of the first. `None` if moving would free
+/// too little.
+pub(super) fn plan(
+    expiry: &Expiry,
+    timers: &Upcoming,
+    rolls: &[RollPoint],
+    pressure: Pressure,
+) -> Result<Option<Plan>, StoreError> {
+    let (Some(&first), Some(&last)) = (rolls.first(), rolls.last()) else {
+        return Ok(None);
+    };
+    let (claim, promised) = match pressure {
+        Pressure::None | Pressure::Short => (Claim::Kept, Claim::Kept),
+        Pressure::Strict => (Claim::Unexpired, Claim::Unexpired),
+        Pressure::Forced => (Claim::Owed, Claim::Promised),
+    };
+    let planner = Planner {
+        node: &expiry.node,
+        needs: survey(expiry, timers, claim != Claim::Kept)?,
+    };
+    let all = planner.moves(last, |_| claim)?;
+    let mut plan = Plan {
+        until: last,
+        moves: Vec::new(),
+        has_promised: false,
+        losers: Vec::new(),
+    };
+    if all.is_empty() {
+        return Ok(Some(plan));
+    }
+    (plan.until, plan.moves) = (first, planner.moves(first, |_| claim)?);
+    plan.has_promised = !planner.moves(first, |_| promised)?.is_empty();
+    let pays = match pressure {
+        _ if plan.moves.is_empty() => true,
+        Pressure::Strict | Pressure::Forced => {
+            planner.triage(&mut plan, promised)?
+                || planner.is_cheap(&plan.moves, first, MOVED_PERCENT_MAX)?
+        }
+        Pressure::None | Pressure::Short => {
+            let percent = if pressure == Pressure::Short {
+                PRESSED_MOVED_PERCENT_MAX
+            } else {
+                MOVED_PERCENT_MAX
+            };
+            planner.is_cheap(&all, last, percent)?
+                || planner.is_cheap(&plan.moves, first, percent)?
+        }
+    };
+    Ok(pays.then_some(plan))
+}
