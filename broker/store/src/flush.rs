@@ -211,7 +211,12 @@ impl Writer {
         let file = segment.file(log.disk())?;
         let io = |source| StoreError::io("write segment", segment.path(), source);
         let offsets = first.physical - segment.base..end - segment.base;
-        write_entries(file.as_ref(), &entries, &mut self.scratch, offsets.start).map_err(io)?;
+        let mut write =
+            || write_entries(file.as_ref(), &entries, &mut self.scratch, offsets.start).map_err(io);
+        match write() {
+            Err(error) if error.is_out_of_space() => log.prealloc.instead_of_spare(log, write)?,
+            written => written?,
+        }
         if log.config().flush == FlushPolicy::Sync {
             let allocated = segment.initialised() - segment.base;
             self.zero_fill
@@ -265,7 +270,7 @@ impl Writer {
                 .map_err(|source| StoreError::io("seal segment", old.path(), source))?;
             drop(allocation);
             log.note_used(&old);
-            log.prealloc.add_sealed(old);
+            log.prealloc.add_sealed(&old);
         }
         if !next.is_on_disk() {
             log.prealloc.make_file(log.disk(), next)?;

@@ -7,7 +7,7 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crate::commit_log::CommitLog;
 use crate::config::LogConfig;
@@ -55,6 +55,8 @@ pub(crate) struct PreallocState {
     requests: Mutex<Requests>,
     pub(crate) work: Condvar,
     spare: Mutex<Option<Spare>>,
+    /// Held while the spare file is made or given up.
+    making: Mutex<()>,
     /// Size of the spare file; 0 = none.
     pub(crate) spare_bytes: AtomicU64,
     paused_until: AtomicU64,
@@ -67,7 +69,8 @@ pub(crate) struct Requests {
     fill: Option<Arc<Segment>>,
     /// The log has no segment yet: create the file of the first one.
     pub(crate) first: bool,
-    sealed: Vec<Arc<Segment>>,
+    /// Weak, so that a request does not keep a deleted segment open, and its space taken.
+    sealed: Vec<Weak<Segment>>,
 }
 
 #[derive(Debug)]
@@ -110,7 +113,8 @@ impl Preallocator {
         let sidecars = requests
             .sealed
             .iter()
-            .try_for_each(|segment| self.write_sidecar(segment));
+            .filter_map(Weak::upgrade)
+            .try_for_each(|segment| self.write_sidecar(&segment));
         let filled = match &requests.fill {
             Some(segment) => self.fill(segment),
             None if requests.first => self.fill_spare(),
@@ -148,6 +152,7 @@ impl Preallocator {
                 break limit;
             }
             let step = extend(file.as_ref(), from - segment.base, target - from).map_err(io)?;
+            self.log.space().note_taken(step.bytes);
             segment.set_initialised(from + step.bytes);
             drop(allocation);
             filled += step.bytes;
@@ -189,6 +194,7 @@ impl Preallocator {
         if state.spare_bytes() > 0 || bytes == 0 {
             return Ok(0);
         }
+        let _making = state.making.lock().expect("a panic ends the process");
         let path = self.log.dir().join(NEW_SPARE_NAME);
         let made = self.make_spare(&path, bytes);
         if !matches!(made, Ok(Some(_))) {
@@ -213,7 +219,9 @@ impl Preallocator {
             if self.log.is_closed() {
                 return Ok(None);
             }
-            from += extend(file.as_ref(), from, bytes - from).map_err(io)?.bytes;
+            let step = extend(file.as_ref(), from, bytes - from).map_err(io)?;
+            self.log.space().note_taken(step.bytes);
+            from += step.bytes;
             file.sync_data().map_err(io)?;
         }
         // Renamed only now, because a restart takes a file of this name for zeros.
@@ -302,6 +310,20 @@ impl PreallocState {
         Ok(())
     }
 
+    /// Deletes the spare file and writes into its space. Entries may have been let in while that space was still free.
+    pub(crate) fn instead_of_spare(
+        &self,
+        log: &CommitLog,
+        write: impl FnOnce() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let _making = self.making.lock().expect("a panic ends the process");
+        self.put_spare(None);
+        remove_if_there(log.disk(), &log.dir().join(SPARE_NAME))?;
+        write()?;
+        let _ = log.space().measure(log.disk(), log.dir());
+        Ok(())
+    }
+
     /// Bytes that are preallocated behind the end of the log, without a gap.
     pub(crate) fn bytes_behind(&self, state: &LogState) -> u64 {
         let spare = self.spare_bytes();
@@ -349,8 +371,8 @@ impl PreallocState {
     }
 
     /// Hands over a sealed segment, whose sidecar is to be written.
-    pub(crate) fn add_sealed(&self, segment: Arc<Segment>) {
-        self.requests().sealed.push(segment);
+    pub(crate) fn add_sealed(&self, segment: &Arc<Segment>) {
+        self.requests().sealed.push(Arc::downgrade(segment));
         self.work.notify_one();
     }
 

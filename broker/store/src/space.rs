@@ -42,6 +42,14 @@ impl Space {
         self.preallocated.store(bytes, Ordering::Relaxed);
     }
 
+    /// Records that free space has become preallocated space, so that it does not count twice until the next measurement.
+    pub(crate) fn note_taken(&self, bytes: u64) {
+        let less = |available: u64| Some(available.saturating_sub(bytes));
+        let _ = self
+            .available
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+    }
+
     /// Measures the free space of the file system that holds a folder. If that fails, the last value stays.
     pub(crate) fn measure(&self, disk: &dyn Disk, dir: &Path) -> Result<DiskSpace, StoreError> {
         let io = |source| StoreError::io("stat", dir, source);
@@ -151,11 +159,41 @@ mod tests {
         // Another process takes what the truncation has freed.
         disk.set_available(0);
         assert_eq!(log.space().preallocated_bytes(), 0);
-        append(&log, 50).unwrap_err();
         drop((log, flusher, preallocator));
         // Otherwise the node would stand for election, and end at its first entry, after each restart.
         let (log, ..) = open(&disk, None).unwrap();
         assert_eq!(log.space().preallocated_bytes(), 0);
+        // An entry that was let in earlier gets the space of the spare.
+        append(&log, 50).unwrap();
+        assert!(!disk.exists(&Path::new(DIR).join("spare")).unwrap());
+    }
+
+    #[test]
+    fn a_purged_segment_is_closed_although_no_preallocator_runs() {
+        let disk = MemoryDisk::default();
+        let (log, _flusher, _preallocator, _) = open(&disk, None).unwrap();
+        append_flushed(&log, 1, 1, 3000);
+        let oldest = Arc::downgrade(&log.state().segments[0]);
+        append_flushed(&log, 1, 5, 3000);
+        log.purge_upto(entry(1, 3, &[]).id).unwrap();
+        log.flush().unwrap();
+        assert!(oldest.upgrade().is_none());
+    }
+
+    #[test]
+    fn space_that_was_preallocated_is_no_longer_free() {
+        let disk = MemoryDisk::default();
+        let (log, _flusher, mut preallocator, _) = open(&disk, None).unwrap();
+        disk.set_available(10_000);
+        append_flushed(&log, 1, 1, 2896 - HEADER as usize);
+        log.look_at_space().unwrap();
+        preallocator.run_ready();
+        let space = log.space();
+        assert_eq!(space.preallocated_bytes(), 1200 + 3000);
+        assert_eq!(
+            space.preallocated_bytes() + space.available_bytes(),
+            10_000 - 2896
+        );
     }
 
     #[test]
