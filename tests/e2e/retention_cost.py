@@ -25,7 +25,8 @@ BUSY_BYTES = 200_000
 
 
 def bench(brokers, *arguments):
-    command = [e2e.binary(), "bench", *arguments, "-b", brokers.addresses()[0], "--format", "json", "--interval", "0"]
+    leader = brokers.all_nodes[brokers.await_leader()]["address"]
+    command = [e2e.binary(), "bench", *arguments, "-b", leader, "--format", "json", "--interval", "0"]
     return json.loads(subprocess.check_output(list(map(str, command)), timeout=600))["messagesPerSecond"]
 
 

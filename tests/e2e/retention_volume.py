@@ -92,7 +92,7 @@ def overflow(checks, group, load):
     address = group.all_nodes[leader]["address"]
     unread, has_warned = remoting.committed_offset(address, "stats", "Clicks", 0), False
     while remoting.queue_bounds(address, "Clicks", 0)[0] <= unread:
-        has_warned |= "UnreadAtRisk" in str(group.status(leader)["problems"])
+        has_warned |= "UnreadAtRisk" in str(group.status(leader).get("problems"))
         load.write(1)
     checks.check(has_warned, "the problem UnreadAtRisk comes before unread messages are deleted")
     load.write(max(VOLUMES_MIB.values()))

@@ -130,6 +130,23 @@ def test_dead_letters_reserved_topics_and_the_backlog_of_a_group_that_asks_outli
     assert bounds(client, "Waited") == (20, 20)
 
 
+def test_retries_stay_as_long_as_their_topic_asks_for(broker, client):
+    client.topic("Orders", attributes=FOREVER)
+    client.send("Orders", ORDERS[0])
+    for group in ("pusher", "popper"):
+        client.group(group)
+    client.commit("pusher", "Orders", 1)
+    client.send_back("pusher", client.pull("pusher", "Orders")[0], delay_level=1)
+    assert client.pop("popper", "Orders", initMode=0, invisibleTime=100)
+    retries = {"pusher": "%RETRY%pusher", "popper": "%RETRY%popper_Orders"}
+    for topic in retries.values():
+        client.await_route(topic)
+        e2e.await_that("a retry", SOON, lambda topic=topic: bounds(client, topic) == (0, 1))
+    turn_over(broker)
+    for group, topic in retries.items():
+        assert bodies(client.pull(group, topic)) == ORDERS[:1]
+
+
 def test_a_topic_is_cut_to_its_time_and_its_size_but_not_before_a_group_that_waits(client):
     client.group("patient", attributes={"+retention.unread": "1h"})
     limits = {"Brief": "+retention.time=1s", "Waited": "+retention.time=1s", "Small": "+retention.bytes=1MB"}
@@ -149,6 +166,8 @@ def test_a_topic_is_cut_to_its_time_and_its_size_but_not_before_a_group_that_wai
 def test_a_purge_empties_a_topic_only_with_consent_and_consumers_go_on(broker, client):
     client.topic("Orders", attributes=FOREVER)
     client.await_route("Orders")
+    client.group("stopped")
+    client.commit("stopped", "Orders", 0)
     client.send("Orders", *ORDERS[:8])
     time.sleep(0.01)
     time_ms = int(time.time() * 1000)
@@ -159,6 +178,7 @@ def test_a_purge_empties_a_topic_only_with_consent_and_consumers_go_on(broker, c
     assert bounds(client, "Orders") == (8, 20)
     assert result(broker, "topic purge Orders --yes")[0] == {"broker": "E2eBroker", "messages": 12, "deleted": True}
     client.send("Orders", b"later")
+    assert result(broker, "group lag stopped")["lag"] == 1
     client.group("G")
     assert bodies(gather(1, lambda: client.pop("G", "Orders", initMode=0))) == [b"later"]
     assert "of the broker itself" in run(broker, "topic purge SCHEDULE_TOPIC_XXXX --yes", 1).stderr
@@ -168,6 +188,9 @@ def test_a_retention_that_deletes_says_how_many_first_and_contradictions_are_ref
     client.topic("Orders", attributes=FOREVER)
     client.await_route("Orders")
     client.send("Orders", *ORDERS)
+    client.group("patient", attributes={"+retention.unread": "forever"})
+    client.commit("patient", "Orders", 0)
+    assert result(broker, "group show patient")["attributes"] == {"retention.unread": "forever"}
     time.sleep(1.1)
     for change in ("retention.time=1s", "retention.time"):
         assert "about 20 messages" in run(broker, f"topic update Orders --attribute {change}", 1).stderr

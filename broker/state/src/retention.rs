@@ -104,8 +104,24 @@ impl State {
         let retention = Retention::of(parent, &found.config.attributes);
         retention.time_ms.or(retention.at_least_ms).is_some()
             || (self.offsets.groups_of_topic(topic))
-                .filter_map(|group| self.group(group))
-                .any(|group| unread_ms(group).is_some())
+                .chain(name::group_of_retry_topic(topic))
+                .any(|group| match name::is_retry_topic(topic) {
+                    true => self.unread_retries_ms(group).is_some(),
+                    false => self
+                        .group(group)
+                        .is_some_and(|group| unread_ms(group).is_some()),
+                })
+    }
+
+    /// Returns up to which age a group keeps the retries that it has not consumed: as long as any of its topics asks for,
+    /// because its offsets have passed their originals. Unit: ms.
+    pub fn unread_retries_ms(&self, group: &str) -> Option<u64> {
+        let asked = |topic: &str| {
+            let retention = Retention::of(topic, &self.topic(topic)?.config.attributes);
+            retention.time_ms.max(retention.at_least_ms)
+        };
+        let inherited = self.offsets.topics_of_group(group).filter_map(asked).max();
+        inherited.max(self.group(group).and_then(|config| unread_ms(config)))
     }
 }
 

@@ -115,6 +115,7 @@ pub(super) async fn find_at(
 pub(crate) struct GroupDetail {
     #[serde(flatten)]
     settings: GroupRow,
+    attributes: BTreeMap<String, String>,
     /// Consumers connected now.
     members: Vec<Member>,
     subscriptions: Vec<Subscription>,
@@ -144,6 +145,13 @@ pub(crate) struct Subscription {
 impl Report for GroupDetail {
     fn table(&self) -> Table {
         let mut table = vec![self.settings.clone()].table();
+        if !self.attributes.is_empty() {
+            let attribute = |(key, value): (&String, &String)| [key.clone(), value.clone()];
+            table.rows(
+                ["ATTRIBUTE", "VALUE"],
+                self.attributes.iter().map(attribute),
+            );
+        }
         let member = |member: &Member| {
             [
                 member.client_id.clone(),
@@ -175,8 +183,12 @@ pub(super) async fn show(args: &ShowArgs) -> Result<(), CliError> {
 async fn detail(context: &mut Context, group: &str) -> Result<GroupDetail, CliError> {
     let found = find(context, group).await?;
     let brokers: Vec<String> = found.iter().map(|(broker, _)| broker.clone()).collect();
-    let settings = found.into_iter().next().map(|(_, config)| config);
-    let settings = GroupRow::new(&settings.unwrap_or_default(), brokers.clone());
+    let config = found
+        .into_iter()
+        .next()
+        .map(|(_, config)| config)
+        .unwrap_or_default();
+    let settings = GroupRow::new(&config, brokers.clone());
     let mut members: BTreeMap<String, Member> = BTreeMap::new();
     let mut subscriptions: BTreeMap<String, Subscription> = BTreeMap::new();
     for broker in &brokers {
@@ -202,6 +214,7 @@ async fn detail(context: &mut Context, group: &str) -> Result<GroupDetail, CliEr
     }
     Ok(GroupDetail {
         settings,
+        attributes: config.attributes,
         members: members.into_values().collect(),
         subscriptions: subscriptions.into_values().collect(),
     })

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use raftmq_remoting::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC};
+use raftmq_remoting::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC, is_retry_topic};
 use raftmq_replica::{lag, machine::Machine};
 use raftmq_state::{
     State, TimerPlace,
@@ -48,7 +48,7 @@ pub(super) struct Reader {
     pub(super) next: u64,
     /// The offsets below that which it has popped and not acknowledged; the lowest comes first.
     popped: Vec<u64>,
-    /// Its `retention.unread`. Unit: ms.
+    /// Up to which age it keeps what it has not consumed. Unit: ms.
     unread_ms: Option<u64>,
 }
 
@@ -84,7 +84,8 @@ impl Readers {
                 .state()
                 .group(&group)
                 .and_then(|config| unread_ms(config));
-            if must_keep && unread_ms.is_none() {
+            let retries_ms = machine.state().unread_retries_ms(&group);
+            if must_keep && retries_ms.is_none() {
                 continue;
             }
             let mut topics = BTreeSet::from_iter(lag::topics_of(machine, &group));
@@ -97,6 +98,14 @@ impl Readers {
                     .map(str::to_owned),
             );
             for topic in topics.into_iter().filter(|topic| is_wanted(topic)) {
+                let unread_ms = if is_retry_topic(&topic) {
+                    retries_ms
+                } else {
+                    unread_ms
+                };
+                if must_keep && unread_ms.is_none() {
+                    continue;
+                }
                 for (queue, next, popped) in places(machine, &group, &topic) {
                     let reader = Reader {
                         group: Arc::clone(&group),

@@ -224,7 +224,8 @@ struct Left {
 impl Left {
     fn of(expiry: &Expiry, subject: &Subject) -> Result<Self, StoreError> {
         let (node, mut blocks) = (&expiry.node, BLOCKS_MAX);
-        let needs = subject.needs(expiry, &Readers::that_keep(&node.machine))?;
+        // What only a group holds goes as soon as that has read it.
+        let needs = subject.needs(expiry, &Readers::default())?;
         let (index, mut rows) = (node.machine.index(), Vec::new());
         for need in &needs {
             let first = index.bounds(need.queue.number).0.min(need.unexpired);
