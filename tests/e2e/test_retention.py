@@ -147,9 +147,14 @@ def test_retries_stay_as_long_as_their_topic_asks_for(broker, client):
         assert bodies(client.pull(group, topic)) == ORDERS[:1]
 
 
-def test_a_topic_is_cut_to_its_time_and_its_size_but_not_before_a_group_that_waits(client):
+def test_a_topic_is_cut_to_its_time_and_its_size_but_not_before_a_group_that_waits_or_has_popped(client):
     client.group("patient", attributes={"+retention.unread": "1h"})
     limits = {"Brief": "+retention.time=1s", "Waited": "+retention.time=1s", "Small": "+retention.bytes=1MB"}
+    client.group("slow")
+    client.topic("Popped", 2)
+    client.send("Popped", b"under way")
+    assert client.pop("slow", "Popped", initMode=0, invisibleTime=600_000)
+    limits["Popped"] = "+retention.time=1s,+accept.loss=true"
     for topic, attributes in limits.items():
         client.topic(topic, 2, attributes=attributes)
     client.commit("patient", "Waited", 0)
@@ -158,6 +163,7 @@ def test_a_topic_is_cut_to_its_time_and_its_size_but_not_before_a_group_that_wai
             client.send(topic, bytes(99_000), queueId=number % 2)
     client.commit("patient", "Waited", 4)
     wanted = {"Brief": [(10, 10)] * 2, "Waited": [(4, 10), (0, 10)], "Small": [(5, 10)] * 2}
+    wanted["Popped"] = [(0, 11), (10, 10)]
     found = lambda: {topic: [bounds(client, topic, queue) for queue in range(2)] for topic in limits}  # noqa: E731
     e2e.await_that("the floors", SOON, lambda: found() == wanted)
     assert not client.pull("patient", "Brief") and len(client.pull("patient", "Small", 5)) > 0

@@ -1,6 +1,6 @@
 //! Deletes messages before their segments go, by raising the floors of their queues. Only the leader does so.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use raftmq_remoting::name;
 use raftmq_replica::lag;
@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     StorageService,
     expiry::Expiry,
-    needs::{Readers, Subject},
+    needs::{Reader, Readers, Subject},
     relocation::off_thread,
 };
 use crate::{
@@ -165,7 +165,8 @@ async fn expire(node: &Arc<Node>) -> Result<(), Error> {
 /// Returns the floors that the ages and sizes of these topics call for.
 fn due(expiry: &Expiry, subjects: &[Subject]) -> Result<Floors, StoreError> {
     let (machine, mut floors) = (&expiry.node.machine, Floors::new());
-    let readers = Readers::that_keep(machine);
+    let topics = BTreeSet::from_iter(subjects.iter().map(|subject| subject.topic.as_str()));
+    let readers = Readers::of_topics(machine, |topic| topics.contains(topic));
     for subject in subjects {
         let own = Vec::from_iter(subject.own_queues().map(|queue| queue.number));
         let within = subject
@@ -174,7 +175,15 @@ fn due(expiry: &Expiry, subjects: &[Subject]) -> Result<Floors, StoreError> {
             .map(|limit| expiry.node.sizes.first_within(machine.index(), &own, limit));
         let within = within.transpose()?.flatten();
         for need in subject.needs(expiry, &readers)? {
-            let by_age = subject.retention.time_ms.map(|_| need.kept);
+            // The retry of a popped message is made from its original.
+            let popped = readers
+                .of(need.queue.number)
+                .iter()
+                .filter_map(Reader::oldest_popped);
+            let by_age = subject
+                .retention
+                .time_ms
+                .map(|_| popped.fold(need.kept, u64::min));
             let by_size = within
                 .map(|address| lag::first_from(machine, need.queue.number, address))
                 .transpose()?;
