@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     StorageService,
     expiry::Expiry,
-    needs::{Reader, Readers, Subject},
+    needs::{Readers, Subject},
     relocation::off_thread,
 };
 use crate::{
@@ -176,10 +176,19 @@ fn due(expiry: &Expiry, subjects: &[Subject]) -> Result<Floors, StoreError> {
         let within = within.transpose()?.flatten();
         for need in subject.needs(expiry, &readers)? {
             // The retry of a popped message is made from its original.
-            let popped = readers
-                .of(need.queue.number)
-                .iter()
-                .filter_map(Reader::oldest_popped);
+            let QueueName {
+                topic,
+                queue_id,
+                number,
+                ..
+            } = &need.queue;
+            let popped = readers.of(*number).iter().filter_map(|reader| {
+                machine
+                    .state()
+                    .pops
+                    .offsets_in(&reader.group, topic, *queue_id)
+                    .min()
+            });
             let by_age = subject
                 .retention
                 .time_ms

@@ -53,13 +53,9 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn oldest_popped(&self) -> Option<u64> {
-        self.popped.first().copied()
-    }
-
     /// The first message that it has not finished.
     fn oldest(&self) -> u64 {
-        self.oldest_popped().unwrap_or(self.next)
+        self.popped.first().copied().unwrap_or(self.next)
     }
 }
 
