@@ -45,6 +45,7 @@ const TOP_LEVEL: &[&str] = &[
     "rust-toolchain.toml",
     "pyproject.toml",
     "README.md",
+    "README.zh-CN.md",
     "broker",
     "charts",
     "crds",

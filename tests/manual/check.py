@@ -12,6 +12,7 @@ CHINESE = ".zh-CN.md"
 WORDS = {
     "quorum": "broker/docs/concepts/",
     "RaftCluster": "operator/docs/clusters/",
+    "死信": "broker/docs/first-hour.zh-CN/",
 }
 FOREIGN = re.compile(r'<(?:script|link|img|iframe)\b[^>]*\b(?:src|href)="((?:https?:)?//[^"]*)')
 

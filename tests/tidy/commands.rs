@@ -192,7 +192,8 @@ pub(crate) fn check_commands(files: &[SourceFile]) -> Vec<String> {
     let mut problems = Vec::new();
     let pages = files.iter().filter(|file| {
         let is_one = PAGES.iter().any(|start| file.path.starts_with(start));
-        is_one && file.path.ends_with(".md")
+        // tests/site checks that a translation has the commands of its English page.
+        is_one && file.path.ends_with(".md") && !file.path.ends_with(".zh-CN.md")
     });
     for page in pages {
         for heading in sections_with_commands(&page.text) {
