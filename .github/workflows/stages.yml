@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [day, bed, kube, upgrade, packages, compat-full, release, semver, mutants]
+        stage: [day, bed, kube, upgrade, packages, compat-full, examples, release, semver, mutants]
     uses: ./.github/workflows/run.yml
     with:
       name: ${{ matrix.stage }}

@@ -1,0 +1,4 @@
+package example;
+
+/** Travels as JSON. */
+public record Order(String id, String item) {}
