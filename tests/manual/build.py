@@ -62,8 +62,11 @@ def reachable(files: list[str]) -> tuple[dict[str, str], set[str]]:
     waiting = [HOME]
     for path in waiting:
         is_folder = path.endswith("/README.md") and (REPOSITORY / path).parent.is_dir()
-        if path in pages or not (path in files or is_folder):
-            continue  # Zensical reports a link to a missing file.
+        if path not in files and not is_folder:
+            sources = [page for page, text in pages.items() if path in links(page, text)]
+            sys.exit(f"{path} does not exist, but these pages link to it: {sources}")
+        if path in pages:
+            continue
         if path.endswith(".md"):
             pages[path] = read(path, files)
             waiting += links(path, pages[path])
