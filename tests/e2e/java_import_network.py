@@ -72,13 +72,13 @@ def prepare(group, single, release):
         create(address, topic, queues)
     remoting.create_group(address, RETURNED)
     eventually("a first send", lambda: send(address, FILLER, b"first"))
-    send(address, FILLER, b"x" * 100_000, 200)
+    send(address, FILLER, b"x" * 100_000, 400)
     for queue in range(2):
         send(address, AGAIN, b"former", 3, queue)
 
 
 def disturb(group, follower):
-    """The import reads a file per second."""
+    """Runs during the first of two passes over 40 files, of which the import reads four per second."""
     expiring = [path for files in hosts.log_files(group) for path in files[:15]]
     hosts.make_old(expiring)
     eventually("the retention", lambda: not any(path.exists() for path in expiring))
@@ -130,10 +130,11 @@ def run(checks):
             eventually("the need for consent", lambda: "behind a proxy" in site.run_import("--dry-run").stderr)
             refused(checks, site.run_import("--dry-run"), "--accept-loss", "what cannot be carried over needs consent")
         report = site.must_import("--dry-run", "--accept-loss")
-        checks.check(f"topic {FILLER}: 201 messages" in report, "a rehearsal counts the messages of each topic", report)
+        checks.check(f"topic {FILLER}: 401 messages" in report, "a rehearsal counts the messages of each topic", report)
         # RocketMQ's retention begins a minute after its start.
         time.sleep(max(0, started + 75 - time.monotonic()))
-        follower = site.start_import("--follow", "--rate=1")
+        # The import reads everything twice, so its rate must be well above twice that of the clients.
+        follower = site.start_import("--follow", "--rate=4")
         disturb(group, follower)
         traffic.await_progress()
         filler, returner = remoting.queue_bounds(group.master(), FILLER, 0), Returner(group.master())
