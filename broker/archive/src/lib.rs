@@ -35,6 +35,7 @@ mod timeline;
 mod upload;
 mod verify;
 
+pub use self::repository::check_keys;
 pub use self::{
     disk_limits::DiskLimits,
     error::{ArchiveError, LastPoint},

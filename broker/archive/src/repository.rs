@@ -187,16 +187,7 @@ impl Archive {
 
     /// Reads the keys as they are now. Blocks.
     pub(crate) fn keys(&self) -> Result<Keys, ArchiveError> {
-        let location = &self.0.location;
-        let text = location.read_keys();
-        let text = text.map_err(|error| ArchiveError::Settings(error.to_string()))?;
-        let (Some(text), Some(path)) = (text, &location.key_path) else {
-            return Ok(Keys::default());
-        };
-        Keys::parse(&text).map_err(|problem| {
-            let advice = "`openssl rand -base64 32` makes a key";
-            ArchiveError::Settings(format!("{}: {problem}; {advice}", path.display()))
-        })
+        keys_of(&self.0.location)
     }
 
     /// Like [`Self::keys`], to write with. Fails if the file was replaced instead of extended: no single file could read the
@@ -549,6 +540,26 @@ pub(crate) fn slice_object(id: &str, slice: &Slice) -> String {
 
 pub(crate) fn meta_object(id: &str, meta: &Meta) -> String {
     format!("{id}/meta/{}", meta.name())
+}
+
+fn keys_of(location: &ArchiveLocation) -> Result<Keys, ArchiveError> {
+    let text = location.read_keys();
+    let text = text.map_err(|error| ArchiveError::Settings(error.to_string()))?;
+    let (Some(text), Some(path)) = (text, &location.key_path) else {
+        return Ok(Keys::default());
+    };
+    Keys::parse(&text).map_err(|problem| {
+        let advice = "`openssl rand -base64 32` makes a key";
+        ArchiveError::Settings(format!("{}: {problem}; {advice}", path.display()))
+    })
+}
+
+/// Checks the file of encryption keys, if there is one. Blocks.
+///
+/// # Errors
+/// When it cannot be read, or has no key.
+pub fn check_keys(location: &ArchiveLocation) -> Result<(), ArchiveError> {
+    keys_of(location).map(drop)
 }
 
 #[cfg(test)]

@@ -2,12 +2,19 @@
 
 use std::{fmt, sync::Arc};
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::{
+    Engine as _,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
 use raftmq_remoting::RemotingCommand;
+use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Deserializer, de::Error as _};
 use subtle::ConstantTimeEq as _;
 
 use crate::{Invalid, signature};
+
+/// Randomness in a generated secret: more than the 160 bits of a signature. Unit: bytes.
+const RANDOM_BYTES: usize = 24;
 
 /// Text that cannot be printed or serialized by accident, and that is compared in constant time.
 #[derive(Clone, Default, Eq)]
@@ -19,6 +26,14 @@ impl Secret {
 
     pub fn new(text: &str) -> Self {
         Self(text.into())
+    }
+
+    /// Generates one; `None` if the system gives no random numbers.
+    pub fn random() -> Option<Self> {
+        let mut bytes = [0; RANDOM_BYTES];
+        SystemRandom::new().fill(&mut bytes).ok()?;
+        // Other tools would take a secret that begins with a minus for an option.
+        Some(Self::new(&URL_SAFE_NO_PAD.encode(bytes).replace('-', "_")))
     }
 
     pub fn expose(&self) -> &str {

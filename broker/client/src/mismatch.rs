@@ -57,6 +57,18 @@ impl Mismatch {
             InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             ) => Self::OtherName(error.to_string()),
+            InvalidCertificate(CertificateError::Other(cause)) => Self::Other(
+                match format!("{cause:?}") {
+                    name if name.contains("CaUsedAsEndEntity") => {
+                        "the server's certificate is self-signed, or that of a CA; to trust it, give it with --tls-ca-file FILE"
+                    }
+                    name if name.contains("UnsupportedCertVersion") => {
+                        "the server's certificate is X.509 version 1, which names no host; make a new one with `raftmq tls`"
+                    }
+                    _ => "the server's certificate cannot be verified; `openssl s_client` shows it, and `raftmq tls` makes a new one",
+                }
+                .to_owned(),
+            ),
             AlertReceived(
                 AlertDescription::CertificateRequired
                 | AlertDescription::CertificateExpired

@@ -26,7 +26,7 @@ pub use self::{
     error::TlsError,
     interruptible::Interruptible,
     peeked::{Peeked, Transport},
-    pem::{Material, PemFile, PemFiles, fuzz_pem, fuzz_pem_example},
+    pem::{Material, PemFile, PemFiles, expiry_of, fuzz_pem, fuzz_pem_example},
     process::{Admitted, Protocol, Tls},
     reloading::Reloading,
 };

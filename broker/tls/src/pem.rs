@@ -232,6 +232,22 @@ impl Content<'_> {
     }
 }
 
+/// Returns when the first certificate of a file expires. Unit: s since 1970.
+///
+/// # Errors
+/// When the file cannot be read, or has no certificate.
+pub fn expiry_of(path: &Path) -> Result<i64, TlsError> {
+    let files = PemFiles {
+        trust: Some(PemFile::new("certificate", path)),
+        ..PemFiles::default()
+    };
+    let contents = files.read()?;
+    let content = contents
+        .trust
+        .ok_or_else(|| TlsError::file(path, "cannot be read"))?;
+    Ok(content.certificates()?.1.not_after)
+}
+
 /// Drops the byte order mark that editors on Windows add.
 fn without_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)

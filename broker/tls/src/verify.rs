@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use rustls::{
-    DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
     client::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
@@ -34,6 +35,12 @@ pub(crate) fn roots_of(material: &Material) -> Result<Arc<RootCertStore>, TlsErr
         ));
     }
     Ok(Arc::new(roots))
+}
+
+fn is_root(roots: &RootCertStore, certificate: &CertificateDer<'_>) -> bool {
+    let mut alone = RootCertStore::empty();
+    alone.add(certificate.clone()).is_ok()
+        && alone.roots.iter().all(|root| roots.roots.contains(root))
 }
 
 /// The methods that both traits have. Without `trust` any key would do, so its signature is not checked either.
@@ -84,13 +91,20 @@ impl ServerCertVerifier for ServerVerifier {
         let is_own = self.own.as_ref().is_some_and(|own| own.is(certificate));
         if let Some(roots) = self.trust.as_ref().filter(|_| !is_own) {
             let parsed = ParsedCertificate::try_from(certificate)?;
-            verify_server_cert_signed_by_trust_anchor(
+            let algorithms = self.algorithms.all;
+            match verify_server_cert_signed_by_trust_anchor(
                 &parsed,
                 roots,
                 intermediates,
                 now,
-                self.algorithms.all,
-            )?;
+                algorithms,
+            ) {
+                // An authority is refused as a server, after its dates were checked. But `openssl req -x509` makes one, and
+                // whoever has the key of a trusted authority could sign any certificate.
+                Err(Error::InvalidCertificate(CertificateError::Other(_)))
+                    if is_root(roots, certificate) => {}
+                verified => verified?,
+            }
             if !self
                 .names
                 .iter()

@@ -86,7 +86,7 @@ pub(crate) enum CertificateError {
     Issue(#[from] IssueError),
 }
 
-fn parse_name(name: &str) -> Result<String, String> {
+pub(crate) fn parse_name(name: &str) -> Result<String, String> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_plain) {
         return Ok(name.to_owned());
@@ -167,7 +167,7 @@ fn save(dir: &Path, name: &str, issued: &Issued) -> Result<String, CertificateEr
     ))
 }
 
-fn create(path: &Path, text: &str, mode: u32) -> Result<(), CertificateError> {
+pub(crate) fn create(path: &Path, text: &str, mode: u32) -> Result<(), CertificateError> {
     let failed = |error: io::Error| match error.kind() {
         io::ErrorKind::AlreadyExists => CertificateError::Exists(path.to_owned()),
         _ => CertificateError::File(path.to_owned(), error),

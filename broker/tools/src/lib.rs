@@ -22,6 +22,7 @@ mod end_guard;
 mod form;
 mod hand_over;
 mod import;
+mod init;
 pub mod local;
 mod log;
 mod progress;
@@ -42,7 +43,8 @@ use futures::future::LocalBoxFuture;
 use self::{
     admin::AdminCommand, backup::BackupCommand, certificates::TlsCommand, config::ConfigCommand,
     doctor::DoctorArgs, end_guard::EndGuardArgs, hand_over::HandOverArgs, import::ImportArgs,
-    log::LogCommand, recover::RecoverArgs, restore::RestoreArgs, status::StatusArgs,
+    init::InitArgs, log::LogCommand, recover::RecoverArgs, restore::RestoreArgs,
+    status::StatusArgs,
 };
 pub use self::{
     config_args::ConfigArgs, doctor::temporary_folder, import::check_first_start,
@@ -81,6 +83,8 @@ pub enum ToolCommand {
     /// Make a certificate authority and certificates.
     #[command(subcommand)]
     Tls(TlsCommand),
+    /// Write the files, certificates and first user of a secured cluster for a list of machines.
+    Init(InitArgs),
 }
 
 /// Runs a command.
@@ -113,6 +117,7 @@ async fn dispatch(command: &ToolCommand) -> Result<(), Box<dyn Error>> {
         ToolCommand::Log(command) => log::run(command)?,
         ToolCommand::Config(command) => config::run(command)?,
         ToolCommand::Tls(command) => certificates::run(command)?,
+        ToolCommand::Init(args) => init::run(args)?,
     }
     Ok(())
 }

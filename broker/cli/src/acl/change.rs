@@ -115,7 +115,7 @@ pub(super) async fn add(args: &AddArgs, decision: Decision) -> Result<(), CliErr
         ));
     }
     let wanted = args.rule.entries(decision)?;
-    rewrite(&args.user, |entries| {
+    rewrite(&args.user, decision, |entries| {
         for entry in &wanted {
             if args.replace_sources {
                 edit::remove(
@@ -141,7 +141,12 @@ pub(super) async fn revoke(args: &RevokeArgs) -> Result<(), CliError> {
     };
     let unwanted = args.rule.entries(decision)?;
     let mut left = BTreeSet::new();
-    let done = rewrite(&args.user, |entries| {
+    let effect = if args.denial {
+        Decision::Allow
+    } else {
+        Decision::Deny
+    };
+    let done = rewrite(&args.user, effect, |entries| {
         for entry in &unwanted {
             edit::remove(entries, entry);
         }
@@ -161,9 +166,11 @@ pub(super) async fn revoke(args: &RevokeArgs) -> Result<(), CliError> {
 /// The new custom entries of each resource that changes.
 type Changes = BTreeMap<Pattern, Vec<Entry>>;
 
-/// Edits the entries of a user at every broker name. If the edit is impossible at one, none is changed.
+/// Edits the entries of a user at every broker name. If the edit is impossible at one, none is changed. `effect` says
+/// whether the user gains or loses rights by it.
 async fn rewrite(
     user: &UserArgs,
+    effect: Decision,
     mut edit: impl FnMut(&mut Vec<Entry>) -> Result<(), String>,
 ) -> Result<(), CliError> {
     let (mut context, found) = user.find().await?;
@@ -213,7 +220,22 @@ async fn rewrite(
             Ok(!changes.is_empty())
         })
         .await;
-    done.report(&context, &user.name)
+    done.report(&context, &user.name)?;
+    let mut idle = Vec::new();
+    for broker in done.done.keys() {
+        let why = context.why_rules_are_idle(broker).await?;
+        idle.extend(why.map(|why| format!("at {broker}, {why}")));
+    }
+    let text = format!(
+        "the rules are stored, but have no effect: {}",
+        idle.join("; ")
+    );
+    match (idle.is_empty(), effect) {
+        (true, _) => {}
+        (false, Decision::Allow) => note(&format!("warning: {text}")),
+        (false, Decision::Deny) => return Err(CliError::Failed(text)),
+    }
+    Ok(())
 }
 
 fn one_rule_only(resource: &Pattern) -> String {

@@ -2,11 +2,9 @@
 
 use std::path::PathBuf;
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use clap::Args;
 use raftmq_auth::{Secret, User, wire::UserInfo};
 use raftmq_remoting::{RemotingCommand, RequestCode, body};
-use ring::rand::{SecureRandom as _, SystemRandom};
 
 use super::{Account, UserArgs};
 use crate::context::Context;
@@ -14,9 +12,6 @@ use crate::error::CliError;
 use crate::fan_out::FanOut;
 use crate::output::note;
 use crate::security::read_secret;
-
-/// Randomness in a generated secret: more than the 160 bits of a signature. Unit: bytes.
-const SECRET_BYTES: usize = 24;
 
 /// `raftmq user create`.
 #[derive(Debug, Args)]
@@ -106,15 +101,8 @@ impl SecretArgs {
 }
 
 fn generate() -> Result<Secret, CliError> {
-    let mut bytes = [0; SECRET_BYTES];
-    let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map_err(|_| {
-        CliError::Failed("the system gives no random numbers; use --new-secret-file".to_owned())
-    })?;
-    // Other tools would take a secret that begins with a minus for an option.
-    Ok(Secret::new(
-        &URL_SAFE_NO_PAD.encode(bytes).replace('-', "_"),
-    ))
+    let text = "the system gives no random numbers; use --new-secret-file";
+    Secret::random().ok_or_else(|| CliError::Failed(text.to_owned()))
 }
 
 fn put(user: &UserArgs, code: RequestCode, info: UserInfo) -> RemotingCommand {

@@ -83,11 +83,32 @@ fn read(path: &Path) -> Result<String, String> {
     match read.map_err(|error| at(path, error))? {
         // It is probably being written.
         0 => Err(at(path, "the file is empty")),
-        1..=FILE_BYTES_MAX => {
-            String::from_utf8(bytes).map_err(|_| at(path, "the file is not UTF-8"))
-        }
+        1..=FILE_BYTES_MAX => String::from_utf8(bytes)
+            .or_else(|error| without_comments(error.as_bytes()).map_err(|cause| at(path, cause))),
         _ => Err(at(path, "the file is larger than 1 MiB")),
     }
+}
+
+/// Returns a file whose comments are in another encoding, such as GBK, without them.
+fn without_comments(bytes: &[u8]) -> Result<String, String> {
+    let mut text = String::new();
+    for (number, line) in (1..).zip(bytes.split(|byte| *byte == b'\n')) {
+        let is_comment = |at: &usize| {
+            let is_closed =
+                |quote| line[..*at].iter().filter(|byte| **byte == quote).count() % 2 == 0;
+            line[*at] == b'#'
+                && line[..*at].last().is_none_or(u8::is_ascii_whitespace)
+                && is_closed(b'"')
+                && is_closed(b'\'')
+        };
+        let comment = (0..line.len())
+            .find(is_comment)
+            .filter(|_| !line.is_ascii());
+        let kept = std::str::from_utf8(&line[..comment.unwrap_or(line.len())]);
+        text += kept.map_err(|_| format!("line {number} is not UTF-8 outside of a comment"))?;
+        text.push('\n');
+    }
+    Ok(text)
 }
 
 fn at(path: &Path, cause: impl Display) -> String {

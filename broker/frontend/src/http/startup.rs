@@ -3,7 +3,11 @@
 
 use std::{borrow::Cow, io, net::SocketAddr, sync::Arc, time::Duration};
 
-use axum::{Router, http::header, routing::get};
+use axum::{
+    Router,
+    http::{HeaderMap, header},
+    routing::get,
+};
 use futures::future::BoxFuture;
 use raftmq_host::net::{Accepted, Listener};
 use raftmq_telemetry::metrics::Metrics;
@@ -95,9 +99,18 @@ async fn ended(mut steps: watch::Receiver<Step>) {
 
 fn router(steps: watch::Receiver<Step>) -> Router {
     let began = Instant::now();
-    let progress = move || {
+    let progress = move |headers: HeaderMap| {
         let (seconds, step) = (began.elapsed().as_secs(), steps.borrow().clone());
-        let answer = probe(Err(format!("starting for {seconds} s: {step}")));
+        let (text, kind) = (
+            format!("starting for {seconds} s: {step}"),
+            headers.get(header::CONTENT_TYPE),
+        );
+        // A gRPC client would read a text as a message.
+        let answer = match kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+        {
+            true => tonic::Status::unavailable(format!("the broker is {text}")).into_http(),
+            false => probe(Err(text)),
+        };
         async { ([(header::RETRY_AFTER, "1")], answer) }
     };
     let live = get(|| async { probe(Ok(())) });

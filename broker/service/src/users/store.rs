@@ -36,6 +36,10 @@ impl UserService {
         let _one = timeout(TURN_TIMEOUT, self.changing.lock())
             .await
             .map_err(busy)?;
+        // Without policies, every user has the permission.
+        if !self.node.config().auth.checks_policies() {
+            request.require_super()?;
+        }
         // A deposed leader must not report that a user is revoked already.
         self.node.confirm_leader().await?;
         self.auth.check_level()?;

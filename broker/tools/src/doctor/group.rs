@@ -113,6 +113,25 @@ impl Subject {
         self.status.is_some()
     }
 
+    /// Whether it runs on another machine.
+    pub(super) fn is_remote(&self) -> bool {
+        self.is_running() && !machine::is_taken(self.config.addresses.listen_port)
+    }
+
+    /// Returns the keys that a running broker reports, which may have changed since its start; otherwise those of its file.
+    pub(super) async fn keys_in_force(&self) -> Result<Properties, DoctorError> {
+        let text = match self
+            .status
+            .as_ref()
+            .and_then(|status| status.addresses.as_ref())
+        {
+            Some(addresses) => ask_config(&self.connector, &addresses.broker).await.ok(),
+            None => None,
+        };
+        let text = text.unwrap_or_else(|| self.config.summary());
+        Ok(Properties::parse(&text, "the configuration")?)
+    }
+
     /// Judges the broker's status in its group.
     pub(super) fn judge(&self) -> Finding {
         judge_status(self.status.as_ref())

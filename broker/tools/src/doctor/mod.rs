@@ -6,6 +6,7 @@ mod group;
 mod machine;
 mod peer_tls;
 mod ports;
+mod security;
 
 use std::{io, path::PathBuf};
 
@@ -74,6 +75,8 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<(), DoctorError> {
     let mut findings = vec![subject.judge()];
     findings.extend(subject.problems());
     findings.extend(look_at_machine(&subject).await);
+    let keys = subject.keys_in_force().await?;
+    findings.extend(security::look(&subject.config, &keys, subject.is_remote()));
     findings.extend(subject.look_around().await);
     match args.output {
         Form::Json => {
@@ -99,7 +102,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<(), DoctorError> {
 async fn look_at_machine(subject: &Subject) -> Vec<Finding> {
     let config = &subject.config;
     let is_running = subject.is_running();
-    if is_running && !machine::is_taken(config.addresses.listen_port) {
+    if subject.is_remote() {
         let finding = "the broker runs on another machine; run this there to check its disk, memory and limits";
         return vec![Finding::ok("machine", finding)];
     }
