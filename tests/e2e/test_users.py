@@ -23,7 +23,10 @@ SECRET = "never-to-be-shown"
 
 @pytest.fixture(scope="module")
 def group():
-    with configured.running_brokers({**SECURED, "transactionTimeOut": 100, "transactionCheckInterval": 200}) as brokers:
+    settings = {**SECURED, "transactionTimeOut": 100, "transactionCheckInterval": 200}
+    # An election ends waiting pops, and a disk that other tests stall must not cause one.
+    settings |= {"raftElectionTimeoutMinMs": 3000, "raftElectionTimeoutMaxMs": 4000}
+    with configured.running_brokers(settings) as brokers:
         yield brokers
 
 
