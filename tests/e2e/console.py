@@ -340,7 +340,7 @@ def contents(checks, group, visitor):
         f"/messages?topic={TOPIC}&find=KEY8": ["order-8 "],
         f"/messages?topic={TOPIC}&find=packed": ["a" * 100],
         f"/trace?topic={TOPIC}&id=KEY0": [
-            f"Stored in {TOPIC}", "Sent by checkout", "an exception", "given it up after 1 failed attempt"
+            f"Stored in {TOPIC}", "Sent by checkout", "an exception", "has given it up"
         ],
         f"/dead-letters?group={LAGGING}": [TOPIC, "order-"],
         "/waiting": ["2\N{NARROW NO-BREAK SPACE}h", "payments", "timed"],

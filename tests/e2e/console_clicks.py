@@ -17,6 +17,8 @@ import pages
 ROUTER = "broker/console/src/page/mod.rs"
 # Addresses that pages request by themselves.
 OF_PAGES = {"/live", "/frame", "/assets/{name}"}
+# test_trace.py uses this form, which needs a user.
+OF_USERS = "/users/change"
 # The browser's error for an answer that explains why nothing was changed, such as a hand-over that timed out.
 TOLD = "409 (Conflict)"
 HAND_OVERS = 5
@@ -39,7 +41,8 @@ CHANGES = [
         "**Reset**",
         "The group continues from there",
     ),
-    ("**Dead letters** › **Choose all** › **Send the chosen ones again**", "The group gets it as a retry."),
+    ("**Dead letters** › **Choose the message of** › **Send the chosen ones again**", "The group gets it as a retry."),
+    ("**Redrive all 2** › **Redrive all**", "Done."),
     ("**Waiting**", "Open transactions"),
     ("**Name servers** › **Set a value** › Key `colour`, Value `green` › **Save**", "All name servers have the value."),
     ("**Delete colour** › **Delete**", "The key is gone from all name servers."),
@@ -146,7 +149,7 @@ def untouched(checks, page):
     missing, count = [], 0
     for route in text.split(".route(")[1:]:
         path = re.match(r'\s*"([^"]+)"', route)[1]
-        if path in OF_PAGES:
+        if path in OF_PAGES or path == OF_USERS:
             continue
         for method in ("get", "post"):
             if f"{method}(" in route:

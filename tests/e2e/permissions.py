@@ -17,7 +17,7 @@ CLUSTER = "Cluster:E2eCluster"
 
 # RaftMQ's own requests about broker names.
 LIST_STARTS, LIST_NAMES, FORGET_NAME, EXCHANGE_CATALOG, CATALOG, TRANSFER_LEADER = range(21106, 21112)
-TOPIC_USAGE, PURGE_TOPIC = 21112, 21113
+TOPIC_USAGE, PURGE_TOPIC, TRACE, LIST_MESSAGES, GROUP_TOTALS, REDRIVE, FIND_GROUP = range(21112, 21119)
 
 PUBLISH = {TOPIC: "Pub"}
 CONSUME = {TOPIC: "Sub", GROUP: "Sub"}
@@ -134,7 +134,13 @@ INSPECTING = [
     *stock_rows(VIEW, 26, 28, 317, 402, 906, 907),
     *stock_rows({CLUSTER: "Get|List"}, 328),
     *stock_rows(VIEW, 204, before=(BEAT,)),
-    Row(Request(315, {"statsName": "TOPIC_PUT_NUMS", "statsKey": "$T2"}), VIEW, (), 1, "not exist"),
+    Row(Request(315, {"statsName": "BROKER_PUT_NUMS", "statsKey": "$T2"}), VIEW, (), 1, "not exist"),
+    Row(Request(TRACE, {"topic": "$T", "key": "k1", "group": "$G"}), {TOPIC: "Sub|Get", GROUP: "Sub|Get"}),
+    Row(Request(LIST_MESSAGES, {"topic": "$T"}, b"{}"), {TOPIC: "Sub|Get"}),
+    Row(Request(GROUP_TOTALS), VIEW),
+    Row(Request(GROUP_TOTALS, {"group": "$G"}), {GROUP: "Get"}),
+    Row(Request(FIND_GROUP, {"group": "$G"}), {GROUP: "Get"}),
+    Row(Request(REDRIVE, {"group": "$G"}, b"{}"), {"Topic:%DLQ%group*": "Sub|Get", GROUP: "Sub"}),
     Row(Request(45), VIEW),
     *stock_rows({CLUSTER: "List"}, 21, 43, 201, 305),
     Row(Request(LIST_STARTS, {}, {"after": ["", ""]}), {CLUSTER: "List"}),

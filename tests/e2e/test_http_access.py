@@ -92,6 +92,9 @@ ROUTES = {
     "GET /trace": ([READ], "topic=orders&id=orders", 200),
     "GET /dead-letters": ([READ_DEAD], "group=billing", 200),
     "POST /dead-letters/resend": ([READ_DEAD, "Sub Group:billing"], "group=billing&at={dead}", 303),
+    "POST /dead-letters/redrive": ([READ_DEAD, "Sub Group:billing"], "group=billing", 200),
+    # There is no such user.
+    "POST /users/change": ([MANAGE], "step=disable&name=missing", 404),
     "POST /name-servers/put": ([MANAGE], "namespace=n&key=k&value=v", 303),
     "GET /name-servers/delete": ([], "namespace=n&key=k", 200),
     "POST /name-servers/delete": ([MANAGE], "namespace=n&key=k", 303),

@@ -115,6 +115,7 @@ BENCH = [
     "security_cost.py",
     "dedup_cost.py",
     "retention_cost.py",
+    "trace_cost.py",
     "catalog_cost.py",
     "archive_cost.py cost",
     "archive_cost.py lag",

@@ -597,6 +597,22 @@ tests:
               description: A revoked user may still work, or a consumer may be locked out.
               runbook: broker/docs/monitoring.md#raftmqusersdiffer
 
+  - name: different subscriptions; a rolling release is no alert
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_group_subscriptions_differ{raftmq_cluster="c", instance="1", group="split"}', values: '1x15'}
+      - {series: 'raftmq_group_subscriptions_differ{raftmq_cluster="c", instance="2", group="split"}', values: '1x15'}
+      - {series: 'raftmq_group_subscriptions_differ{raftmq_cluster="c", instance="1", group="rolling"}', values: '_x10 1x5'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: RaftmqSubscriptionsDiffer
+        exp_alerts:
+          - exp_labels: {severity: warning, raftmq_cluster: c, group: split}
+            exp_annotations:
+              summary: members of group split of c have different subscriptions
+              description: One member skips messages that another wants, and nobody consumes them.
+              runbook: broker/docs/monitoring.md#raftmqsubscriptionsdiffer
+
   - name: the catalog; a resize that ends soon is no alert
     interval: 1m
     input_series:

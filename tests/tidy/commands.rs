@@ -41,6 +41,12 @@ const RUN: &[Run] = &[
         "broker/docs/deduplication.md",
     ),
     (
+        "broker/docs/security.md",
+        "",
+        "tests/e2e/test_truthful_security.py",
+        "broker/docs/security.md",
+    ),
+    (
         "broker/docs/lite-topics.md",
         "",
         "tests/e2e/test_lite_topics.py",

@@ -4,6 +4,7 @@ mod change;
 mod lag;
 mod member;
 mod offsets;
+mod redrive;
 mod show;
 
 use clap::{Args, Subcommand};
@@ -13,6 +14,7 @@ use self::lag::LagArgs;
 pub(crate) use self::lag::{GroupLag, ask_progress, lag_of as group_lag};
 use self::member::MemberArgs;
 use self::offsets::{CloneArgs, ResetArgs};
+use self::redrive::RedriveArgs;
 use crate::brokers::BrokerArgs;
 use crate::completion;
 use crate::error::CliError;
@@ -37,6 +39,8 @@ pub enum GroupCommand {
     Lag(LagArgs),
     /// Move a group to a time or an offset of a topic.
     Reset(ResetArgs),
+    /// Send the dead letters of a group to it again, each once.
+    Redrive(RedriveArgs),
     /// Copy the offsets of a group to another one.
     CloneOffsets(CloneArgs),
     /// Choose whether the members of a group pull or pop the messages of a topic.
@@ -75,6 +79,7 @@ pub(crate) async fn run(command: &GroupCommand) -> Result<(), CliError> {
         GroupCommand::Delete(args) => change::delete(args).await,
         GroupCommand::Lag(args) => lag::run(args).await,
         GroupCommand::Reset(args) => offsets::reset(args).await,
+        GroupCommand::Redrive(args) => redrive::run(args).await,
         GroupCommand::CloneOffsets(args) => offsets::clone(args).await,
         GroupCommand::Mode(args) => change::mode(args).await,
     }

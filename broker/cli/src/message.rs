@@ -2,6 +2,7 @@
 
 mod find;
 mod resend;
+mod trace;
 mod view;
 
 use clap::{Args, Subcommand};
@@ -9,6 +10,7 @@ use clap::{Args, Subcommand};
 use self::find::FindArgs;
 pub(crate) use self::find::TOOLS_GROUP;
 use self::resend::ResendArgs;
+use self::trace::TraceArgs;
 pub(crate) use self::view::{MessageView, plain_body, still_compressed};
 use crate::completion;
 use crate::context::ConnectArgs;
@@ -26,6 +28,8 @@ pub enum MessageCommand {
     Send(Box<ProduceArgs>),
     /// Send a stored message again, or deliver it to one consumer now.
     Resend(ResendArgs),
+    /// Show the life of a message, and why a group has not got it.
+    Trace(TraceArgs),
 }
 
 /// `raftmq message show`.
@@ -50,5 +54,6 @@ pub(crate) async fn run(command: &MessageCommand) -> Result<(), CliError> {
         MessageCommand::Find(args) => find::run(args).await,
         MessageCommand::Send(args) => produce::run(args).await,
         MessageCommand::Resend(args) => resend::run(args).await,
+        MessageCommand::Trace(args) => trace::run(args).await,
     }
 }

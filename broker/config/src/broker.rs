@@ -131,7 +131,7 @@ pub struct BrokerConfig {
     /// `metricsNamesMax` (own key): how many topics, how many groups, and how many groups in topics
     /// have metrics of their own; the rest are summed.
     pub metrics_names_max: u32,
-    /// `metricsExporterType`: with `PROM`, the metrics at `httpPort` also have the lag under RocketMQ's name.
+    /// `metricsExporterType`: with `PROM`, the metrics at `httpPort` also have the names of RocketMQ 5.
     pub metrics_exporter_type: String,
     /// `consoleEnable` (own key): the HTTP port has a console, which also shows messages.
     pub console_enable: bool,

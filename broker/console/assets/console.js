@@ -120,6 +120,8 @@ for (const all of document.querySelectorAll("[data-all]")) {
     for (const one of all.form.elements) if (one.name === "at") one.checked = all.checked;
   });
 }
+// A redrive works in rounds, and shows its progress between them.
+setTimeout(() => document.querySelector("[data-continue]")?.requestSubmit(), 200);
 // A second click would send a message twice. Allow another attempt after a while.
 document.addEventListener("submit", (event) => {
   const form = event.target;

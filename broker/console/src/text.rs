@@ -1,11 +1,14 @@
 //! Numbers, sizes and times in readable form. Each is a type that implements `Display`, so that
 //! templates contain no formatting.
 
-use std::fmt::{Display, Formatter, Result, Write as _};
+use std::{
+    borrow::Borrow,
+    fmt::{Display, Formatter, Result, Write as _},
+};
 
 use chrono::DateTime;
 pub(crate) use raftmq_host::clock::parse_utc as parse_time;
-use raftmq_remoting::code::version;
+use raftmq_remoting::{body::TraceState, code::version};
 
 /// A count, with its digits in groups of three: `1 234 567`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -179,6 +182,16 @@ impl Number for Time {
 impl<T: Number> Number for &T {
     fn number(&self) -> u64 {
         (*self).number()
+    }
+}
+
+/// Returns the CSS class for the state of a message.
+pub(crate) fn state_class(state: impl Borrow<TraceState>) -> &'static str {
+    match state.borrow() {
+        TraceState::Acknowledged | TraceState::Passed => "good",
+        TraceState::Dead | TraceState::TransactionGivenUp => "bad",
+        TraceState::Delivered | TraceState::Next | TraceState::Broadcast => "",
+        _ => "warn",
     }
 }
 

@@ -130,7 +130,7 @@ impl Routes {
             let asked = async {
                 // The semaphore is never closed.
                 let _permit = self.lookups.acquire().await;
-                self.ask(address, request.clone()).await
+                self.ask(address, request.clone(), ANSWER_TIMEOUT).await
             };
             let Ok(Ok(answer)) = timeout(ANSWER_TIMEOUT, asked).await else {
                 continue;
@@ -160,8 +160,17 @@ impl Routes {
         &self,
         request: &RemotingCommand,
     ) -> Vec<(String, Option<RemotingCommand>)> {
+        self.ask_all_within(request, ANSWER_TIMEOUT).await
+    }
+
+    /// Like [`Self::ask_all`], with another timeout.
+    pub async fn ask_all_within(
+        &self,
+        request: &RemotingCommand,
+        limit: Duration,
+    ) -> Vec<(String, Option<RemotingCommand>)> {
         let asked = self.addresses.iter().map(|address| async move {
-            let answer = self.ask_at(address, request.clone()).await;
+            let answer = self.ask_within(address, request.clone(), limit).await;
             (address.clone(), answer)
         });
         join_all(asked).await
@@ -182,7 +191,11 @@ impl Routes {
             .collect();
         // No broker serves this request, but its refusal says what the broker is written in.
         let asked = addresses.into_iter().map(|address| async move {
-            let answer = timeout(ANSWER_TIMEOUT, self.ask(&address, request.clone())).await;
+            let answer = timeout(
+                ANSWER_TIMEOUT,
+                self.ask(&address, request.clone(), ANSWER_TIMEOUT),
+            )
+            .await;
             let is_rival = match answer {
                 Ok(Ok(answer)) => answer.language == LanguageCode::JAVA,
                 Ok(Err(error)) if !error.is_timeout() => false,
@@ -258,8 +271,18 @@ impl Routes {
     /// Sends a request to any server, such as a broker from a route. Returns `None` when there is
     /// no response in time.
     pub async fn ask_at(&self, address: &str, request: RemotingCommand) -> Option<RemotingCommand> {
+        self.ask_within(address, request, ANSWER_TIMEOUT).await
+    }
+
+    /// Like [`Self::ask_at`], with another timeout.
+    pub async fn ask_within(
+        &self,
+        address: &str,
+        request: RemotingCommand,
+        limit: Duration,
+    ) -> Option<RemotingCommand> {
         // Includes the time to connect, because a person or a tool waits.
-        let answer = timeout(ANSWER_TIMEOUT, self.ask(address, request)).await;
+        let answer = timeout(limit, self.ask(address, request, limit)).await;
         answer.ok().and_then(Result::ok)
     }
 
@@ -311,16 +334,14 @@ impl Routes {
         &self,
         address: &str,
         mut request: RemotingCommand,
+        limit: Duration,
     ) -> Result<RemotingCommand, LinkError> {
         self.sign(&mut request);
         if RequestCode(request.code) == RequestCode::GET_ROUTEINFO_BY_TOPIC {
-            return self
-                .pool
-                .ask(&*self.net, address, request, ANSWER_TIMEOUT)
-                .await;
+            return self.pool.ask(&*self.net, address, request, limit).await;
         }
         let mut link = Link::new(self.net.connect(address).await?);
-        link.call(request, ANSWER_TIMEOUT).await
+        link.call(request, limit).await
     }
 }
 

@@ -124,6 +124,23 @@ pub fn messages_by_key(
         .with_ext("endTimestamp", until_ms.min(TIME_MAX_MS))
 }
 
+/// Asks for the life of the messages with a key, a unique key or an id. An empty `group` stands for all.
+#[must_use]
+pub fn trace(topic: &str, key: &str, group: &str) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::RAFTMQ_TRACE_MESSAGE)
+        .with_ext("topic", topic)
+        .with_ext("key", key)
+        .with_ext("group", group)
+}
+
+/// Sends some dead letters to their group again.
+#[must_use]
+pub fn redrive(group: &str, selection: &body::RedriveSelection) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::RAFTMQ_REDRIVE)
+        .with_ext("group", group)
+        .with_body(body::encode(selection))
+}
+
 /// Reads the message at a physical offset.
 #[must_use]
 pub fn message_at(physical_offset: u64) -> RemotingCommand {

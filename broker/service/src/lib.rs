@@ -16,6 +16,7 @@ pub mod channel;
 pub mod clients;
 pub mod cluster;
 pub mod context;
+mod dead_letters;
 mod dedup;
 pub mod error;
 mod filter;

@@ -26,7 +26,7 @@ use crate::{
     leader::LeaderRouter,
     locks::LockService,
     membership::{MemberPeers, MembershipService, formation, ha::RoleKeeper, levels},
-    messages::MessageService,
+    messages::{AskSightings, MessageService, Sightings, TracePeers},
     metadata::{MetadataService, Remover},
     monitoring::{MonitoringService, ReportPeers},
     node::Node,
@@ -51,6 +51,22 @@ pub trait Peers:
     /// Without these, other members count as having no producers.
     fn transactions(&self) -> Option<&dyn TransactionPeers> {
         None
+    }
+
+    /// Without these, other members count as silent in traces.
+    fn traces(&self) -> Option<&dyn TracePeers> {
+        None
+    }
+}
+
+impl TracePeers for Arc<dyn Peers> {
+    fn sightings<'a>(
+        &'a self,
+        member: u64,
+        asked: &'a AskSightings,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Option<Sightings>> {
+        Box::pin(async move { self.traces()?.sightings(member, asked, deadline).await })
     }
 }
 
@@ -240,6 +256,8 @@ impl Services {
             Arc::clone(&node),
             Arc::clone(&sessions),
             Arc::clone(&filters),
+            Arc::clone(&stats),
+            Arc::new(Arc::clone(&peers)),
         ));
         let monitoring = Arc::new(MonitoringService::new(
             Arc::clone(&node),

@@ -607,6 +607,8 @@ async fn only_the_consoles_own_forms_change_anything_and_none_when_it_is_read_on
         "/group/delete",
         "/message/resend",
         "/dead-letters/resend",
+        "/dead-letters/redrive",
+        "/users/change",
     ] {
         let (code, page) = served.post(path, form).await;
         assert!(code == 403 && page.contains("read-only"), "{path}: {page}");

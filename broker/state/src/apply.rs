@@ -125,8 +125,7 @@ impl State {
                 self.schedule.deliver(topics, entry, body, out)
             }
             Tag::Prepare => {
-                let body = PrepareBody::read(body)?;
-                let half_messages = &mut self.half_messages;
+                let (body, half_messages) = (PrepareBody::read(body)?, &mut self.half_messages);
                 Ok(half_messages.prepare(topics, self.level, entry, body, out))
             }
             Tag::EndTransaction => {
@@ -172,6 +171,7 @@ impl State {
             | Tag::Pack
             | Tag::RaiseFloors
             | Tag::ForgetPacks
+            | Tag::Redrive
             | Tag::RaiseLevel
             | Tag::RecallTimer
             | Tag::CheckTransactions
@@ -203,6 +203,7 @@ impl State {
             Command::Claim(change) => self.change_claims(change),
             Command::Catalog(change) => self.change_catalog(change, now_ms, out),
             Command::Keep(keep) => self.keep(keep, entry, out),
+            Command::Redrive(redrive) => self.redrive(redrive, entry, out),
             Command::PutTopic {
                 config,
                 only_if_absent,

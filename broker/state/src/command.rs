@@ -46,10 +46,11 @@
 //!                     | count u32 (address u64 | tags_code i64 | stored_ms u64 | length u32 | record)*
 //!  33  RaiseFloors    count u32 (topic | queue_id u32 | number u32 | floor u64)*
 //!  34  ForgetPacks    before u64
+//!  35  Redrive        length u32 | key | expected | value | count u32 | (as in AppendBatch)*
 //! ```
 //! Text is `length u32 | UTF-8`, places are `base u64 | mask u64`. A tag is never reused for another meaning. The level
-//! of commands of feature level 1 is written as 0; see `level`. A token changes nothing in the state: it only lets a
-//! leader find the command in its log.
+//! of commands of feature level 1 is written as 0; see `level`. A token changes nothing in the state: it lets a
+//! leader find a send in its log, and names the consumer of a pop.
 
 mod raw;
 
@@ -72,6 +73,7 @@ use crate::level::LEVEL_DEDUP;
 use crate::lite::Lite;
 use crate::payload::{PAYLOAD_HEADER_BYTES, records_of};
 use crate::pop_command::Pop;
+use crate::redrive::Redrive;
 use crate::user::SetUser;
 use crate::waiting::Waiting;
 
@@ -191,6 +193,8 @@ pub enum Command {
     Catalog(CatalogChange),
     /// A command for floors and packs.
     Keep(Keep),
+    /// Dead letters go to their group again.
+    Redrive(Redrive),
 }
 
 /// One consumer offset to commit.
@@ -369,6 +373,7 @@ impl Command {
             Self::Claim(change) => change.encode(),
             Self::Catalog(change) => change.encode(),
             Self::Keep(keep) => keep.encode(),
+            Self::Redrive(redrive) => redrive.encode(),
             Self::PutTopic {
                 config,
                 only_if_absent,
@@ -481,6 +486,7 @@ impl Command {
             Tag::Pack | Tag::RaiseFloors | Tag::ForgetPacks => {
                 Keep::from_raw(raw, owner).map(Self::Keep)
             }
+            Tag::Redrive => Redrive::read(body, owner).map(Self::Redrive),
             Tag::DeleteKv => {
                 read_texts(body).map(|[namespace, key]| Self::DeleteKv { namespace, key })
             }

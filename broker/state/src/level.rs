@@ -15,6 +15,7 @@
 //! | 10 | key-values `begun-at-end` and `broker-names` |
 //! | 11 | command 31 and checkpoint version 11 (the catalog); its exchange between broker names; the attribute `resize.pause` |
 //! | 12 | commands 32-34 and checkpoint version 12 (packs and floors); packs between members; attributes for retention |
+//! | 13 | command 35 and key-values `redriven`; the consumer in the token of a pop; between members, their pulls and consumers |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -36,7 +37,7 @@ use crate::output::Reject;
 pub const LEVEL_MIN: u8 = 1;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 12;
+pub const LEVEL_MAX: u8 = 13;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub const LEVEL_GRPC: u8 = 6;
@@ -59,6 +60,9 @@ pub const LEVEL_CATALOG: u8 = 11;
 
 /// Level from which topics have a retention of their own, and messages can outlive their segments.
 pub const LEVEL_RETENTION: u8 = 12;
+
+/// Level from which traces name consumers, and the state remembers which dead letters were redriven.
+pub const LEVEL_TRACE: u8 = 13;
 
 impl Tag {
     /// The level that this command belongs to.
@@ -92,6 +96,7 @@ impl Tag {
             Self::AdoptStarts | Self::SetBroadcast => LEVEL_DELIVERY,
             Self::ChangeCatalog => LEVEL_CATALOG,
             Self::Pack | Self::RaiseFloors | Self::ForgetPacks => LEVEL_RETENTION,
+            Self::Redrive => LEVEL_TRACE,
         }
     }
 }

@@ -237,7 +237,7 @@ impl Held {
             Tag::DeliverTimers => Self::Records(DELIVER_TIMERS_HEAD_BYTES),
             Tag::AppendBatch => Self::Records(0),
             Tag::Deliver => Self::Records(DELIVER_HEAD_BYTES),
-            Tag::RetryPops => {
+            Tag::RetryPops | Tag::Redrive => {
                 let head = body
                     .first_chunk()
                     .map_or(0, |head| u32::from_le_bytes(*head));

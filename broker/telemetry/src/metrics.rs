@@ -8,6 +8,7 @@
 mod archive;
 mod auth;
 mod dedup;
+mod exposition;
 mod grpc;
 mod log;
 mod memory;
@@ -33,6 +34,7 @@ use prometheus::{
 pub use self::archive::ArchiveMetrics;
 pub use self::auth::AuthMetrics;
 pub use self::dedup::DedupMetrics;
+pub use self::exposition::{Bounds, Exposition};
 pub use self::grpc::GrpcMetrics;
 pub use self::log::{LogMetrics, LogReading};
 pub use self::memory::MemoryMetrics;
@@ -122,6 +124,7 @@ pub struct Metrics {
     problems: IntGaugeVec,
     other_broker_names: IntGaugeVec,
     catalog_waits: IntGaugeVec,
+    divided_groups: IntGaugeVec,
     log_lines_dropped_total: IntCounter,
 }
 
@@ -166,6 +169,12 @@ impl Metrics {
                 "catalog_waits",
                 "At the leader: 1 while it cannot keep up with the catalog, and the topics that it is resizing.",
                 &["what"],
+            ),
+            divided_groups: labelled_gauge(
+                &registry,
+                "group_subscriptions_differ",
+                "1 for each consumer group whose members at this node have different subscriptions.",
+                &["group"],
             ),
             log_lines_dropped_total: counter(
                 &registry,
@@ -217,6 +226,15 @@ impl Metrics {
             self.catalog_waits
                 .with_label_values(&[what])
                 .set(gauge_value(count as u64));
+        }
+    }
+
+    /// Records the consumer groups whose members have different subscriptions.
+    pub fn set_divided_groups(&self, groups: &[String]) {
+        let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        self.divided_groups.reset();
+        for group in groups {
+            self.divided_groups.with_label_values(&[group]).set(1);
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raftmq_remoting::body::{ConsumerConnection, SubscriptionGroupConfig};
 use raftmq_remoting::code::version;
-use raftmq_remoting::{ResponseCode, name, request};
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, name, request};
 use serde::Serialize;
 
 use super::{ListArgs, ShowArgs};
@@ -100,11 +100,23 @@ pub(super) async fn find_at(
     group: &str,
 ) -> Result<Vec<(String, SubscriptionGroupConfig)>, CliError> {
     let mut found = Vec::new();
+    // RocketMQ's request for one group would create it, and its request for all needs the right to list them.
+    let request = RemotingCommand::request(RequestCode::RAFTMQ_FIND_GROUP).with_ext("group", group);
     for broker in brokers {
-        let mut groups: BTreeMap<String, SubscriptionGroupConfig> = context.table(broker).await?;
-        if let Some(config) = groups.remove(group) {
-            found.push((broker.clone(), config));
-        }
+        let answered = context.cluster.ask_leader(broker, &request).await?;
+        let config = match answered.code() {
+            ResponseCode::SUCCESS => Some(answered.body()?),
+            ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST => None,
+            code => match context.table(broker).await {
+                Ok(mut groups) => groups.remove(group),
+                // The refusal for this group names the right that is missing.
+                Err(_) if code == ResponseCode::NO_PERMISSION => {
+                    return Err(answered.refusal().into());
+                }
+                Err(error) => return Err(error.into()),
+            },
+        };
+        found.extend(config.map(|config| (broker.clone(), config)));
     }
     Ok(found)
 }

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::{extract::Extension, http::HeaderMap, response::Response};
+use raftmq_remoting::body::GroupTotals;
 use raftmq_telemetry::{problem::Reason, status::ArchiveStatus};
 
 use super::{Console, Frame, Problem, render};
@@ -9,7 +10,7 @@ use crate::{
     access::{Access, Settings},
     chart::{Chart, draw},
     overview::{Health, MemberRow, Overview},
-    read::{groups::GroupRow, shows_topic, topics::Kind},
+    read::{shows_topic, topics::Kind},
     report::{Election, Repair, Sample},
     text::{Count, Latency, Rate, Size, Span, encoded, node_name, plural},
 };
@@ -37,7 +38,7 @@ struct ClusterPage<'a> {
     members: &'a [MemberRow],
     /// Topics with the most sends; `None` if no leader responds.
     topics: Option<Vec<(&'a str, Rate)>>,
-    groups: Vec<GroupRow>,
+    groups: Vec<GroupTotals>,
     /// The largest lag, which sets the scale of the bars.
     lag_max: u64,
     elections: Vec<Election>,
@@ -68,7 +69,7 @@ pub(super) async fn show(
     let mut concerns = concerns(&overview, &groups);
     concerns.extend(archive.iter().flat_map(archive_concerns));
     let behind = groups.iter().filter(|group| group.lag > 0);
-    let groups: Vec<GroupRow> = behind.take(GROUPS_SHOWN).cloned().collect();
+    let groups: Vec<GroupTotals> = behind.take(GROUPS_SHOWN).cloned().collect();
     let now_ms = console.access().now_ms();
     let frame = Frame::new(&console, &headers, &overview, ("/", "Cluster"));
     let page = ClusterPage {
@@ -204,7 +205,7 @@ fn archive_concerns(archive: &ArchiveStatus) -> Vec<Concern> {
     texts.into_iter().flatten().map(concern).collect()
 }
 
-fn concerns(overview: &Overview, groups: &[GroupRow]) -> Vec<Concern> {
+fn concerns(overview: &Overview, groups: &[GroupTotals]) -> Vec<Concern> {
     let mut concerns = Vec::new();
     let mut add = |class, text, link| concerns.push(Concern { class, text, link });
     for member in &overview.members {
@@ -253,7 +254,10 @@ fn concerns(overview: &Overview, groups: &[GroupRow]) -> Vec<Concern> {
             add("warn", text, String::new());
         }
     }
-    let dead: Vec<&GroupRow> = groups.iter().filter(|group| group.dead > 0).collect();
+    let dead: Vec<&GroupTotals> = groups
+        .iter()
+        .filter(|group| group.dead > group.redriven)
+        .collect();
     let letters = dead.iter().map(|group| group.dead).sum();
     if let [first, rest @ ..] = &dead[..] {
         let link = match rest {

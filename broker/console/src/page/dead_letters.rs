@@ -6,22 +6,22 @@ use axum::{
     http::HeaderMap,
     response::Response,
 };
-use raftmq_remoting::name;
+use raftmq_remoting::{
+    body::{GroupTotals, MessageSelection},
+    name,
+};
 use serde::Deserialize;
 
-use super::{Console, Frame, Problem, render};
-use crate::read::{
-    groups::{self, GroupRow},
-    messages::{MessageRow, Wanted, newest},
-    shows_group, topics,
-};
+use super::{Console, Frame, Problem, listing::Listing, names::Names, render};
 
 /// Query of the page.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Options {
     group: String,
-    before: Option<u64>,
+    /// A text that bodies must contain.
+    body: String,
+    before: String,
     done: Option<String>,
 }
 
@@ -30,11 +30,19 @@ pub(super) struct Options {
 struct DeadLettersPage {
     frame: Frame,
     /// Groups with dead letters, the one with the most first.
-    groups: Vec<GroupRow>,
+    groups: Vec<GroupTotals>,
     /// The selected group.
     group: String,
-    messages: Vec<MessageRow>,
-    older: Option<u64>,
+    body: String,
+    listing: Listing,
+}
+
+impl DeadLettersPage {
+    /// Counts the dead letters of the selected group that were not redriven.
+    fn open(&self) -> u64 {
+        let own = self.groups.iter().find(|row| row.name == self.group);
+        own.map_or(0, |row| row.dead.saturating_sub(row.redriven))
+    }
 }
 
 pub(super) async fn show(
@@ -42,9 +50,8 @@ pub(super) async fn show(
     Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let mut groups = console
-        .read(|access| groups::list(access, "", |group| shows_group(access, group)))
-        .await?;
+    let totals = Names::of(&console).await.group_totals(&console, "").await?;
+    let mut groups = totals.summed();
     groups.retain(|group| group.dead > 0);
     groups.sort_by_key(|group| std::cmp::Reverse(group.dead));
     let group = match (options.group, &groups[..]) {
@@ -53,18 +60,15 @@ pub(super) async fn show(
         (_, [only]) if console.access().may_read(&name::dlq_topic(&only.name)) => only.name.clone(),
         _ => String::new(),
     };
-    let (mut messages, mut has_more) = (Vec::new(), false);
-    let topic = name::dlq_topic(&group);
+    let mut listing = Listing {
+        notes: totals.notes,
+        ..Listing::default()
+    };
     if !group.is_empty() {
+        let (topic, mut selection) = (name::dlq_topic(&group), MessageSelection::default());
         console.check_readable(&topic)?;
-    }
-    if !group.is_empty() && topics::config(console.access(), &topic).is_some() {
-        let wanted = Wanted {
-            before: options.before,
-            ..Wanted::default()
-        };
-        let read = console.read(move |access| newest(access, &topic, wanted));
-        (messages, has_more) = read.await??;
+        selection.containing.clone_from(&options.body);
+        listing = Listing::of(&console, &topic, &selection, &options.before).await?;
     }
     let overview = console.overview().await;
     let frame = Frame::new(
@@ -75,13 +79,10 @@ pub(super) async fn show(
     );
     let page = DeadLettersPage {
         frame: frame.with_notice(options.done.as_deref()),
-        older: messages
-            .last()
-            .map(|last| last.physical_offset)
-            .filter(|_| has_more),
         groups,
         group,
-        messages,
+        body: options.body,
+        listing,
     };
     render(&page.frame, &page)
 }

@@ -16,22 +16,22 @@ use raftmq_auth::{Action, Permission};
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{
-        self, ConnectionInfo, ConsumerConnection, ProducerInfo, ProducerTableInfo,
-        SubscriptionData, SubscriptionGroupConfig,
+        self, ConnectionInfo, ConsumerConnection, GroupTotals, ProducerInfo, ProducerTableInfo,
+        SubscriptionData, SubscriptionGroupConfig, TraceOutcome,
     },
     name, request,
 };
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use super::{Console, Frame, Problem, done, render, requests};
+use super::{Console, Frame, Problem, done, messages, names::Names, render, requests, trace};
 use crate::{
     guard::Change,
     overview::Overview,
     read::{
         Found, ROWS_MAX,
-        groups::{self, GroupRow, Move, Progress, Target, TopicLag},
-        has_text, largest, page_of, shows_group, shows_topic,
+        groups::{self, Move, Progress, Target, TopicLag},
+        has_text, largest, page_of, shows_topic,
     },
     report::Question,
     text::{Span, encoded, parse_time, since},
@@ -41,6 +41,9 @@ use crate::{
 const ASKED_MAX: usize = 32;
 /// Timeout for these queries, so that the page does not wait for a consumer that hangs.
 const ASKED_TIMEOUT: Duration = Duration::from_millis(400);
+
+/// Age from which the oldest message of a group is traced on its page. Unit: ms.
+const STUCK_MS: u64 = 1_000;
 
 /// Producer groups on the page.
 const PRODUCER_GROUPS_MAX: usize = 50;
@@ -64,7 +67,9 @@ pub(super) struct ListOptions {
 struct GroupsPage {
     frame: Frame,
     q: String,
-    found: Found<GroupRow>,
+    found: Found<GroupTotals>,
+    /// The broker names that are missing from the sums, and why.
+    notes: Vec<String>,
     /// The largest lag, which sets the scale of the bars.
     lag_max: u64,
     /// Connected members by group; `None` if no leader responds.
@@ -78,10 +83,9 @@ pub(super) async fn list(
     Query(options): Query<ListOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let text = options.q.clone();
-    let all = console
-        .read(move |access| groups::list(access, &text, |group| shows_group(access, group)))
-        .await?;
+    let totals = Names::of(&console).await.group_totals(&console, "").await?;
+    let (mut all, text) = (totals.summed(), options.q.trim().to_ascii_lowercase());
+    all.retain(|row| has_text(&row.name, &text));
     let lag_max = all.first().map_or(1, |first| first.lag.max(1));
     let found = page_of(all, options.page);
     let overview = console.overview().await;
@@ -93,6 +97,7 @@ pub(super) async fn list(
         online: online(&console, &overview, names).await,
         producers: producers(&console, &options.q).await,
         q: options.q,
+        notes: totals.notes,
         found,
         lag_max,
     };
@@ -151,8 +156,13 @@ struct GroupPage {
     frame: Frame,
     name: String,
     config: SubscriptionGroupConfig,
+    /// Under all broker names.
     lag: u64,
     dead: u64,
+    /// The same by broker name, if there are several.
+    by_name: Vec<(String, GroupTotals)>,
+    notes: Vec<String>,
+    oldest: Option<Oldest>,
     topics: Found<TopicLag>,
     /// The topic whose queues are shown; empty if there is none.
     topic: String,
@@ -196,17 +206,19 @@ pub(super) async fn show(
     let group = name.clone();
     let read = console.read(move |access| {
         let mut topics = groups::by_topic(access, &group);
-        let lag: u64 = topics.iter().map(|topic| topic.lag).sum();
         topics.retain(|row| shows_topic(access, &row.topic));
         let topic = match topics.first() {
             Some(first) if topic.is_empty() => first.topic.clone(),
             _ => topic,
         };
-        let dead = groups::dead_letters(access, &group);
         let queues = groups::progress(access, &group, &topic)?;
-        Ok::<_, raftmq_store::StoreError>((topics, topic, queues, lag, dead))
+        Ok::<_, raftmq_store::StoreError>((topics, topic, queues))
     });
-    let (topics, topic, queues, lag, dead) = read.await??;
+    let (topics, topic, queues) = read.await??;
+    let names = Names::of(&console).await;
+    let totals = names.group_totals(&console, &name).await?;
+    let sum = totals.summed().pop().unwrap_or_default();
+    let rows = totals.answers.into_iter().filter(|_| totals.has_several);
     let overview = console.overview().await;
     let now_ms = console.access().now_ms();
     let oldest = queues.iter().filter_map(|queue| queue.waiting_since).min();
@@ -214,10 +226,15 @@ pub(super) async fn show(
     let page = GroupPage {
         frame: frame.with_notice(done.as_deref()),
         members: members(&console, &name).await,
+        oldest: Oldest::of(&console, &names, (&name, &topic), &queues).await,
+        by_name: rows
+            .map(|(broker, mut rows)| (broker, rows.pop().unwrap_or_default()))
+            .collect(),
+        notes: totals.notes,
         name,
         config,
-        lag,
-        dead,
+        lag: sum.lag,
+        dead: sum.dead,
         topics: page_of(topics, page),
         topic,
         queues_total: queues.len(),
@@ -226,6 +243,37 @@ pub(super) async fn show(
         now_ms,
     };
     render(&page.frame, &page)
+}
+
+/// The oldest message of a topic that a group has not finished.
+struct Oldest {
+    /// URL of its trace.
+    trace: String,
+    outcomes: Vec<TraceOutcome>,
+}
+
+impl Oldest {
+    /// Returns `None` unless it has waited for a while.
+    async fn of(
+        console: &Console,
+        names: &Names,
+        (group, topic): (&str, &str),
+        queues: &[Progress],
+    ) -> Option<Self> {
+        let waiting = queues.iter().filter_map(Progress::waiting);
+        let (stored, at) = waiting.min().filter(|_| console.access().may_read(topic))?;
+        if since(console.access().now_ms(), stored).0 < STUCK_MS {
+            return None;
+        }
+        let message = messages::find(console, names, "", at).await.ok()?;
+        let (first_topic, id) = trace::subject(&message);
+        Some(Self {
+            trace: trace::address(&message),
+            outcomes: trace::outcomes(console, names, "", (first_topic, &id, group))
+                .await
+                .0,
+        })
+    }
 }
 
 /// The members of a group, with data from the leader and from the clients themselves.

@@ -7,18 +7,28 @@ use axum::{
     response::{IntoResponse as _, Redirect, Response},
 };
 use bytes::Bytes;
-use raftmq_remoting::{RemotingCommand, ResponseCode, message::MessageRecord, message_id, request};
+use raftmq_remoting::{
+    RemotingCommand, ResponseCode,
+    body::{MessageSelection, TraceOutcome},
+    message::MessageRecord,
+    message_id, request,
+};
+use raftmq_service::messages::{guarding_topic, listed};
 use serde::Deserialize;
 
-use super::{Console, Frame, Problem, render, requests, trace};
+use super::{
+    Console, Frame, Problem,
+    listing::{Listing, MESSAGES_MAX, Row, message_link},
+    names::Names,
+    render, trace,
+};
 use crate::{
-    access::{Access, Recipient},
+    access::Access,
     read::{
-        groups,
-        messages::{Body, Form, MESSAGES_MAX, MessageRow, Wanted, newest, whole_body},
+        messages::{Body, Form, whole_body},
         topics::{self, Kind},
     },
-    text::{Size, Time, parse_time},
+    text::{Size, Time, encoded, parse_time},
 };
 
 /// Start of the broker's remark if there is no message at an offset.
@@ -37,7 +47,9 @@ pub(super) struct ListOptions {
     /// Time in UTC.
     until: String,
     queue: String,
-    before: Option<u64>,
+    /// A text that bodies must contain.
+    body: String,
+    before: String,
 }
 
 #[derive(Template)]
@@ -46,9 +58,7 @@ struct MessagesPage {
     frame: Frame,
     options: ListOptions,
     suggested: Vec<String>,
-    messages: Vec<MessageRow>,
-    /// Physical offset before which older messages lie.
-    older: Option<u64>,
+    listing: Listing,
     /// Why the list is empty, or what to do next.
     hint: Option<String>,
 }
@@ -60,79 +70,48 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     options.topic = options.topic.trim().to_owned();
     options.find = options.find.trim().to_owned();
-    let mut page = MessagesPage {
-        frame: {
-            let overview = console.overview().await;
-            Frame::new(&console, &headers, &overview, ("/messages", "Messages"))
-        },
-        suggested: console.read(suggested).await?,
-        messages: Vec::new(),
-        older: None,
-        hint: None,
-        options,
-    };
-    let options = &page.options;
-    if !options.find.is_empty() {
-        let wanted = wanted(options)?;
-        match by_id(&console, &options.find).await {
-            Ok(Some(message)) => {
-                let at = format!("/message?at={}", message.physical_offset);
-                return Ok(Redirect::to(&at).into_response());
-            }
+    let (topic, find) = (options.topic.as_str(), options.find.as_str());
+    let (wanted, mut listing, mut hint) = (wanted(&options)?, Listing::default(), String::new());
+    if !find.is_empty() {
+        if !wanted.containing.is_empty() {
+            return Err(Problem::bad(
+                "Search for a key or for a text in the body, not for both.",
+            ));
+        }
+        let names = Names::of(&console).await;
+        match by_id(&console, &names, find).await {
+            Ok(Some(link)) => return Ok(Redirect::to(&link).into_response()),
             // The text may be a key that looks like an id.
-            Err(problem) if options.topic.is_empty() => return Err(problem),
+            Err(problem) if topic.is_empty() => return Err(problem),
             Ok(None) | Err(_) => {}
         }
-        let broker = &page.frame.settings.broker;
-        if options.topic.is_empty() {
-            page.hint = Some(unknown_id(broker, &options.find));
-        } else {
-            page.messages = by_key(&console, &options.topic, &options.find, wanted).await?;
+        hint = "No message has this id. To search for a key, give its topic too.".to_owned();
+        if !topic.is_empty() {
+            listing = by_key(&console, &names, (topic, find), wanted.clone()).await?;
             let narrowed = match (wanted.queue_id, wanted.until_ms) {
                 (None, None) => "",
                 _ => " in this queue and time",
             };
-            page.hint = page.messages.is_empty().then(|| {
-                format!(
-                    "No message of {} at {broker} has this id or key{narrowed}, or it has expired.",
-                    options.topic
-                )
-            });
+            hint =
+                format!("No message of {topic} has this id or key{narrowed}, or it has expired.");
         }
-    } else if !options.topic.is_empty() {
-        let topic = options.topic.clone();
-        console.check_readable(&topic)?;
-        if topics::config(console.access(), &topic).is_none() {
-            return Err(Problem::not_found("topic", &topic));
+    } else if !topic.is_empty() {
+        console.check_readable(topic)?;
+        listing = Listing::of(&console, topic, &wanted, &options.before).await?;
+        if listing.is_missing {
+            return Err(Problem::not_found("topic", topic));
         }
-        let wanted = wanted(options)?;
-        let read = console.read(move |access| newest(access, &topic, wanted));
-        let (messages, has_more) = read.await??;
-        page.older = messages
-            .last()
-            .map(|last| last.physical_offset)
-            .filter(|_| has_more);
-        page.hint = messages
-            .is_empty()
-            .then(|| "There is no message here.".to_owned());
-        page.messages = messages;
+        hint = "There is no message here.".to_owned();
     }
-    render(&page.frame, &page)
-}
-
-/// Explains that an id was not found here.
-fn unknown_id(broker: &str, id: &str) -> String {
-    let elsewhere = match message_id::decode(id) {
-        Ok((host, _)) => {
-            format!(
-                " The id points to the broker at {host}: if that broker has another name, look in its own console."
-            )
-        }
-        Err(_) => String::new(),
+    let overview = console.overview().await;
+    let page = MessagesPage {
+        frame: Frame::new(&console, &headers, &overview, ("/messages", "Messages")),
+        suggested: console.read(suggested).await?,
+        hint: Some(hint).filter(|hint| !hint.is_empty() && listing.rows.is_empty()),
+        listing,
+        options,
     };
-    format!(
-        "{broker} has no message with this id.{elsewhere} To search for a key, give its topic too."
-    )
+    render(&page.frame, &page)
 }
 
 fn suggested(access: &dyn Access) -> Vec<String> {
@@ -143,7 +122,7 @@ fn suggested(access: &dyn Access) -> Vec<String> {
     normal.take(SUGGESTED_MAX).collect()
 }
 
-fn wanted(options: &ListOptions) -> Result<Wanted, Problem> {
+fn wanted(options: &ListOptions) -> Result<MessageSelection, Problem> {
     let queue = Some(options.queue.trim()).filter(|queue| !queue.is_empty());
     let queue = queue.map(str::parse).transpose();
     let queue_id = queue.map_err(|_| Problem::bad("A queue is a number, from 0."))?;
@@ -154,65 +133,77 @@ fn wanted(options: &ListOptions) -> Result<Wanted, Problem> {
             Problem::bad(text)
         })?),
     };
-    Ok(Wanted {
-        queue_id,
-        until_ms,
-        before: options.before,
-    })
+    let mut wanted = MessageSelection::default();
+    (wanted.queue_id, wanted.until_ms) = (queue_id, until_ms);
+    wanted.containing.clone_from(&options.body);
+    Ok(wanted)
 }
 
-/// Returns the message with this id, if this group has it.
-async fn by_id(console: &Console, id: &str) -> Result<Option<MessageRecord>, Problem> {
-    let Ok((_, physical_offset)) = message_id::decode(id) else {
+/// Returns the URL of the message with this id, if a broker name has it. Fails if one that may have it does not say.
+async fn by_id(console: &Console, names: &Names, id: &str) -> Result<Option<String>, Problem> {
+    let Ok((host, physical_offset)) = message_id::decode(id) else {
         return Ok(None);
     };
-    let message = match find(console, physical_offset).await {
-        Err(problem) if problem.status == StatusCode::NOT_FOUND => return Ok(None),
-        found => found?,
-    };
-    // A unique key may look like a message id, and then point to another message.
-    let own = message_id::encode(message.store_host, message.physical_offset);
-    Ok(own.eq_ignore_ascii_case(id).then_some(message))
+    let mut failure = None;
+    for name in names.all() {
+        match find(console, names, name, physical_offset).await {
+            // A unique key may look like a message id, and then point to another message.
+            Ok(message) if message.store_host == host => {
+                let broker = if *name == names.own { "" } else { name };
+                return Ok(Some(message_link(broker, physical_offset)));
+            }
+            Err(problem) if problem.status != StatusCode::NOT_FOUND => {
+                failure = failure.or(Some(problem))
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+    failure.map_or(Ok(None), Err)
 }
 
 async fn by_key(
     console: &Console,
-    topic: &str,
-    key: &str,
-    wanted: Wanted,
-) -> Result<Vec<MessageRow>, Problem> {
+    names: &Names,
+    (topic, key): (&str, &str),
+    wanted: MessageSelection,
+) -> Result<Listing, Problem> {
     let request = key_request(topic, key, wanted.until_ms);
-    let found = with_key(console, request).await?;
+    let found = names
+        .gather(
+            console,
+            |_| Some(request.clone()),
+            |answer| Some(records(answer.body)),
+        )
+        .await?;
+    let own = names.own.clone();
     // Decompression may be expensive, so keep it off the threads that serve connections.
-    let rows = console.read(move |_| found.iter().map(MessageRow::of).collect::<Vec<_>>());
-    let mut rows = rows.await?;
-    rows.retain(|row| wanted.queue_id.is_none_or(|only| only == row.queue_id));
-    rows.sort_by_key(|row| std::cmp::Reverse(row.physical_offset));
-    Ok(rows)
+    let read = console.read(move |_| {
+        let mut listing = Listing {
+            notes: found.notes,
+            has_several_names: found.has_several,
+            ..Listing::default()
+        };
+        for (broker, messages) in found.answers {
+            let is_wanted =
+                |one: &&MessageRecord| wanted.queue_id.is_none_or(|only| only == one.queue_id);
+            let row = |one| Row {
+                broker: broker.clone(),
+                is_own: broker == own,
+                message: listed(one),
+            };
+            listing
+                .rows
+                .extend(messages.iter().filter(is_wanted).map(row));
+        }
+        listing.keep_newest();
+        listing
+    });
+    read.await
 }
 
 /// Builds a request for the newest messages with a key that were stored up to `until_ms`.
 pub(super) fn key_request(topic: &str, key: &str, until_ms: Option<u64>) -> RemotingCommand {
     request::messages_by_key(topic, key, MESSAGES_MAX, (0, until_ms.unwrap_or(u64::MAX)))
-}
-
-/// Returns the messages that a [`key_request`] finds on this broker.
-pub(super) async fn with_key(
-    console: &Console,
-    request: RemotingCommand,
-) -> Result<Vec<MessageRecord>, Problem> {
-    let answer = console.access().call(Recipient::Usual, request).await;
-    let answer = answer.ok_or_else(requests::unanswered)?;
-    match ResponseCode(answer.code) {
-        ResponseCode::SUCCESS => Ok(records(answer.body)),
-        ResponseCode::QUERY_NOT_FOUND => Ok(Vec::new()),
-        ResponseCode::NO_PERMISSION => Err(Problem::denied(answer.remark.unwrap_or_default())),
-        _ => Err(Problem::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "The search was not done",
-            answer.remark.unwrap_or_default(),
-        )),
-    }
 }
 
 /// Decodes concatenated records.
@@ -232,20 +223,26 @@ pub(super) fn records(mut bytes: Bytes) -> Vec<MessageRecord> {
     records
 }
 
-/// Returns the message at a physical offset.
+/// Returns the message at a physical offset of a broker name. The empty one is the own.
 pub(super) async fn find(
     console: &Console,
+    names: &Names,
+    broker: &str,
     physical_offset: u64,
 ) -> Result<MessageRecord, Problem> {
-    let request = request::message_at(physical_offset);
-    let answer = console.access().call(Recipient::Usual, request).await;
-    let answer = answer.ok_or_else(requests::unanswered)?;
+    let answer = names
+        .ask(console, broker, request::message_at(physical_offset))
+        .await?;
     let remark = answer.remark.unwrap_or_default();
     if ResponseCode(answer.code) == ResponseCode::SUCCESS {
-        return MessageRecord::decode(&answer.body).map_err(|error| {
+        let message = MessageRecord::decode(&answer.body).map_err(|error| {
             let status = StatusCode::INTERNAL_SERVER_ERROR;
             Problem::new(status, "The message cannot be read", error.to_string())
-        });
+        })?;
+        console.check_readable(&guarding_topic(&message.topic, |name| {
+            message.properties.get(name)
+        }))?;
+        return Ok(message);
     }
     if ResponseCode(answer.code) == ResponseCode::NO_PERMISSION {
         return Err(Problem::denied(remark));
@@ -264,14 +261,17 @@ pub(super) async fn find(
 #[derive(Debug, Deserialize)]
 pub(super) struct Saved {
     at: u64,
+    #[serde(default)]
+    broker: String,
 }
 
 /// Serves the whole decompressed body as a download. It may contain anything, so browsers must not display it.
 pub(super) async fn save(
     Extension(console): Extension<Console>,
-    Query(Saved { at }): Query<Saved>,
+    Query(Saved { at, broker }): Query<Saved>,
 ) -> Result<Response, Problem> {
-    let message = find(&console, at).await?;
+    let names = Names::including(&console, &broker).await;
+    let message = find(&console, &names, &broker, at).await?;
     let body = console.read(move |_| whole_body(&message)).await?;
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -287,6 +287,8 @@ pub(super) async fn save(
 #[derive(Debug, Deserialize)]
 pub(super) struct ShowOptions {
     at: u64,
+    #[serde(default)]
+    broker: String,
     form: Option<Form>,
     done: Option<String>,
 }
@@ -297,16 +299,32 @@ struct MessagePage {
     frame: Frame,
     message: MessageRecord,
     id: String,
-    /// URL of the page that traces it; empty if it has no unique key.
+    /// Its broker name, if that is not the own one.
+    broker: String,
+    /// URL of the page that traces it.
     trace: String,
     origin_topic: Option<String>,
     body: Body,
-    /// Each group, with how many messages of the queue it must still consume before it has consumed
-    /// this one; 0 if it has.
-    groups: Vec<(String, u64)>,
+    /// The topic to which it was first sent.
+    topic: String,
+    outcomes: Vec<TraceOutcome>,
+    /// What may be missing of those.
+    notes: Vec<String>,
 }
 
 impl MessagePage {
+    /// Selects this message in a URL.
+    fn query(&self) -> String {
+        match self.broker.as_str() {
+            "" => format!("at={}", self.message.physical_offset),
+            broker => format!(
+                "at={}&broker={}",
+                self.message.physical_offset,
+                encoded(broker)
+            ),
+        }
+    }
+
     fn size(&self) -> Size {
         Size(self.message.body.len() as u64)
     }
@@ -326,21 +344,23 @@ pub(super) async fn show(
     Query(options): Query<ShowOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let message = find(&console, options.at).await?;
+    let names = Names::including(&console, &options.broker).await;
+    let message = find(&console, &names, &options.broker, options.at).await?;
     let overview = console.overview().await;
     let frame = Frame::new(&console, &headers, &overview, ("/messages", "Message"));
-    let (topic, place) = (
-        message.topic.clone(),
-        (message.queue_id, message.queue_offset),
-    );
-    let groups = console.read(move |access| groups::before_message(access, &topic, place));
+    let (topic, id) = trace::subject(&message);
+    let (outcomes, notes) =
+        trace::outcomes(&console, &names, &options.broker, (topic, &id, "")).await;
     let page = MessagePage {
         frame: frame.with_notice(options.done.as_deref()),
-        id: message_id::encode(message.store_host, message.physical_offset),
         trace: trace::address(&message),
         origin_topic: message.origin_topic().map(str::to_owned),
         body: Body::of(&message, options.form),
-        groups: groups.await?,
+        topic: topic.to_owned(),
+        broker: options.broker,
+        id,
+        outcomes,
+        notes,
         message,
     };
     render(&page.frame, &page)

@@ -10,16 +10,20 @@ mod dead_letters;
 mod group_changes;
 mod groups;
 mod key_values;
+mod listing;
 mod live;
 mod members;
 mod messages;
 mod metrics;
 mod name_servers;
+mod names;
+mod redrive;
 mod requests;
 mod resend;
 mod sign_in;
 mod topics;
 mod trace;
+mod user_changes;
 mod users;
 mod waiting;
 
@@ -39,6 +43,8 @@ use axum::{
 };
 use raftmq_auth::Permission;
 use raftmq_host::process::blocking;
+use raftmq_remoting::body::GroupTotals;
+use raftmq_service::monitoring::group_totals;
 use raftmq_store::StoreError;
 use tokio::{
     sync::{Semaphore, watch},
@@ -51,7 +57,7 @@ use crate::{
     authenticator::{Authenticator, Visitor},
     guard,
     overview::{FRESH, Health, Overview, Overviews},
-    read::{groups::GroupRow, shows_group},
+    read::shows_group,
     text::Count,
 };
 
@@ -125,7 +131,8 @@ fn pages(admission: Admission, stopping: watch::Receiver<bool>) -> Router {
         .route("/message/resend", post(resend::one))
         .route("/trace", get(trace::show))
         .route("/dead-letters", get(dead_letters::show))
-        .route("/dead-letters/resend", post(resend::many))
+        .route("/dead-letters/resend", post(redrive::chosen))
+        .route("/dead-letters/redrive", post(redrive::all))
         .route("/waiting", get(waiting::show))
         .route("/name-servers", get(name_servers::show))
         .route("/name-servers/put", post(key_values::put))
@@ -136,6 +143,7 @@ fn pages(admission: Admission, stopping: watch::Receiver<bool>) -> Router {
         .route("/configuration", get(configuration::show))
         .route("/monitoring", get(metrics::show))
         .route("/users", get(users::list))
+        .route("/users/change", post(user_changes::change))
         .route("/live", get(live::events))
         .route("/frame", get(live::frame))
         .fallback(missing)
@@ -166,7 +174,7 @@ type Kept<T> = Option<(Instant, Arc<T>)>;
 struct Parts {
     admission: Admission,
     overviews: Overviews,
-    groups: Mutex<Kept<Vec<GroupRow>>>,
+    groups: Mutex<Kept<Vec<GroupTotals>>>,
     streams: Arc<Semaphore>,
     reads: Arc<Semaphore>,
     stopping: watch::Receiver<bool>,
@@ -197,10 +205,10 @@ impl Console {
     }
 
     /// Returns the caller's groups from a recent read. Each open cluster page needs them every two seconds.
-    async fn groups(&self) -> Result<Vec<GroupRow>, Problem> {
+    async fn groups(&self) -> Result<Vec<GroupTotals>, Problem> {
         let parts = Arc::clone(&self.shared);
         let read = self.read(move |access| {
-            let visible = |all: &[GroupRow]| -> Vec<GroupRow> {
+            let visible = |all: &[GroupTotals]| -> Vec<GroupTotals> {
                 all.iter()
                     .filter(|group| shows_group(access, &group.name))
                     .cloned()
@@ -213,7 +221,7 @@ impl Console {
             {
                 return visible(groups);
             }
-            let groups = Arc::new(crate::read::groups::list(access, "", |_| true));
+            let groups = Arc::new(group_totals(access.machine(), |_| true));
             *kept = Some((Instant::now(), Arc::clone(&groups)));
             visible(&groups)
         });
@@ -440,6 +448,11 @@ fn notice(done: &str) -> Option<&'static str> {
         }
         "sent" => "The message is stored.",
         "resent" => "Sent. The group gets it as a retry.",
+        "resent-none" => {
+            "Nothing was sent: the group has got these again before, or they have expired."
+        }
+        "user-put" => "The user is saved.",
+        "user-deleted" => "The user is deleted.",
         "resent-all" => "Sent to the topic once more, for all its groups.",
         "reset" => "The group continues from there with its next pull.",
         "handed-over" => "The leadership was handed over.",

@@ -7,7 +7,7 @@ use axum::{
 };
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 
-use super::{Console, Problem};
+use super::{Console, Problem, names::Names};
 use crate::access::Recipient;
 
 /// Sends a request for a change.
@@ -15,11 +15,20 @@ pub(super) async fn change(
     console: &Console,
     request: RemotingCommand,
 ) -> Result<RemotingCommand, Problem> {
+    change_at(console, &Names::default(), "", request).await
+}
+
+/// Like [`change`], to any broker name. The empty one is the own.
+pub(super) async fn change_at(
+    console: &Console,
+    names: &Names,
+    name: &str,
+    request: RemotingCommand,
+) -> Result<RemotingCommand, Problem> {
     let code = RequestCode(request.code);
     let named = |name| request.ext_fields.get(name).unwrap_or_default().to_owned();
     let (topic, group) = (named("topic"), named("group"));
-    let answer = console.access().call(Recipient::Usual, request).await;
-    let answer = answer.ok_or_else(unanswered)?;
+    let answer = names.ask(console, name, request).await?;
     if ResponseCode(answer.code) == ResponseCode::SUCCESS {
         tracing::info!(%code, topic, group, "console: done");
         return Ok(answer);

@@ -1,21 +1,17 @@
 //! Sends stored messages again: to the topic for all its groups, or to one group as a retry.
 
-use std::collections::BTreeSet;
-
-use axum::{extract::Extension, http::StatusCode, response::Response};
+use axum::{extract::Extension, response::Response};
 use bytes::Bytes;
 use raftmq_remoting::{
     RemotingCommand, message::MessageRecord, properties::Properties, request, sys_flag,
 };
 use serde::Deserialize;
 
-use super::{Console, Problem, done, messages::find, requests};
+use super::{Console, Problem, done, messages::find, names::Names, requests};
 use crate::guard::Change;
 
 /// Producer group for messages sent by the console.
 const PRODUCER_GROUP: &str = "raftmq_console";
-/// Most messages to send again with one form: those of one page.
-const MESSAGES_MAX: usize = 100;
 
 /// Builds a send to any queue of a topic. `sys_flag` contains the compression of the body.
 pub(super) fn send_request(
@@ -47,70 +43,46 @@ pub(super) struct One {
     /// Empty for all groups of the topic.
     #[serde(default)]
     group: String,
+    /// Empty for the own broker name.
+    #[serde(default)]
+    broker: String,
 }
 
 pub(super) async fn one(
     Extension(console): Extension<Console>,
     Change(form): Change<One>,
 ) -> Result<Response, Problem> {
-    let message = find(&console, form.at).await?;
+    let names = Names::including(&console, &form.broker).await;
     let group = Some(form.group.as_str()).filter(|group| !group.is_empty());
-    if group.is_none() && message.has_unverified_origin() {
-        return Err(Problem::bad(
-            "A client that may not send to the original topic has named it. Send the message to its group instead.",
-        ));
-    }
-    let request = copy(&message, group, console.access().now_ms());
-    requests::change(&console, request).await?;
+    send_copy(&console, &names, (&form.broker, form.at), group).await?;
     let said = if group.is_some() {
         "resent"
     } else {
         "resent-all"
     };
     let at = form.at.to_string();
-    Ok(done("/message", &[("at", &at), ("done", said)]))
+    let mut fields = vec![("at", at.as_str()), ("done", said)];
+    fields.extend((!form.broker.is_empty()).then_some(("broker", form.broker.as_str())));
+    Ok(done("/message", &fields))
 }
 
-/// Sends the selected dead letters. The form has one `group`, and an `at` for each message.
-pub(super) async fn many(
-    Extension(console): Extension<Console>,
-    Change(fields): Change<Vec<(String, String)>>,
-) -> Result<Response, Problem> {
-    let values = |name: &'static str| {
-        let named = fields.iter().filter(move |(field, _)| field == name);
-        named.map(|(_, value)| value.as_str())
-    };
-    let group = values("group").next().unwrap_or_default();
-    // Without duplicates and oldest first, the order in which the group first got them.
-    let chosen: BTreeSet<u64> = values("at").filter_map(|at| at.parse().ok()).collect();
-    if group.is_empty() || chosen.is_empty() {
+/// Sends the message at a physical offset of a broker name again.
+pub(super) async fn send_copy(
+    console: &Console,
+    names: &Names,
+    (broker, at): (&str, u64),
+    group: Option<&str>,
+) -> Result<(), Problem> {
+    let message = find(console, names, broker, at).await?;
+    if group.is_none() && message.has_unverified_origin() {
         return Err(Problem::bad(
-            "Choose the messages to send to the group again.",
+            "A client that may not send to the original topic has named it. Send the message to its group instead.",
         ));
     }
-    if chosen.len() > MESSAGES_MAX {
-        let text = format!("At most {MESSAGES_MAX} messages are sent at a time.");
-        return Err(Problem::bad(text));
-    }
-    for (sent, at) in chosen.iter().enumerate() {
-        let again = async {
-            let message = find(&console, *at).await?;
-            let request = copy(&message, Some(group), console.access().now_ms());
-            requests::change(&console, request).await
-        };
-        if let Err(problem) = again.await {
-            if sent == 0 && problem.is_denial {
-                return Err(problem);
-            }
-            let title = format!("{sent} of {} messages were sent", chosen.len());
-            let text = format!("Then: {}. {}", problem.title, problem.text);
-            return Err(Problem::new(StatusCode::CONFLICT, title, text));
-        }
-    }
-    Ok(done(
-        "/dead-letters",
-        &[("group", group), ("done", "resent")],
-    ))
+    let request = copy(&message, group, console.access().now_ms());
+    requests::change_at(console, names, broker, request)
+        .await
+        .map(drop)
 }
 
 #[cfg(test)]

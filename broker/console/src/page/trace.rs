@@ -1,6 +1,6 @@
-//! The history of a message, as a timeline.
+//! The life of a message: what the brokers know, with what its clients have reported.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use askama::Template;
 use axum::{
@@ -8,50 +8,45 @@ use axum::{
     http::HeaderMap,
     response::Response,
 };
-use futures::future::join_all;
+use raftmq_auth::{Action, Permission};
 use raftmq_remoting::{
-    RemotingCommand, ResponseCode,
-    body::{self, TopicRouteData},
+    body::{MessageTrace, TraceEvent, TraceOutcome, Traces},
     message::MessageRecord,
-    name::{self, SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC},
-    properties::{PROPERTY_REAL_TOPIC, PROPERTY_UNIQ_KEY},
+    message_id,
+    properties::PROPERTY_REAL_TOPIC,
     request,
 };
+use raftmq_service::messages::real_topic;
 use serde::Deserialize;
-use tokio::time::{Instant, timeout_at};
 
 use super::{
-    Console, Frame, Problem, brokers,
-    messages::{key_request, records, with_key},
+    Console, Frame, Problem,
+    listing::message_link,
+    messages::{key_request, records},
+    names::{Names, json},
     render,
 };
 use crate::{
-    access::{Access, Settings},
     read::{
-        groups, topics,
+        topics,
         trace::{self, Event, Told},
     },
     text::{Latency, Span, Time, encoded},
 };
 
-/// Most consumer groups whose retries and dead letters are searched.
-const GROUPS_MAX: usize = 25;
-/// Topics searched concurrently: each search may need some megabytes.
-const SEARCHES_MAX: usize = 4;
-/// Time limit for all searches together.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
-/// Most events on the page.
+/// Most messages whose clients' reports are searched, the newest ones.
+const REPORTED_MAX: usize = 4;
+/// Most reports on one message.
 const EVENTS_MAX: usize = 200;
 
-/// A topic that may contain copies of a message, with the group if it holds that group's retries or dead letters.
-type Place = (String, Option<String>);
-
-/// Selects the message by its original topic and its unique key.
+/// Selects messages by their original topic, and a key, a unique key or an id.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Options {
     topic: String,
+    #[serde(alias = "find")]
     id: String,
+    group: String,
 }
 
 #[derive(Template)]
@@ -61,13 +56,44 @@ struct TracePage {
     topic: String,
     has_topic: bool,
     id: String,
-    /// Oldest first.
-    events: Vec<Event>,
-    /// What is missing from the page, and why.
-    notes: Vec<String>,
+    /// Newest first.
+    messages: Vec<Traced>,
+    /// What may be missing from the answer of the brokers.
+    warnings: Vec<String>,
+    /// What is missing of the clients' reports.
+    notes: BTreeSet<String>,
 }
 
-impl TracePage {
+struct Traced {
+    message: MessageTrace,
+    /// Oldest first.
+    events: Vec<Event>,
+}
+
+impl Traced {
+    fn of(message: MessageTrace, own: &str) -> Self {
+        let broker = if message.broker == own {
+            ""
+        } else {
+            &message.broker
+        };
+        let event = |event: &TraceEvent| Event {
+            at: Time(event.time_ms),
+            class: match event.kind.as_str() {
+                "stored" | "acknowledged" => "good",
+                "retried" | "filtered" => "warn",
+                "dead" => "bad",
+                _ => "",
+            },
+            group: event.group.clone(),
+            text: event.text.clone(),
+            client: event.client.clone(),
+            copy: event.copy.map(|at| message_link(broker, at)),
+        };
+        let events = message.events.iter().map(event).collect();
+        Self { message, events }
+    }
+
     /// Formats the time since the first event.
     fn after(&self, at: &Time) -> String {
         let begun = self.events.first().map_or(*at, |first| first.at);
@@ -79,16 +105,74 @@ impl TracePage {
     }
 }
 
-/// Returns the URL of this page for a message; empty if it has no unique key to search for.
+/// Returns the topic to which a message was first sent, and the id of this copy.
+pub(super) fn subject(message: &MessageRecord) -> (&str, String) {
+    let real = real_topic(&message.topic, message.properties.get(PROPERTY_REAL_TOPIC));
+    let id = message_id::encode(message.store_host, message.physical_offset);
+    (message.origin_topic().unwrap_or(real), id)
+}
+
+/// Returns the URL of this page for a message.
 pub(super) fn address(message: &MessageRecord) -> String {
-    let property = |name| message.properties.get(name);
-    let Some(id) = property(PROPERTY_UNIQ_KEY) else {
-        return String::new();
+    let (topic, id) = subject(message);
+    format!("/trace?topic={}&id={id}", encoded(topic))
+}
+
+/// Whether traces show a group to the visitor. Another broker name judges by this broker's address instead of the browser's.
+fn shows(console: &Console, group: &str) -> bool {
+    let to_see = Permission::group(Action::Get, group).or(&[Action::Subscribe]);
+    group.is_empty() || console.access().may(to_see)
+}
+
+/// Asks the broker names that are selected. Returns the messages, and what may be missing.
+async fn ask(
+    console: &Console,
+    names: &Names,
+    (topic, id, group): (&str, &str, &str),
+    is_selected: impl Fn(&str) -> bool,
+) -> Result<Traces, Problem> {
+    let request_for = |name: &str| is_selected(name).then(|| request::trace(topic, id, group));
+    let gathered = names.gather(console, request_for, json::<Traces>).await?;
+    let mut all = Traces::default();
+    all.notes = gathered.notes;
+    for (_, traces) in gathered.answers {
+        all.messages.extend(traces.messages);
+        all.notes.extend(traces.notes);
+    }
+    for message in &mut all.messages {
+        message.outcomes.retain(|one| shows(console, &one.group));
+        message.events.retain(|one| shows(console, &one.group));
+    }
+    all.notes.sort();
+    all.notes.dedup();
+    Ok(all)
+}
+
+/// Returns where the message with an id is, under one broker name, and what may be missing of that.
+pub(super) async fn outcomes(
+    console: &Console,
+    names: &Names,
+    broker: &str,
+    subject: (&str, &str, &str),
+) -> (Vec<TraceOutcome>, Vec<String>) {
+    if !console.access().may_read(subject.0) {
+        return (
+            Vec::new(),
+            vec!["Where it is now is shown to those who may read its first topic.".to_owned()],
+        );
+    }
+    let broker = if broker.is_empty() {
+        &names.own
+    } else {
+        broker
     };
-    let topic = message.origin_topic();
-    let topic = topic.or_else(|| property(PROPERTY_REAL_TOPIC));
-    let topic = topic.unwrap_or(&message.topic);
-    format!("/trace?topic={}&id={}", encoded(topic), encoded(id))
+    match ask(console, names, subject, |name| name == broker).await {
+        Ok(mut traces) => (
+            traces.messages.pop().unwrap_or_default().outcomes,
+            traces.notes,
+        ),
+        Err(problem) => (Vec::new(), vec![problem.text]),
+    }
 }
 
 pub(super) async fn show(
@@ -96,40 +180,28 @@ pub(super) async fn show(
     Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let Options { topic, id } = options;
+    let (topic, id) = (options.topic.trim(), options.id.trim());
     if topic.is_empty() || id.is_empty() {
-        return Err(Problem::bad("A message is found by its topic and its id."));
+        return Err(Problem::bad(
+            "A trace needs a topic, and the key or the id of a message.",
+        ));
     }
-    console.check_readable(&topic)?;
-    let (copies, told) = tokio::join!(copies(&console, &topic, &id), told(&console, &id));
-    let ((mut events, is_whole), (told, silent)) = (copies?, told);
-    let mut notes = Vec::new();
-    if !is_whole {
-        notes.push(
-            "Some copies may be missing: a search for all of them would take too long.".to_owned(),
-        );
-    }
-    if console.access().visitor().user.is_some() {
-        notes.push(
-            "Only topics that you may read were searched for retries and other copies.".to_owned(),
-        );
-    }
-    if !silent.is_empty() {
-        let text = format!(
-            "Trace data of {} is missing: it does not answer, or refuses.",
-            silent.join(" and ")
-        );
-        notes.push(text);
-    }
-    let told = trace::told(&told, &id);
-    if told.is_empty() {
-        notes.push(why_nothing_is_told(&console));
-    }
-    events.extend(told);
-    events.sort_by_key(|event| event.at);
-    if events.len() > EVENTS_MAX {
-        notes.push(format!("These are the first {EVENTS_MAX} events."));
-        events.truncate(EVENTS_MAX);
+    console.check_readable(topic)?;
+    let names = Names::of(&console).await;
+    let traces = ask(&console, &names, (topic, id, &options.group), |_| true).await?;
+    let mut messages = Vec::from_iter(
+        traces
+            .messages
+            .into_iter()
+            .map(|one| Traced::of(one, &names.own)),
+    );
+    messages.sort_by_key(|one| std::cmp::Reverse(one.events.first().map(|first| first.at)));
+    let mut notes = BTreeSet::new();
+    for traced in messages.iter_mut().take(REPORTED_MAX) {
+        let mut told = reported(&console, &names, &traced.message.unique_key, &mut notes).await?;
+        told.retain(|event| shows(&console, &event.group));
+        traced.events.extend(told.into_iter().take(EVENTS_MAX));
+        traced.events.sort_by_key(|event| event.at);
     }
     let overview = console.overview().await;
     let page = TracePage {
@@ -139,175 +211,62 @@ pub(super) async fn show(
             &overview,
             ("/messages", "Message trace"),
         ),
-        has_topic: link_groups(&console, &mut events, &topic),
-        topic,
-        id,
-        events,
+        has_topic: topics::config(console.access(), topic).is_some(),
+        topic: topic.to_owned(),
+        id: id.to_owned(),
+        messages,
+        warnings: traces.notes,
         notes,
     };
     render(&page.frame, &page)
 }
 
-fn why_nothing_is_told(console: &Console) -> String {
-    let topic = console.access().settings().trace_topic;
-    if !console.access().may_read(&topic) {
-        return format!(
-            "What clients have reported is left out: you may not read the topic {topic}."
-        );
-    }
-    if topics::config(console.access(), &topic).is_some() {
-        let text = "No client has reported what it did with the message. Enable message tracing in your clients.";
-        return text.to_owned();
-    }
-    format!(
-        "There is no topic {topic} yet, where clients report what they do with messages. Enable message tracing \
-        in your clients, and traceTopicEnable in the broker's configuration."
-    )
-}
-
-/// Removes links to groups that do not exist. Returns whether the topic exists.
-fn link_groups(console: &Console, events: &mut [Event], topic: &str) -> bool {
-    let access = console.access();
-    for event in events {
-        if !event.group.is_empty() && groups::config(access, &event.group).is_none() {
-            event.text = format!("{} {}", event.group, event.text);
-            event.group.clear();
-        }
-    }
-    topics::config(access, topic).is_some()
-}
-
-/// Returns events from the copies of a message in the log, and whether the search was complete.
-async fn copies(console: &Console, topic: &str, id: &str) -> Result<(Vec<Event>, bool), Problem> {
-    let asked = topic.to_owned();
-    let places = console.read(move |access| places(access, &asked));
-    let (mut places, has_all) = places.await?;
-    places.retain(|(place, _)| console.access().may_read(place));
-    let delays_ms = console.access().settings().delay_levels_ms;
-    let deadline = Instant::now() + SEARCH_TIMEOUT;
-    let (mut events, mut is_whole) = (Vec::new(), has_all);
-    for some in places.chunks(SEARCHES_MAX) {
-        let searches = some.iter().map(|(place, _)| {
-            let request = key_request(place, id, None);
-            with_key(console, request)
-        });
-        let Ok(found) = timeout_at(deadline, join_all(searches)).await else {
-            return Ok((events, false));
-        };
-        for ((_, group), found) in some.iter().zip(found) {
-            let Ok(found) = found else {
-                is_whole = false;
-                continue;
-            };
-            // Other messages may have the id among their keys.
-            let is_copy =
-                |message: &&MessageRecord| message.properties.get(PROPERTY_UNIQ_KEY) == Some(id);
-            for message in found.iter().filter(is_copy) {
-                if message.topic == topic {
-                    events.push(trace::made(message));
-                }
-                events.push(trace::stored(message, group.as_deref(), &delays_ms));
-            }
-        }
-    }
-    Ok((events, is_whole))
-}
-
-/// Returns the topics that may contain copies of a message of `topic`, and whether the list is complete.
-fn places(access: &dyn Access, topic: &str) -> (Vec<Place>, bool) {
-    let mut groups = groups::names_of_topic(access, topic);
-    groups.retain(|group| !name::is_system_group(group));
-    let has_all = groups.len() <= GROUPS_MAX;
-    groups.truncate(GROUPS_MAX);
-    let waiting = [SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC];
-    let mut places: Vec<Place> = vec![(topic.to_owned(), None)];
-    places.extend(waiting.map(|place| (place.to_owned(), None)));
-    for group in groups {
-        let of_group = [
-            name::retry_topic(&group),
-            name::pop_retry_topic_v1(topic, &group),
-            name::pop_retry_topic_v2(topic, &group),
-            name::dlq_topic(&group),
-        ];
-        places.extend(of_group.map(|place| (place, Some(group.clone()))));
-    }
-    places.retain(|(place, _)| topics::is_used(access, place));
-    (places, has_all)
-}
-
-/// Returns the traces that clients sent about a message, and the brokers that may have more but do not respond.
-async fn told(console: &Console, id: &str) -> (Vec<Told>, Vec<String>) {
-    let settings = console.access().settings();
-    if !console.access().may_read(&settings.trace_topic) {
-        return Default::default();
-    }
-    let request = key_request(&settings.trace_topic, id, None);
-    let here = with_key(console, request.clone());
-    let elsewhere = elsewhere(console, &settings, (request, id));
-    let (here, (mut told, mut silent)) = tokio::join!(here, elsewhere);
-    let here = match here {
-        Ok(found) => read(console, found, id).await,
-        Err(problem) => Err(problem),
-    };
-    match here {
-        Ok(found) => told.extend(found),
-        Err(_) => silent.push(settings.broker),
-    }
-    (told, silent)
-}
-
-/// Decodes trace messages. Decompression may be expensive, so it runs on another thread.
-async fn read(
+/// Returns what clients have written about a message to the trace topic, which they spread over all broker names.
+async fn reported(
     console: &Console,
-    found: Vec<MessageRecord>,
+    names: &Names,
     id: &str,
-) -> Result<Vec<Told>, Problem> {
-    let id = id.to_owned();
-    let read = console.read(move |_| {
-        let told = found.iter().filter_map(|message| Told::of(message, &id));
-        told.collect::<Vec<_>>()
-    });
-    read.await
-}
-
-/// Collects traces from other broker names: clients spread them over all that have the trace topic.
-async fn elsewhere(
-    console: &Console,
-    settings: &Settings,
-    (request, id): (RemotingCommand, &str),
-) -> (Vec<Told>, Vec<String>) {
-    let access = console.access();
-    let route = request::route(&settings.trace_topic);
-    let routes = access.ask_name_servers(route).await;
-    let route = routes.into_iter().find_map(|(_, answer)| {
-        let answer = answer.filter(|answer| answer.code == ResponseCode::SUCCESS.0)?;
-        body::decode::<TopicRouteData>(&answer.body).ok()
-    });
-    let mut leaders = brokers::leaders(route.unwrap_or_default().broker_datas);
-    leaders.retain(|(name, _)| *name != settings.broker);
-    let (mut told, mut silent) = (Vec::new(), Vec::new());
-    for some in leaders.chunks(SEARCHES_MAX) {
-        let asked = some.iter().map(|(_, address)| {
-            let request = request.clone();
-            access.ask_broker(address.clone(), request)
-        });
-        let answers = join_all(asked).await;
-        for ((name, _), answer) in some.iter().zip(answers) {
-            match answer {
-                Some(answer) if answer.code == ResponseCode::SUCCESS.0 => {
-                    match read(console, records(answer.body), id).await {
-                        Ok(found) => told.extend(found),
-                        Err(_) => silent.push(name.clone()),
-                    }
-                }
-                Some(answer) if answer.code == ResponseCode::NO_PERMISSION.0 => {
-                    silent.push(name.clone())
-                }
-                // It has no traces of the message.
-                Some(_) => {}
-                None => silent.push(name.clone()),
-            }
-        }
+    notes: &mut BTreeSet<String>,
+) -> Result<Vec<Event>, Problem> {
+    let topic = console.access().settings().trace_topic;
+    if id.is_empty() {
+        return Ok(Vec::new());
     }
-    (told, silent)
+    if !console.access().may_read(&topic) {
+        notes.insert(format!(
+            "What clients have reported is left out: you may not read the topic {topic}."
+        ));
+        return Ok(Vec::new());
+    }
+    let request = key_request(&topic, id, None);
+    let gathered = names
+        .gather(
+            console,
+            |_| Some(request.clone()),
+            |answer| Some(records(answer.body)),
+        )
+        .await?;
+    notes.extend(
+        gathered
+            .notes
+            .iter()
+            .map(|note| format!("In the reports of clients, {note}")),
+    );
+    let id = id.to_owned();
+    // Decompression may be expensive, so it runs on another thread.
+    let events = console.read(move |_| {
+        let found = gathered.answers.iter().flat_map(|(_, found)| found);
+        trace::told(
+            &Vec::from_iter(found.filter_map(|one| Told::of(one, &id))),
+            &id,
+        )
+    });
+    let events = events.await?;
+    if events.is_empty() && topics::config(console.access(), &topic).is_none() {
+        notes.insert(format!(
+            "There is no topic {topic}, where clients with message tracing report how long they took and why they failed. \
+             traceTopicEnable creates it."
+        ));
+    }
+    Ok(events)
 }

@@ -1,4 +1,4 @@
-//! The users of this broker name, and what each may do. The page changes nothing.
+//! The users of this broker name, and what each may do. Those who may not manage users see only themselves.
 
 use askama::Template;
 use axum::{
@@ -6,7 +6,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::Response,
 };
-use raftmq_auth::{Decision, Entry, PolicyType, User, wire::EntryInfo};
+use raftmq_auth::{Action, Decision, Entry, Permission, PolicyType, User, wire::EntryInfo};
 use serde::Deserialize;
 
 use super::{Console, Frame, Problem, render};
@@ -25,6 +25,7 @@ pub(super) struct Options {
     /// Shows only this user.
     name: String,
     page: usize,
+    done: Option<String>,
 }
 
 #[derive(Template)]
@@ -34,6 +35,10 @@ struct UsersPage {
     q: String,
     found: Found<User>,
     entries_shown: usize,
+    /// Whether the visitor may manage users.
+    is_manager: bool,
+    /// The user that was asked for by name, if this console can change it.
+    edited: Option<User>,
 }
 
 impl UsersPage {
@@ -59,16 +64,33 @@ pub(super) async fn list(
             text,
         ));
     }
-    let Options { q, name, page } = options;
+    let Options {
+        q,
+        name,
+        page,
+        done,
+    } = options;
+    let (visitor, is_manager) = (
+        console.access().visitor(),
+        console.access().may(Permission::cluster(Action::Update)),
+    );
     let mut users = console
         .read(|access| access.users())
         .await?
         .map_err(Problem::denied)?;
     let text = q.trim().to_ascii_lowercase();
     users.retain(|user| has_text(&user.name, &text) && (name.is_empty() || user.name == name));
+    users.retain(|user| is_manager || visitor.user.as_ref() == Some(&user.name));
+    let may_edit = is_manager && !name.is_empty() && console.access().settings().may_write;
     let overview = console.overview().await;
     let page = UsersPage {
-        frame: Frame::new(&console, &headers, &overview, ("/users", "Users")),
+        frame: Frame::new(&console, &headers, &overview, ("/users", "Users"))
+            .with_notice(done.as_deref()),
+        edited: users
+            .first()
+            .filter(|user| may_edit && user.owner.is_empty())
+            .cloned(),
+        is_manager,
         q,
         entries_shown: if users.len() == 1 {
             usize::MAX

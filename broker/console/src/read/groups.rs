@@ -7,7 +7,7 @@ use raftmq_remoting::name;
 use raftmq_replica::lag;
 use raftmq_store::StoreError;
 
-use super::{ROWS_MAX, has_text, shows_group, topics};
+use super::topics;
 use crate::{access::Access, text::Time};
 
 /// Most queues of one group whose lag is summed.
@@ -16,44 +16,6 @@ const QUEUES_MAX: usize = 10_000;
 const GROUPS_OF_TOPIC_MAX: usize = 10_000;
 /// Most queues considered for all groups together.
 const QUEUES_OF_ALL_MAX: usize = 200_000;
-
-/// A consumer group in the list.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct GroupRow {
-    pub name: String,
-    /// Messages that it has not consumed, including retries.
-    pub lag: u64,
-    /// Topics in which it has offsets, except its retry topic.
-    pub topics: usize,
-    /// Its dead letters.
-    pub dead: u64,
-    /// Whether some queues were left out, so that the lag is larger than `lag`.
-    pub is_partial: bool,
-}
-
-/// Returns every group whose name contains `text` and `is_shown`, the largest lag first.
-pub(crate) fn list(
-    access: &dyn Access,
-    text: &str,
-    is_shown: impl Fn(&str) -> bool,
-) -> Vec<GroupRow> {
-    let text = text.trim().to_ascii_lowercase();
-    let names: Vec<String> = {
-        let state = access.machine().state();
-        let names = state.groups.iter().map(|group| &group.group_name);
-        let shown = names.filter(|name| !name::is_system_group(name) && has_text(name, &text));
-        shown.cloned().collect()
-    };
-    let mut left = QUEUES_OF_ALL_MAX;
-    let mut rows: Vec<GroupRow> = names
-        .into_iter()
-        .filter(|name| is_shown(name))
-        .map(|name| row(access, name, &mut left))
-        .collect();
-    // The names are sorted, and a stable sort keeps that order for equal lags.
-    rows.sort_by_key(|row| std::cmp::Reverse(row.lag));
-    rows
-}
 
 /// Returns the configuration of a group.
 pub(crate) fn config(access: &dyn Access, group: &str) -> Option<SubscriptionGroupConfig> {
@@ -72,27 +34,6 @@ pub(crate) fn dead_letters(access: &dyn Access, group: &str) -> u64 {
     kept.sum()
 }
 
-fn row(access: &dyn Access, name: String, left: &mut usize) -> GroupRow {
-    let mut row = GroupRow {
-        dead: dead_letters(access, &name),
-        ..GroupRow::default()
-    };
-    let retry = name::retry_topic(&name);
-    let mut counted = 0;
-    for topic in lag::topics_of(access.machine(), &name) {
-        if counted >= QUEUES_MAX || *left == 0 {
-            row.is_partial = true;
-            break;
-        }
-        let TopicLag { lag, queues, .. } = in_topic(access, &name, &topic);
-        (counted, *left) = (counted + queues, left.saturating_sub(queues));
-        row.topics += usize::from(topic != retry);
-        row.lag += lag;
-    }
-    row.name = name;
-    row
-}
-
 /// Progress of a group in one queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Progress {
@@ -105,11 +46,18 @@ pub(crate) struct Progress {
     pub committed: Option<u64>,
     /// Messages before that offset that were popped and are not acknowledged.
     pub popped: u64,
-    /// Store time of the message at that offset, if it exists.
+    /// Store time of the oldest message that the group has not finished.
     pub waiting_since: Option<Time>,
+    /// Its physical offset.
+    pub waiting_at: Option<u64>,
 }
 
 impl Progress {
+    /// Returns the store time and the physical offset of the oldest message that the group has not finished.
+    pub(crate) fn waiting(&self) -> Option<(Time, u64)> {
+        self.waiting_since.zip(self.waiting_at)
+    }
+
     /// Returns the number of messages that the group has not consumed.
     pub(crate) fn lag(&self) -> u64 {
         lag::waiting(self.committed, self.min, self.end) + self.popped
@@ -139,7 +87,12 @@ pub(crate) fn progress(
     let progress = |(queue_id, number)| {
         let (min, end) = machine.index().bounds(number);
         let committed = committed.get(&queue_id).copied();
-        let next = committed.unwrap_or(min).max(min);
+        let popped = machine
+            .state()
+            .pops
+            .offsets_in(group, topic, queue_id)
+            .next();
+        let next = popped.or(committed).unwrap_or(min).max(min);
         let waiting = match next < end {
             true => machine.index().read(number, next, 1)?.first().copied(),
             false => None,
@@ -151,6 +104,7 @@ pub(crate) fn progress(
             committed,
             popped: machine.state().pops.count_in(group, topic, queue_id),
             waiting_since: waiting.map(|unit| Time(unit.store_timestamp_ms)),
+            waiting_at: waiting.map(|unit| unit.physical_offset),
         })
     };
     numbers.into_iter().map(progress).collect()
@@ -214,28 +168,6 @@ pub(crate) fn lags(access: &dyn Access, topic: &str, groups: Vec<String>) -> Vec
         }
     }
     lags
-}
-
-/// Returns each group with offsets in a topic, with how many messages of the queue it must still
-/// consume before it has consumed the one at this offset; 0 if it has.
-pub(crate) fn before_message(
-    access: &dyn Access,
-    topic: &str,
-    (queue_id, queue_offset): (u32, u64),
-) -> Vec<(String, u64)> {
-    let mut groups = names_of_topic(access, topic);
-    groups.retain(|group| !name::is_system_group(group) && shows_group(access, group));
-    groups.truncate(ROWS_MAX);
-    let state = access.machine().state();
-    let left = |group: &str| {
-        let next = state.consumer_offset(group, topic, queue_id);
-        (queue_offset + 1).saturating_sub(next.unwrap_or(0))
-    };
-    let rows = groups.into_iter().map(|group| {
-        let left = left(&group);
-        (group, left)
-    });
-    rows.collect()
 }
 
 /// Target of a reset.
@@ -321,6 +253,7 @@ mod tests {
             committed: Some(300),
             popped: 0,
             waiting_since: None,
+            waiting_at: None,
         };
         let to = |then| {
             let moved = Move { now, then };

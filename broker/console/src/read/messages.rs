@@ -1,23 +1,10 @@
-//! Reads messages from the log and formats their bodies.
+//! Formats the bodies of messages.
 
-use raftmq_remoting::{
-    compression,
-    message::MessageRecord,
-    properties::{PROPERTY_KEYS, PROPERTY_TAGS, PROPERTY_UNIQ_KEY},
-};
-use raftmq_replica::machine::Machine;
-use raftmq_store::{StoreError, index::IndexUnit};
+use raftmq_remoting::{compression, message::MessageRecord};
+use raftmq_service::messages::{still_compressed, text_of};
 
-use super::{Records, cut, topics};
-use crate::{
-    access::Access,
-    text::{Size, Time},
-};
+use crate::text::Size;
 
-/// Most messages on one page.
-pub(crate) const MESSAGES_MAX: usize = 50;
-/// Characters of a body shown in a list.
-const SNIPPET_CHARS: usize = 140;
 /// Most bytes of a body shown on a page after decompression, to keep the page small.
 const SHOWN_BYTES_MAX: usize = 48 << 10;
 /// The same for the hexadecimal form, which takes five times as much room.
@@ -26,134 +13,6 @@ const HEX_BYTES_MAX: usize = 4 << 10;
 const SAVED_BYTES_MAX: usize = 64 << 20;
 /// Bytes per row of the hexadecimal form.
 const HEX_ROW: usize = 16;
-
-/// Selects messages of a topic, of which the newest are returned.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Wanted {
-    /// Only messages of this queue.
-    pub queue_id: Option<u32>,
-    /// Only messages stored at this time or before. Unit: ms since 1970.
-    pub until_ms: Option<u64>,
-    /// Only messages before this physical offset.
-    pub before: Option<u64>,
-}
-
-/// A message in a list.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct MessageRow {
-    /// Physical offset, which identifies the message.
-    pub physical_offset: u64,
-    pub topic: String,
-    /// Its original topic, if different.
-    pub origin_topic: String,
-    pub queue_id: u32,
-    pub queue_offset: u64,
-    pub stored: Time,
-    pub size: Size,
-    pub keys: String,
-    pub tags: String,
-    pub unique_key: String,
-    /// Start of the body.
-    pub snippet: String,
-    pub reconsume_times: i32,
-}
-
-impl MessageRow {
-    /// Returns the row for a message whose offsets are set.
-    pub(crate) fn of(message: &MessageRecord) -> Self {
-        let property = |name| cut(message.properties.get(name).unwrap_or_default());
-        Self {
-            physical_offset: message.physical_offset,
-            topic: message.topic.clone(),
-            origin_topic: message.origin_topic().unwrap_or_default().to_owned(),
-            queue_id: message.queue_id,
-            queue_offset: message.queue_offset,
-            stored: Time(message.store_timestamp_ms),
-            size: Size(message.body.len() as u64),
-            keys: property(PROPERTY_KEYS),
-            tags: property(PROPERTY_TAGS),
-            unique_key: property(PROPERTY_UNIQ_KEY),
-            snippet: snippet(message),
-            reconsume_times: message.reconsume_times,
-        }
-    }
-}
-
-/// Returns the newest selected messages, newest first, and whether there are older ones. Reads the
-/// log and the consume queue, which may be on disk.
-pub(crate) fn newest(
-    access: &dyn Access,
-    topic: &str,
-    wanted: Wanted,
-) -> Result<(Vec<MessageRow>, bool), StoreError> {
-    let machine = access.machine();
-    let mut places: Vec<(u32, u64, IndexUnit)> = Vec::new();
-    let mut has_more = false;
-    for (queue_id, number) in topics::numbers(access, topic) {
-        if wanted.queue_id.is_some_and(|only| only != queue_id) {
-            continue;
-        }
-        let (min, end) = machine.index().bounds(number);
-        let mut end = end;
-        if let Some(until_ms) = wanted.until_ms {
-            let after = machine.index().end_by_time(number, until_ms)?;
-            end = end.min(after);
-        }
-        if let Some(before) = wanted.before {
-            end = first_from(machine, number, (min, end), before)?;
-        }
-        let from = end.saturating_sub(MESSAGES_MAX as u64).max(min);
-        has_more |= from > min;
-        let count = usize::try_from(end.saturating_sub(from)).unwrap_or(0);
-        let units = machine.index().read(number, from, count)?;
-        places.extend((from..).zip(units).map(|(at, unit)| (queue_id, at, unit)));
-        places.sort_by_key(|(_, _, unit)| std::cmp::Reverse(unit.physical_offset));
-        has_more |= places.len() > MESSAGES_MAX;
-        places.truncate(MESSAGES_MAX);
-    }
-    let mut records = Records::of(access);
-    let rows = places.into_iter().map(|(queue_id, queue_offset, unit)| {
-        match records.read(unit.physical_offset, unit.size) {
-            Ok(message) => MessageRow {
-                physical_offset: unit.physical_offset,
-                queue_offset,
-                ..MessageRow::of(&message)
-            },
-            Err(reason) => MessageRow {
-                physical_offset: unit.physical_offset,
-                queue_id,
-                queue_offset,
-                stored: Time(unit.store_timestamp_ms),
-                size: Size(unit.size.into()),
-                topic: topic.to_owned(),
-                snippet: reason.to_owned(),
-                ..MessageRow::default()
-            },
-        }
-    });
-    Ok((rows.collect(), has_more))
-}
-
-/// Returns the first queue offset in `low..high` whose message lies at or after this physical
-/// offset. Physical offsets increase along a queue.
-fn first_from(
-    machine: &Machine,
-    queue: u32,
-    (mut low, mut high): (u64, u64),
-    address: u64,
-) -> Result<u64, StoreError> {
-    while low < high {
-        let middle = low + (high - low) / 2;
-        let unit = machine.index().read(queue, middle, 1)?.first().copied();
-        // A missing unit was purged meanwhile, so it is before the others.
-        if unit.is_some_and(|unit| unit.physical_offset >= address) {
-            high = middle;
-        } else {
-            low = middle + 1;
-        }
-    }
-    Ok(low)
-}
 
 /// Returns the decompressed body, up to `most` bytes, and whether it was cut; `None` if it cannot be decompressed.
 fn plain_body(message: &MessageRecord, most: usize) -> Option<(Vec<u8>, bool)> {
@@ -167,39 +26,6 @@ pub(crate) fn whole_body(message: &MessageRecord) -> Vec<u8> {
         Some((plain, false)) => plain,
         _ => message.body.to_vec(),
     }
-}
-
-/// Describes a body that cannot be decompressed, because it is damaged or its compression unknown.
-fn still_compressed(message: &MessageRecord) -> String {
-    let how = compression::name(message.sys_flag).unwrap_or_default();
-    format!("cannot be decompressed ({how})")
-}
-
-fn snippet(message: &MessageRecord) -> String {
-    let Some((plain, _)) = plain_body(message, SNIPPET_CHARS * 4) else {
-        return still_compressed(message);
-    };
-    let Some(text) = text_of(&plain) else {
-        let digits = plain.iter().take(24).map(|byte| format!("{byte:02x} "));
-        return digits.collect();
-    };
-    let flat = text
-        .chars()
-        .map(|char| if char.is_whitespace() { ' ' } else { char });
-    flat.take(SNIPPET_CHARS).collect()
-}
-
-/// Returns the bytes as text if they are valid, dropping a partial character at the end.
-fn text_of(bytes: &[u8]) -> Option<&str> {
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) => text,
-        Err(error) if error.error_len().is_none() => {
-            std::str::from_utf8(&bytes[..error.valid_up_to()]).ok()?
-        }
-        Err(_) => return None,
-    };
-    let is_control = |char: char| char.is_control() && !char.is_whitespace();
-    (!text.chars().any(is_control)).then_some(text)
 }
 
 /// Form in which to show a body.
@@ -363,7 +189,8 @@ mod tests {
 
     use bytes::Bytes;
     use flate2::{Compression, write::ZlibEncoder};
-    use raftmq_remoting::sys_flag;
+    use raftmq_remoting::{properties::PROPERTY_KEYS, sys_flag};
+    use raftmq_service::messages::listed;
 
     use super::*;
 
@@ -406,7 +233,7 @@ mod tests {
         assert_eq!(body.forms, [Form::Text, Form::Hex]);
         let mut wordy = message(b"");
         wordy.properties.set(PROPERTY_KEYS, &"key ".repeat(5_000));
-        assert!(MessageRow::of(&wordy).keys.len() < 100);
+        assert!(listed(&wordy).keys.len() < 100);
     }
 
     #[test]
@@ -436,19 +263,12 @@ mod tests {
         let body = Body::of(&bomb, None);
         assert_eq!(body.text.len(), SHOWN_BYTES_MAX);
         assert!(body.note.starts_with("decompressed, only the first"));
-        assert_eq!(MessageRow::of(&bomb).snippet.len(), SNIPPET_CHARS);
+        assert_eq!(listed(&bomb).snippet.len(), 140);
         bomb.sys_flag |= sys_flag::COMPRESSION_ZSTD;
         let body = Body::of(&bomb, None);
         assert_eq!(body.forms, [Form::Hex]);
         let text = "cannot be decompressed (ZSTD)";
         assert!(body.note.starts_with(text), "{}", body.note);
-        assert_eq!(MessageRow::of(&bomb).snippet, text);
-    }
-
-    #[test]
-    fn a_character_that_was_cut_does_not_make_a_text_binary() {
-        assert_eq!(text_of(&"ab€".as_bytes()[..4]), Some("ab"));
-        assert_eq!(text_of(b"ab\xffcd"), None);
-        assert_eq!(text_of(b"\x1b[31m"), None);
+        assert_eq!(listed(&bomb).snippet, text);
     }
 }

@@ -164,16 +164,6 @@ pub(crate) fn config(access: &dyn Access, topic: &str) -> Option<TopicConfig> {
     state.topic(topic).map(|topic| topic.config.clone())
 }
 
-/// Whether a message has ever been stored in a topic.
-pub(crate) fn is_used(access: &dyn Access, topic: &str) -> bool {
-    let state = access.machine().state();
-    let mut queues = state
-        .topic(topic)
-        .into_iter()
-        .flat_map(|topic| &topic.queues);
-    queues.any(|queue| queue.next_offset > 0)
-}
-
 /// A queue of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct QueueRow {

@@ -1,4 +1,4 @@
-//! The history of a message, from its copies in the log and from clients' records in the trace topic.
+//! What clients have reported about a message in the trace topic.
 //!
 //! A trace message holds records that end with 0x02, with fields separated by 0x01. The first field
 //! is the type of the record:
@@ -14,14 +14,9 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_remoting::{
-    compression,
-    message::MessageRecord,
-    name::{self, SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC},
-    properties::{PROPERTY_DELAY_TIME_LEVEL, PROPERTY_REAL_TOPIC, PROPERTY_TIMER_OUT_MS},
-};
+use raftmq_remoting::{compression, message::MessageRecord};
 
-use crate::text::{Latency, Span, Time, plural};
+use crate::text::{Latency, Time};
 
 const FIELD_END: char = '\u{1}';
 const RECORD_END: char = '\u{2}';
@@ -40,8 +35,8 @@ pub(crate) struct Event {
     pub text: String,
     /// Address of the client that caused it; empty for the broker.
     pub client: String,
-    /// Physical offset of the copy that this is about.
-    pub copy: Option<u64>,
+    /// URL of the copy that this is about.
+    pub copy: Option<String>,
 }
 
 /// Records that a client sent in one trace message.
@@ -62,73 +57,6 @@ impl Told {
             text: records.filter(|record| record.contains(id)).collect(),
             client: message.born_host.ip().to_string(),
         })
-    }
-}
-
-/// Returns the event of creating a message.
-pub(crate) fn made(message: &MessageRecord) -> Event {
-    Event {
-        at: Time(u64::try_from(message.born_timestamp_ms).unwrap_or(0)),
-        text: "Made by its producer".to_owned(),
-        client: message.born_host.ip().to_string(),
-        ..Event::default()
-    }
-}
-
-/// Returns the event of storing a copy of a message. `group`: the group if it is a retry or dead letter.
-pub(crate) fn stored(message: &MessageRecord, group: Option<&str>, delays_ms: &[u64]) -> Event {
-    let (class, text) = match (group, message.topic.as_str()) {
-        (Some(_), topic) if name::is_dlq_topic(topic) => {
-            let times = u64::try_from(message.reconsume_times).unwrap_or(0);
-            let attempts = plural(times, "attempt");
-            let text = format!("has given it up after {times} failed {attempts}");
-            ("bad", text)
-        }
-        (Some(_), _) => {
-            let attempt = message.reconsume_times.saturating_add(1);
-            ("", format!("can have it again: attempt {attempt}"))
-        }
-        (None, SCHEDULE_TOPIC) => return delayed(message, delays_ms),
-        (None, TIMER_TOPIC) => {
-            let due = message.properties.get(PROPERTY_TIMER_OUT_MS);
-            let due = due.and_then(|due| due.parse().ok()).unwrap_or(0);
-            ("", format!("Waits until {}", Time(due)))
-        }
-        (None, TRANSACTION_HALF_TOPIC) => ("", "Waits for the end of its transaction".to_owned()),
-        (None, topic) => ("good", format!("Stored in {topic}")),
-    };
-    Event {
-        class,
-        text,
-        group: group.unwrap_or_default().to_owned(),
-        ..event_of(message)
-    }
-}
-
-/// Returns the event of storing a message with a delay level, set by its producer or for a retry.
-fn delayed(message: &MessageRecord, delays_ms: &[u64]) -> Event {
-    let property = |name| message.properties.get(name).unwrap_or_default();
-    let level: usize = property(PROPERTY_DELAY_TIME_LEVEL).parse().unwrap_or(0);
-    let delay = level.checked_sub(1).and_then(|at| delays_ms.get(at));
-    let delay = Span(delay.copied().unwrap_or(0));
-    let group = name::group_of_retry_topic(property(PROPERTY_REAL_TOPIC));
-    let (class, text) = match group {
-        Some(_) => ("warn", format!("did not consume it, and waits {delay}")),
-        None => ("", format!("Waits {delay}")),
-    };
-    Event {
-        class,
-        text,
-        group: group.unwrap_or_default().to_owned(),
-        ..event_of(message)
-    }
-}
-
-fn event_of(message: &MessageRecord) -> Event {
-    Event {
-        at: Time(message.store_timestamp_ms),
-        copy: Some(message.physical_offset),
-        ..Event::default()
     }
 }
 
@@ -388,54 +316,5 @@ mod tests {
         let found = texts(&[message(&odd)], "K1");
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].0, 0);
-    }
-
-    #[test]
-    fn copies_tell_of_delays_retries_and_the_end() {
-        let copy = |topic: &str, times, properties: &[(&str, &str)]| {
-            let mut message = MessageRecord {
-                topic: topic.to_owned(),
-                reconsume_times: times,
-                ..MessageRecord::default()
-            };
-            for (name, value) in properties {
-                message.properties.set(name, value);
-            }
-            message
-        };
-        let text = |message: &MessageRecord, group| {
-            let event = stored(message, group, &[1_000, 5_000]);
-            let text = event.text.replace('\u{202f}', " ");
-            (event.class, event.group, text)
-        };
-        let waits = copy(
-            SCHEDULE_TOPIC,
-            1,
-            &[("DELAY", "2"), ("REAL_TOPIC", "%RETRY%billing")],
-        );
-        let expected = (
-            "warn",
-            "billing".to_owned(),
-            "did not consume it, and waits 5 s".to_owned(),
-        );
-        assert_eq!(text(&waits, None), expected);
-        let wanted = copy(
-            SCHEDULE_TOPIC,
-            0,
-            &[("DELAY", "9"), ("REAL_TOPIC", "Orders")],
-        );
-        assert_eq!(text(&wanted, None).2, "Waits 0 s");
-        let again = copy("%RETRY%billing", 1, &[]);
-        assert_eq!(
-            text(&again, Some("billing")).2,
-            "can have it again: attempt 2"
-        );
-        let dead = copy("%DLQ%billing", 17, &[]);
-        let dead = text(&dead, Some("billing"));
-        assert_eq!(
-            (dead.0, dead.2.as_str()),
-            ("bad", "has given it up after 17 failed attempts")
-        );
-        assert_eq!(text(&copy("Orders", 0, &[]), None).2, "Stored in Orders");
     }
 }

@@ -163,7 +163,8 @@ impl Access for ConsoleAccess {
             if let Some(refusal) = relay::refusal(&self.caller, &request) {
                 return vec![("this broker".to_owned(), Some(refusal))];
             }
-            self.broker.routes.ask_all(&request).await
+            let limit = relay::timeout_of(&request);
+            self.broker.routes.ask_all_within(&request, limit).await
         })
     }
 
@@ -203,9 +204,13 @@ impl Access for ConsoleAccess {
             if let Some(refusal) = relay::refusal(&self.caller, &request) {
                 return Some(refusal);
             }
+            let (limit, request) = (
+                relay::timeout_of(&request),
+                relay::signed(&self.caller, request),
+            );
             self.broker
                 .routes
-                .ask_at(&address, relay::signed(&self.caller, request))
+                .ask_within(&address, request, limit)
                 .await
         })
     }

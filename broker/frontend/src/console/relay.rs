@@ -1,33 +1,77 @@
 //! Authorizes the requests that pages send to name servers and other brokers. Those see this broker as their caller,
 //! so the permissions of the browser are checked here.
 
-use raftmq_remoting::{RemotingCommand, RequestCode};
+use std::time::Duration;
+
+use raftmq_remoting::{RemotingCommand, RequestCode, name};
 use raftmq_service::access::{Action, Caller, Identity, Operation, Permission};
 
 use crate::refusal::Refusal;
 
-struct Relay<'a>(&'a RemotingCommand);
+/// Timeout for what a server has in memory, so that a page does not wait for one that hangs.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for what waits for a disk: searches and changes.
+const DISK_TIMEOUT: Duration = Duration::from_secs(5);
+
+struct Relay<'a> {
+    request: &'a RemotingCommand,
+    dead_letters: String,
+}
 
 impl Operation for Relay<'_> {
     const AUDITS_ITSELF: bool = true;
 
     fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
-        [match RequestCode(self.0.code) {
-            RequestCode::QUERY_MESSAGE | RequestCode::GET_ROUTEINFO_BY_TOPIC => {
-                Permission::to_read(self.0.ext_fields.text("topic"))
+        let field = |name| self.request.ext_fields.text(name);
+        match RequestCode(self.request.code) {
+            RequestCode::QUERY_MESSAGE
+            | RequestCode::GET_ROUTEINFO_BY_TOPIC
+            | RequestCode::RAFTMQ_TRACE_MESSAGE
+            | RequestCode::RAFTMQ_LIST_MESSAGES => vec![Permission::to_read(field("topic"))],
+            RequestCode::SEND_MESSAGE => vec![Permission::topic(Action::Publish, field("topic"))],
+            RequestCode::RAFTMQ_REDRIVE => vec![
+                Permission::to_read(&self.dead_letters),
+                Permission::group(Action::Subscribe, field("group")),
+            ],
+            // Pages check what the answer names.
+            RequestCode::VIEW_MESSAGE_BY_ID | RequestCode::RAFTMQ_LIST_GROUP_TOTALS => {
+                vec![Permission::cluster(Action::Get)]
             }
-            RequestCode::GET_BROKER_CLUSTER_INFO
+            code if is_view(code) => vec![Permission::cluster(Action::Get)],
+            _ => vec![Permission::cluster(Action::Update)],
+        }
+    }
+}
+
+/// Whether a request is about a server as a whole, and changes nothing.
+fn is_view(code: RequestCode) -> bool {
+    matches!(
+        code,
+        RequestCode::GET_BROKER_CLUSTER_INFO
             | RequestCode::GET_BROKER_CONFIG
             | RequestCode::GET_BROKER_RUNTIME_INFO
-            | RequestCode::GET_KVLIST_BY_NAMESPACE => Permission::cluster(Action::Get),
-            _ => Permission::cluster(Action::Update),
-        }]
+            | RequestCode::GET_KVLIST_BY_NAMESPACE
+            | RequestCode::GET_ROUTEINFO_BY_TOPIC
+    )
+}
+
+pub(super) fn timeout_of(request: &RemotingCommand) -> Duration {
+    match RequestCode(request.code) {
+        // Pages that refresh themselves ask for it.
+        RequestCode::RAFTMQ_LIST_GROUP_TOTALS => VIEW_TIMEOUT,
+        code if is_view(code) => VIEW_TIMEOUT,
+        _ => DISK_TIMEOUT,
     }
 }
 
 /// Returns the response to a request that must not be sent for this caller.
 pub(super) fn refusal(caller: &Caller, request: &RemotingCommand) -> Option<RemotingCommand> {
-    let asked = match caller.authorize(Relay(request)) {
+    let (code, fields) = (RequestCode(request.code), &request.ext_fields);
+    let dead_letters = name::dlq_topic(fields.text("group"));
+    let asked = match caller.authorize(Relay {
+        request,
+        dead_letters,
+    }) {
         Ok(asked) => asked,
         Err(error) => return Some(Refusal::from(error).response(request)),
     };
@@ -36,7 +80,6 @@ pub(super) fn refusal(caller: &Caller, request: &RemotingCommand) -> Option<Remo
         .into_iter()
         .any(|needed| needed.action.is_change())
     {
-        let (code, fields) = (RequestCode(request.code), &request.ext_fields);
         asked.record_change(&format!(
             "{code} {} {}",
             fields.text("namespace"),
@@ -46,10 +89,10 @@ pub(super) fn refusal(caller: &Caller, request: &RemotingCommand) -> Option<Remo
     None
 }
 
-/// Signs a search for messages as the user, because each broker name has policies of its own.
+/// Signs a request to a broker as the user, because each broker name may have policies of its own.
 pub(super) fn signed(caller: &Caller, mut request: RemotingCommand) -> RemotingCommand {
-    if let (RequestCode::QUERY_MESSAGE, Identity::User(credentials)) =
-        (RequestCode(request.code), &caller.identity)
+    if let Identity::User(credentials) = &caller.identity
+        && !is_view(RequestCode(request.code))
     {
         credentials.sign(&mut request);
     }

@@ -105,7 +105,7 @@ pub(super) fn get(broker: &Broker, request: &Request) -> Handled {
     // RocketMQ creates a group when it is queried; the response is the same without doing so.
     let get = request.authorize(GetGroup {
         group,
-        or_default: true,
+        or_default: request.command.code != RequestCode::RAFTMQ_FIND_GROUP.0,
     })?;
     let Some(config) = broker.services.metadata.get_group(get) else {
         let remark = format!("No group in this broker. group: {group}");

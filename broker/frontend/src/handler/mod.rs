@@ -26,6 +26,7 @@ mod static_topic;
 mod stats;
 mod timer;
 pub(crate) mod topic;
+mod trace;
 mod transaction;
 mod user;
 
@@ -189,6 +190,10 @@ async fn route(broker: &Arc<Broker>, request: &Request) -> Handled {
         RequestCode::RAFTMQ_CATALOG => apart(names::catalog(broker, request)).await,
         RequestCode::RAFTMQ_TRANSFER_LEADER => apart(names::transfer(broker, request)).await,
         RequestCode::INVOKE_BROKER_TO_RESET_OFFSET => apart(reset::reset(broker, request)).await,
+        RequestCode::RAFTMQ_TRACE_MESSAGE
+        | RequestCode::RAFTMQ_LIST_MESSAGES
+        | RequestCode::RAFTMQ_LIST_GROUP_TOTALS
+        | RequestCode::RAFTMQ_REDRIVE => apart(trace::handle(broker, request)).await,
         RequestCode::QUERY_MESSAGE => apart(query::query(broker, request)).await,
         RequestCode::VIEW_MESSAGE_BY_ID => apart(message::view(broker, request)).await,
         RequestCode::QUERY_CONSUME_QUEUE => {
@@ -231,7 +236,9 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
         RequestCode::DELETE_SUBSCRIPTIONGROUP => group::delete(broker, request).await,
         RequestCode::DELETE_SUBSCRIPTION_GROUP_LIST => group::delete_list(broker, request).await,
         RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => group::all(broker, request).await,
-        RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG => group::get(broker, request),
+        RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG | RequestCode::RAFTMQ_FIND_GROUP => {
+            group::get(broker, request)
+        }
         RequestCode::GET_TOPIC_STATS_INFO => apart(stats::topic_stats(broker, request)).await,
         RequestCode::GET_CONSUME_STATS => apart(stats::consume_stats(broker, request)).await,
         RequestCode::QUERY_TOPIC_CONSUME_BY_WHO => stats::consumed_by(broker, request),

@@ -10,9 +10,10 @@ use raftmq_remoting::{
         TopicStatsTable,
     },
 };
+use raftmq_service::access::{Action, Permission};
 use raftmq_service::monitoring::{
-    GetCounter, GetProgress, GetSubscription, GetTopicStats, ListGroupsOfTopic, ListTopicsOfGroup,
-    TopicProgress,
+    GetCounter, GetOwnCounter, GetProgress, GetSubscription, GetTopicStats, ListGroupsOfTopic,
+    ListTopicsOfGroup, TopicProgress,
 };
 use serde::Serialize;
 
@@ -161,8 +162,12 @@ pub(super) fn view(broker: &Broker, request: &Request) -> Handled {
         fields.required_str("statsName")?,
         fields.required_str("statsKey")?,
     );
-    let asked = request.authorize(GetCounter { name, key })?;
-    let data = broker.services.monitoring.counter(asked).ok_or_else(|| {
+    let (monitoring, counter) = (&broker.services.monitoring, GetCounter { name, key });
+    let data = match request.caller.may(Permission::cluster(Action::Get)) {
+        true => monitoring.counter(request.authorize(counter)?),
+        false => monitoring.own_counter(request.authorize(GetOwnCounter::new(counter))?),
+    };
+    let data = data.ok_or_else(|| {
         let remark = format!("The stats <{name}> <{key}> not exist");
         Refusal::new(ResponseCode::SYSTEM_ERROR, remark)
     })?;

@@ -216,6 +216,13 @@ impl AdminOps for Admin {
         self.broker.config().metrics_exporter_type == "PROM"
     }
 
+    fn rocketmq_metrics(&self) -> Option<BoxFuture<'_, String>> {
+        let asked = self.authorize(ViewCluster).ok()?;
+        Some(Box::pin(
+            self.broker.services.monitoring.rocketmq_metrics(asked),
+        ))
+    }
+
     fn names(&self) -> BoxFuture<'_, NameReading> {
         Box::pin(async move {
             match self.authorize(ViewCluster) {

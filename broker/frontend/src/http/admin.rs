@@ -95,6 +95,11 @@ pub trait AdminOps: Send + Sync {
         false
     }
 
+    /// Returns those metrics in the Prometheus text format. Without them, only the lag has RocketMQ's name.
+    fn rocketmq_metrics(&self) -> Option<BoxFuture<'_, String>> {
+        None
+    }
+
     /// Transfers the leadership to voter `to`, or to the voter with the most complete log. Completes when
     /// another voter leads.
     fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), AdminError>>;

@@ -34,6 +34,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{from_fn, map_request_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post_service};
+use futures::future::OptionFuture;
 use prometheus::TEXT_FORMAT;
 use raftmq_api::admin::admin_server::{AdminServer, SERVICE_NAME};
 use raftmq_host::{log_output, process::blocking, usage};
@@ -170,17 +171,26 @@ async fn show_metrics(
         Some(admin) => Some(admin.names().await),
         None => None,
     };
-    let has_aliases = admin
+    let exporter = admin
         .as_ref()
-        .is_some_and(|admin| admin.exports_rocketmq_names());
-    let metrics = Arc::clone(&shared.metrics);
+        .filter(|admin| admin.exports_rocketmq_names());
+    let aliases = OptionFuture::from(exporter.and_then(|admin| admin.rocketmq_metrics())).await;
+    let (metrics, has_aliases) = (Arc::clone(&shared.metrics), exporter.is_some());
     // Writing thousands of names or open files takes milliseconds, which would delay clients on this thread.
     let written = blocking(move || {
-        let names = names.map(|names| match has_aliases {
-            true => metrics.names.text(&names) + &metrics.names.rocketmq_text(&names),
-            false => metrics.names.text(&names),
-        });
-        names.unwrap_or_default() + &process_text()
+        let mut text = names
+            .as_ref()
+            .map(|names| metrics.names.text(names))
+            .unwrap_or_default();
+        let lag_only = || {
+            Some(
+                metrics
+                    .names
+                    .rocketmq_text(names.as_ref().filter(|_| has_aliases)?),
+            )
+        };
+        text.extend(aliases.or_else(lag_only));
+        text + &process_text()
     });
     let written = written.await.unwrap_or_else(|error| {
         tracing::error!(%error, "failed to write the metrics of topics, groups and the process");

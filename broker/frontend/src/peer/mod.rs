@@ -15,13 +15,14 @@ pub(crate) mod registry;
 pub(crate) mod reply;
 pub(crate) mod report;
 mod settings;
+pub(crate) mod trace;
 pub(crate) mod transactions;
 
 use std::{net::SocketAddr, sync::Arc};
 
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::raft::{Consensus, ForwardError};
-use raftmq_service::transactions::TransactionPeers;
+use raftmq_service::{messages::TracePeers, transactions::TransactionPeers};
 use tokio::time::Instant;
 
 /// Sends this member's own requests to the others.
@@ -34,6 +35,10 @@ pub struct PeerClient {
 
 impl raftmq_service::Peers for PeerClient {
     fn transactions(&self) -> Option<&dyn TransactionPeers> {
+        Some(self)
+    }
+
+    fn traces(&self) -> Option<&dyn TracePeers> {
         Some(self)
     }
 }

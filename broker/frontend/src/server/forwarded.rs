@@ -61,6 +61,7 @@ async fn answer_replica(
         peer::transactions::CHECK_TRANSACTIONS => {
             Box::pin(peer::transactions::answer(broker, member, command)).await
         }
+        peer::trace::SIGHTINGS => peer::trace::answer(broker, member, command),
         MEMBER_REPORT => peer::report::answer(broker, member, command).await,
         peer::clients::MEMBER_CONSUMERS => peer::clients::answer(broker, member, command),
         peer::offsets::MEMBER_RESET => peer::offsets::answer_reset(broker, member, command),

@@ -6,12 +6,14 @@ mod catalog;
 mod client;
 mod fastjson;
 mod lenient;
+mod listing;
 mod names;
 mod object_keyed;
 mod pop;
 mod retention;
 mod route;
 mod topic;
+mod trace;
 
 pub use admin::{
     BrokerStatsData, BrokerStatsItem, ConnectionInfo, ConsumeMessageDirectlyResult,
@@ -25,6 +27,9 @@ pub use catalog::{
 pub use client::{
     CheckClientConfig, ConsumerData, ConsumerListByGroup, HeartbeatData, LockBatchRequest,
     LockBatchResponse, MessageQueue, ProducerData, SubscriptionData,
+};
+pub use listing::{
+    GroupTotals, ListedMessage, MessageList, MessageSelection, RedriveProgress, RedriveSelection,
 };
 pub use object_keyed::{
     ConsumeStats, ConsumerStatusBody, OffsetWrapper, ResetOffsetBody, TopicOffset, TopicStatsTable,
@@ -44,6 +49,7 @@ pub use topic::{
     SubscriptionGroupWrapper, TopicConfig, TopicConfigAndQueueMapping, TopicConfigSerializeWrapper,
     is_ordered,
 };
+pub use trace::{MessageTrace, TraceEvent, TraceOutcome, TraceState, Traces};
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};

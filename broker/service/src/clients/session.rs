@@ -15,6 +15,7 @@ use raftmq_remoting::body::{ConsumerData, HeartbeatData, SubscriptionData};
 use raftmq_state::limits::{CLIENT_ID_BYTES_MAX, NAME_BYTES_MAX};
 use tokio::time::Instant;
 
+use super::subscriptions::digest_of;
 use crate::channel::ClientChannel;
 
 /// Silence after which a client is dropped. Source: RocketMQ's channel expiry, 120 s; heartbeats come every
@@ -98,6 +99,8 @@ pub struct ConsumerGroup {
     remoting_clients: usize,
     /// When a member last said that it does not broadcast.
     clustered: Option<Instant>,
+    /// A digest of the subscriptions of each member that has named any.
+    wishes: BTreeMap<ClientKey, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -203,6 +206,14 @@ impl ConsumerGroup {
         self.message_model == "BROADCASTING"
     }
 
+    /// Whether members have different subscriptions, so that one may skip messages that another wants.
+    pub(crate) fn is_divided(&self) -> bool {
+        let mut wishes = self.wishes.values();
+        wishes
+            .next()
+            .is_some_and(|first| wishes.any(|other| other != first))
+    }
+
     /// Returns whether the client is new.
     fn insert(&mut self, client: Client) -> bool {
         let is_remoting = !client.is_grpc();
@@ -214,6 +225,9 @@ impl ConsumerGroup {
     /// Applies `data`, and returns whether members or subscriptions changed. `with_topics`: the heartbeat
     /// carries the subscriptions.
     fn update(&mut self, data: &ConsumerData, client: Client, with_topics: bool) -> bool {
+        if let Some(digest) = with_topics.then(|| digest_of(data)).flatten() {
+            self.wishes.insert(client.key(), digest);
+        }
         // Members that pull depend on what the group says here.
         if client.is_grpc() && !self.is_all_grpc && self.remoting_clients > 0 {
             self.insert(client);
@@ -378,6 +392,16 @@ impl Sessions {
         groups
             .map(|(name, group)| (name.clone(), group.member_count()))
             .collect()
+    }
+
+    /// Returns the consumer groups whose members have different subscriptions.
+    pub(crate) fn divided_groups(&self) -> Vec<String> {
+        let inner = self.lock();
+        let divided = inner
+            .consumers
+            .iter()
+            .filter(|(_, group)| group.is_divided());
+        divided.map(|(name, _)| name.clone()).collect()
     }
 
     /// Whether a consumer group has members here.
@@ -589,6 +613,7 @@ impl Inner {
             && let Some(client) = group.clients.remove(key)
         {
             group.remoting_clients -= usize::from(!client.is_grpc());
+            group.wishes.remove(key);
             if group.clients.is_empty() {
                 self.consumers.remove(name);
             }

@@ -5,10 +5,13 @@
 //! known. Others may not, so they join their group only once the log has no other filter for them. A subscription that
 //! is too long to store, or for which there is no room, is removed; its pulls then wait for a heartbeat.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+};
 
 use raftmq_remoting::{
-    body::{HeartbeatData, SubscriptionData},
+    body::{ConsumerData, HeartbeatData, SubscriptionData},
     name,
     tags::{TagExpression, tags_code},
 };
@@ -48,6 +51,28 @@ pub(crate) fn stored(state: &State, group: &str, topic: &str) -> Option<Subscrip
         code_set,
         ..SubscriptionData::default()
     })
+}
+
+/// Returns a number that is equal for consumers that want the same messages; `None` if this one names no topic.
+pub(super) fn digest_of(consumer: &ConsumerData) -> Option<u64> {
+    let named = consumer.subscription_data_set.iter();
+    let wishes = named
+        .filter(|one| !name::is_retry_topic(&one.topic))
+        .map(|one| {
+            let text = one.sub_string.trim();
+            let parts = match &*one.expression_type {
+                "SQL92" => BTreeSet::from([text]),
+                _ => text
+                    .split("||")
+                    .map(str::trim)
+                    .filter(|tag| !["", "*"].contains(tag))
+                    .collect(),
+            };
+            (&one.topic, parts)
+        });
+    let (wishes, mut hasher) = (BTreeSet::from_iter(wishes), DefaultHasher::new());
+    wishes.hash(&mut hasher);
+    (!wishes.is_empty()).then(|| hasher.finish())
 }
 
 fn parse(value: &str) -> Option<(i64, &str, &str)> {

@@ -38,7 +38,7 @@ pub fn selected_at_a_time(selector: &Selector) -> usize {
 }
 
 /// Which messages of a queue a consumer wants.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct Filter {
     pub tags: TagFilter,
     pub selector: Option<Arc<Selector>>,

@@ -16,7 +16,7 @@ use raftmq_remoting::{
     message::MessageView,
     properties::{PROPERTY_KEYS, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, iter_properties},
 };
-use raftmq_state::{DecodeError, store_timestamp_of, visit_records};
+use raftmq_state::{DecodeError, consumption, store_timestamp_of, visit_records};
 use raftmq_store::{
     CommitLog, Disk, EntryKind, StoreError, StoredEntry,
     keys::{Covered, KeyIndex, KeyLimits, KeyUnit, key_hash},
@@ -26,6 +26,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+use super::trace::history;
 use crate::node::Node;
 
 /// Folder of the index below the store's.
@@ -298,7 +299,7 @@ fn leave_out(log: &CommitLog, index: &KeyIndex, entries: Range<u64>) -> Result<(
     index.add(covered, &[])
 }
 
-/// Adds the keys of the messages in an entry to `units`.
+/// Adds the keys of the messages in an entry to `units`, and those of what groups have done with messages.
 fn take(entry: &StoredEntry, units: &mut Vec<KeyUnit>) -> Result<Covered, DecodeError> {
     let mut covered = Covered {
         first_index: entry.id.index,
@@ -323,6 +324,14 @@ fn take(entry: &StoredEntry, units: &mut Vec<KeyUnit>) -> Result<Covered, Decode
         let time_ms = store_timestamp_of(&entry.payload)?;
         (covered.oldest_ms, covered.newest_ms) = (time_ms, time_ms);
         covered.newest_message = last.address;
+    }
+    let of_messages = units.len();
+    consumption::visit(&entry.payload, |position, command| {
+        let address = entry.payload_physical() + position as u64;
+        history::visit_hashes(&command, |hash| units.push(KeyUnit { hash, address }));
+    })?;
+    if before < of_messages && of_messages < units.len() {
+        units[before..].sort_by_key(|unit| unit.address);
     }
     Ok(covered)
 }

@@ -1,9 +1,13 @@
-//! Finds stored messages by their id or key, and shows consume queues.
+//! Finds, lists and traces stored messages, and shows consume queues.
 
 mod consume_queue;
+mod finder;
 mod keys;
+mod list;
 mod query;
 mod search;
+mod snippet;
+mod trace;
 mod view;
 
 use std::{sync::Arc, time::Duration};
@@ -13,7 +17,10 @@ use raftmq_store::Disk;
 use self::keys::Keys;
 pub use self::{
     consume_queue::{ConsumeQueuePart, ReadConsumeQueue},
+    list::{ListMessages, listed},
     query::{KeyKind, QueryMessages, QueryOutcome},
+    snippet::{still_compressed, text_of},
+    trace::{AskSightings, Sightings, TraceMessages, TracePeers},
     view::ViewMessage,
 };
 pub use crate::lookup::{guarding_topic, real_topic};
@@ -21,6 +28,7 @@ use crate::{
     clients::session::Sessions,
     filter::FilterParser,
     node::{Node, disk_queue::DiskQueue},
+    stats::Stats,
 };
 
 /// Concurrent searches for messages by key, over all clients. Each keeps a thread and the disk busy for up to
@@ -35,6 +43,8 @@ pub struct MessageService {
     node: Arc<Node>,
     sessions: Arc<Sessions>,
     filters: Arc<FilterParser>,
+    stats: Arc<Stats>,
+    peers: Arc<dyn TracePeers>,
     /// The index of messages by key.
     keys: Arc<Keys>,
     /// Searches by key that read the log instead of the index.
@@ -46,11 +56,15 @@ impl MessageService {
         node: Arc<Node>,
         sessions: Arc<Sessions>,
         filters: Arc<FilterParser>,
+        stats: Arc<Stats>,
+        peers: Arc<dyn TracePeers>,
     ) -> Self {
         Self {
             node,
             sessions,
             filters,
+            stats,
+            peers,
             keys: Arc::default(),
             searches: DiskQueue::new(SEARCHES_MAX, SEARCH_TIMEOUT),
         }

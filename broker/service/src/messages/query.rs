@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::{
     MessageService,
-    search::{ANSWER_BYTES_MAX, Found, Search, look_up, scan},
+    search::{ANSWER_BYTES_MAX, Found, Search, look_up, scan, unindexed_start},
     view::check_readable,
 };
 use crate::{
@@ -86,20 +86,7 @@ impl MessageService {
         let applied = self.node.machine.state().applied_index();
         let is_whole = self.keys.reach(applied).await;
         let (mut found, indexed) = self.indexed(&search).await?;
-        // After a purge, up to a segment of messages remains before the first Raft entry.
-        let is_purged = self.node.machine.log().min_physical() < indexed.start;
-        // The keys of messages in packs are purged with their first segments.
-        let purged_end = self
-            .node
-            .machine
-            .state()
-            .kept
-            .has_packs()
-            .then(|| self.node.machine.log().min_physical());
-        let older = is_purged
-            .then_some(indexed.start)
-            .max(purged_end)
-            .map(|end| 0..end);
+        let older = unindexed_start(&self.node, &indexed).map(|end| 0..end);
         let newer = (!is_whole || indexed.is_empty()).then_some(indexed.end..u64::MAX);
         for addresses in [newer, older].into_iter().flatten() {
             let more = self.scanned(context, &search, addresses).await?;

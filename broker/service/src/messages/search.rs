@@ -74,6 +74,12 @@ pub(super) struct Found {
 }
 
 impl Found {
+    /// Whether a search for this many messages may have ended before it had all.
+    pub(super) fn is_full(&self, messages_max: usize) -> bool {
+        let bytes: usize = self.messages.iter().map(|(_, record)| record.len()).sum();
+        self.messages.len() >= messages_max || bytes > ANSWER_BYTES_MAX
+    }
+
     /// Keeps the newest messages that fit into a result.
     pub(super) fn keep(&mut self, messages_max: usize) {
         self.messages
@@ -93,6 +99,15 @@ impl Found {
         let fits = fits.count().max(1);
         self.messages.truncate(fits.min(messages_max));
     }
+}
+
+/// Returns the physical offset before which there are messages that an index of these addresses lacks.
+pub(super) fn unindexed_start(node: &Node, indexed: &Range<u64>) -> Option<u64> {
+    let min = node.machine.log().min_physical();
+    // After a purge, up to a segment of messages remains before the first Raft entry.
+    let purged = (min < indexed.start).then_some(indexed.start);
+    // The keys of messages in packs are purged with their first segments.
+    purged.max(node.machine.state().kept.has_packs().then_some(min))
 }
 
 /// Reads the candidates that the index has, newest first.

@@ -7,8 +7,10 @@ mod names;
 mod progress;
 pub mod report;
 mod reporting;
+mod rocketmq;
 mod runtime;
 mod sampler;
+mod totals;
 
 use std::sync::Arc;
 
@@ -23,8 +25,9 @@ pub use self::{
         QueueProgress, QueueStats, TimeSpan, TopicProgress, TopicStats,
     },
     reporting::{GetReport, ReportPeers, ReportToMember, VisitBroker},
-    runtime::{Backlog, DelayLevel, GetCounter, RuntimeInfo},
+    runtime::{Backlog, DelayLevel, GetCounter, GetOwnCounter, RuntimeInfo},
     sampler::SendTimes,
+    totals::{ListGroupTotals, group_totals},
 };
 use crate::{
     access::{Action, Operation, Permission},

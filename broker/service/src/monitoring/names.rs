@@ -32,6 +32,9 @@ impl MonitoringService {
             tracing::error!(%error, "failed to read the counters of topics and groups");
             NameReading::default()
         });
+        let mut divided = self.sessions.divided_groups();
+        divided.truncate(reading.most);
+        self.node.metrics.set_divided_groups(&divided);
         if !self.node.is_serving() {
             return reading;
         }
@@ -119,7 +122,7 @@ fn retries_of(state: &State, group: &str, topics: &[String]) -> u64 {
 }
 
 /// Counts the messages ever stored in a topic.
-fn stored_in(state: &State, topic: &str) -> u64 {
+pub(super) fn stored_in(state: &State, topic: &str) -> u64 {
     let queues = state.topic(topic).map(|topic| &topic.queues);
     let ends = queues.into_iter().flatten().map(|queue| queue.next_offset);
     ends.sum()

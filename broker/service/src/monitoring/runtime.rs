@@ -31,6 +31,32 @@ impl Operation for GetCounter<'_> {
     }
 }
 
+/// Like [`GetCounter`], with the rights on the topic or the group that it counts.
+#[derive(Debug)]
+pub struct GetOwnCounter<'a>(GetCounter<'a>);
+
+impl<'a> GetOwnCounter<'a> {
+    pub fn new(counter: GetCounter<'a>) -> Self {
+        Self(counter)
+    }
+}
+
+impl Operation for GetOwnCounter<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        let GetCounter { name, key } = self.0;
+        let (topic, group) = key
+            .split_once('@')
+            .map_or((key, None), |(topic, group)| (topic, Some(group)));
+        let first = match name.starts_with("BROKER_") {
+            true => Permission::cluster(Action::Get),
+            false => Permission::topic(Action::Get, topic),
+        };
+        [first]
+            .into_iter()
+            .chain(group.map(|group| Permission::group(Action::Get, group)))
+    }
+}
+
 /// The state of this broker.
 #[derive(Debug)]
 pub struct RuntimeInfo {
@@ -116,7 +142,18 @@ impl MonitoringService {
     }
 
     pub fn counter(&self, request: Authorized<'_, GetCounter<'_>>) -> Option<BrokerStatsData> {
-        let GetCounter { name, key } = *request;
+        self.counted_as(&request)
+    }
+
+    pub fn own_counter(
+        &self,
+        request: Authorized<'_, GetOwnCounter<'_>>,
+    ) -> Option<BrokerStatsData> {
+        self.counted_as(&request.0)
+    }
+
+    fn counted_as(&self, counter: &GetCounter<'_>) -> Option<BrokerStatsData> {
+        let GetCounter { name, key } = *counter;
         // Broker-wide counters use the cluster name as key.
         if name.starts_with("BROKER_") && key != self.node.config().cluster_name {
             return None;
@@ -216,7 +253,7 @@ impl MonitoringService {
     }
 
     /// Returns the store time of the oldest commands in the log. Unit: ms since 1970.
-    fn earliest_store_timestamp(&self) -> Option<u64> {
+    pub(super) fn earliest_store_timestamp(&self) -> Option<u64> {
         let log = self.node.machine.log();
         let first = log.first_index();
         // A concurrent purge may delete the entries; then the time is unknown for now.

@@ -11,6 +11,7 @@ use raftmq_remoting::{name, pop::PopSource};
 use raftmq_replica::long_poll::TagFilter;
 use raftmq_state::{
     Command, CommitMode, OffsetCommit, Places, Pop as PopCommand, PopPart, PopTake, Reject, Reply,
+    level::LEVEL_TRACE,
 };
 use tokio::{
     sync::Notify,
@@ -264,7 +265,10 @@ async fn propose_take(
     if !node.accepts_metadata() {
         return Err(Error::disk_full());
     }
-    let command = Command::Pop(take).encode();
+    let mut command = Command::Pop(take).encode();
+    if node.machine.level() >= LEVEL_TRACE {
+        command.set_consumer(pop.caller.address);
+    }
     let taken = match node.proposer.propose(command).await? {
         Reply::Popped { taken } => taken,
         Reply::Rejected {

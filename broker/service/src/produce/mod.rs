@@ -6,6 +6,7 @@ pub(crate) mod half;
 mod lite;
 mod prepared;
 mod priority;
+mod redrive;
 mod reply;
 mod request;
 mod retry;
@@ -21,6 +22,7 @@ use raftmq_host::unique_keys::UniqueKeys;
 pub(crate) use self::retry::{fitted, moved};
 pub use self::{
     prepared::{Preparation, Prepared},
+    redrive::RedriveDeadLetters,
     reply::{PushReply, ReplyPeers, SendReply},
     request::{SendMessage, Sent, Stored},
     retry::{Redelivery, dead_letter},

@@ -109,7 +109,7 @@ impl ProduceService {
 }
 
 /// Returns the number of queues of `topic`, creating it with `queues` if it is missing.
-async fn writable_queues(node: &Node, topic: &str, queues: u32) -> Result<u32, Error> {
+pub(super) async fn writable_queues(node: &Node, topic: &str, queues: u32) -> Result<u32, Error> {
     ensure_topic(
         node,
         TopicConfig::new(topic, queues, PERM_READ | PERM_WRITE),

@@ -49,7 +49,7 @@ use crate::{
         resets::Resets,
     },
     quotas::{Allowance, Amount, QuotaService},
-    stats::{Stats, readers::Way},
+    stats::{Stats, pulls::Span, readers::Way},
 };
 
 /// Longest time a pull is parked. Clients ask for 15 to 20 s; a silent connection is closed after 120 s.
@@ -201,7 +201,7 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             .enter(self.pull.group, self.pull.topic, Way::Pull);
         let deadline = Instant::now() + self.suspend;
         let selector = target.filter.selector.as_ref();
-        let mut looked = 0;
+        let (mut looked, began) = (0, self.pull.offset);
         let found = loop {
             let mut found = match self.find(target, deadline).await? {
                 Step::Found(found) => found,
@@ -223,7 +223,11 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             self.pull.offset = i64::try_from(found.next).unwrap_or(i64::MAX);
             self.suspend = deadline.saturating_duration_since(Instant::now());
         };
-        reading.note_pulled(self.queue_id(), found.next);
+        reading.note_pulled(
+            self.queue_id(),
+            found.next,
+            self.span(target, began, &found),
+        );
         if is_exposed {
             self.note_next(found.next);
         }
@@ -236,6 +240,16 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         metrics.messages_pulled_total.inc_by(found.messages as u64);
         metrics.messages_pulled_bytes_total.inc_by(bytes as u64);
         Ok(self.answer(target, found))
+    }
+
+    /// Returns the messages that a pull which began at this offset has taken or left out.
+    fn span(&self, target: &Target, began: i64, found: &Found) -> Option<Span> {
+        let offsets = u64::try_from(began).ok()?..found.next;
+        let has_read = !offsets.is_empty() && !found.is_moved(self.pull.offset);
+        has_read.then(|| {
+            let now_ms = self.parts.node.clock.now_ms();
+            Span::new(offsets, now_ms, self.caller.address, &target.filter)
+        })
     }
 
     /// Waits until there is something to return, and reads it.

@@ -5,6 +5,7 @@
 //! restart, as in RocketMQ.
 
 mod longest;
+pub(crate) mod pulls;
 pub(crate) mod readers;
 mod summary;
 
@@ -33,6 +34,8 @@ const TOTAL_SAMPLES: usize = 601;
 const KEYS_MAX: usize = 20_000;
 /// Longest key, of a topic and a group. A property of a message can name a longer topic, which does not exist.
 const KEY_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 1;
+/// Upper bounds of RocketMQ's histogram of sizes. Unit: bytes.
+pub(crate) const SIZE_BOUNDS: [u64; 6] = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
 pub const MS_PER_DAY: u64 = 86_400_000;
 
 /// Sampling of one key for one period. Source: RocketMQ `StatsItem`.
@@ -72,6 +75,8 @@ struct Counter {
     messages: AtomicU64,
     bytes: AtomicU64,
     times: AtomicU64,
+    /// Messages that are longer than each of [`SIZE_BOUNDS`]. Those of one request count with their mean size.
+    longer: [AtomicU64; SIZE_BOUNDS.len()],
 }
 
 impl Counter {
@@ -79,6 +84,12 @@ impl Counter {
         self.messages.fetch_add(messages, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.times.fetch_add(1, Ordering::Relaxed);
+        let exceeded = SIZE_BOUNDS
+            .iter()
+            .take_while(|bound| bytes > **bound * messages);
+        for (_, longer) in exceeded.zip(&self.longer) {
+            longer.fetch_add(messages, Ordering::Relaxed);
+        }
     }
 
     fn read(&self) -> Counts {
@@ -367,6 +378,25 @@ impl Stats {
     /// Calls `note` with messages and bytes stored in each topic.
     pub fn stored_in_topics(&self, note: impl FnMut(&str, [u64; 2])) {
         self.stored_by_topic.read(note);
+    }
+
+    /// Returns each topic with its messages and bytes, and how many messages were longer than each of [`SIZE_BOUNDS`].
+    pub(crate) fn sizes_in_topics(&self) -> Vec<(String, [u64; 2], [u64; SIZE_BOUNDS.len()])> {
+        let items = self
+            .stored_by_topic
+            .items
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        let read = items.iter().map(|(topic, item)| {
+            let longer = item
+                .counter
+                .longer
+                .each_ref()
+                .map(|count| count.load(Ordering::Relaxed));
+            let counts = item.counter.read();
+            (topic.clone(), [counts.messages, counts.bytes], longer)
+        });
+        read.collect()
     }
 
     /// Calls `note` with messages and bytes that each group has pulled from each topic: group, topic, counts.

@@ -8,6 +8,8 @@ use std::{
 
 use tokio::time::Instant;
 
+use super::pulls::{Span, Spans};
+
 /// How long a reader is remembered after its last call.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 /// Clients commit every 5 s, and for the first time 10 s after their start.
@@ -27,6 +29,8 @@ struct Reader {
     calls: [(u32, Option<Instant>); 2],
     /// By queue id: the offset that the last pull was told to continue at.
     pulled: BTreeMap<u32, u64>,
+    /// By queue id.
+    spans: BTreeMap<u32, Spans>,
     /// By queue id: when a client last read or committed the group's offset.
     tended: BTreeMap<u32, Instant>,
 }
@@ -53,8 +57,13 @@ pub(crate) struct Readers(RwLock<BTreeMap<String, BTreeMap<String, Shared>>>);
 pub(crate) struct Reading(Shared, Way);
 
 impl Reading {
-    pub(crate) fn note_pulled(&self, queue_id: u32, next: u64) {
-        lock(&self.0).pulled.insert(queue_id, next);
+    /// Notes where a pull has ended, and what it has taken or left out.
+    pub(crate) fn note_pulled(&self, queue_id: u32, next: u64, span: Option<Span>) {
+        let mut reader = lock(&self.0);
+        reader.pulled.insert(queue_id, next);
+        if let Some(span) = span {
+            reader.spans.entry(queue_id).or_default().add(span);
+        }
     }
 }
 
@@ -112,6 +121,18 @@ impl Readers {
     pub(crate) fn pulled(&self, group: &str, topic: &str) -> BTreeMap<u32, u64> {
         let reader = self.get(group, topic);
         reader.map_or_else(BTreeMap::new, |reader| lock(&reader).pulled.clone())
+    }
+
+    /// Returns the pulls of a group that have covered an offset.
+    pub(crate) fn spans(
+        &self,
+        (group, topic, queue_id): (&str, &str, u32),
+        offset: u64,
+    ) -> Vec<Span> {
+        let reader = self.get(group, topic);
+        let spans =
+            reader.and_then(|reader| Some(lock(&reader).spans.get(&queue_id)?.with(offset)));
+        spans.unwrap_or_default()
     }
 
     /// Returns the topics that each group reads in this way, see [`Self::reads`].

@@ -45,6 +45,7 @@ pub(crate) enum Tag {
     Pack = 32,
     RaiseFloors = 33,
     ForgetPacks = 34,
+    Redrive = 35,
 }
 
 impl Tag {

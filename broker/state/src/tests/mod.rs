@@ -11,6 +11,7 @@ mod lite;
 mod metadata;
 mod model;
 mod pops;
+mod redrive;
 mod script;
 mod timers;
 mod transactions;

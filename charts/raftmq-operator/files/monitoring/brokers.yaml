@@ -358,3 +358,13 @@ groups:
           summary: "group {{ $labels.group }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} has new dead letters"
           description: They are kept in the topic %DLQ%{{ $labels.group }} until they expire.
           runbook: broker/docs/monitoring.md#raftmqdeadletters
+
+      # A rolling release of a new filter ends within this time.
+      - alert: RaftmqSubscriptionsDiffer
+        expr: max by (namespace, raftmq_cluster, group) (raftmq_group_subscriptions_differ) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "members of group {{ $labels.group }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} have different subscriptions"
+          description: One member skips messages that another wants, and nobody consumes them.
+          runbook: broker/docs/monitoring.md#raftmqsubscriptionsdiffer

@@ -1,0 +1,97 @@
+//! RaftMQ's own bodies by which one console, or one command, covers all broker names.
+
+use serde::{Deserialize, Serialize};
+
+/// Selects the newest messages of a topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct MessageSelection {
+    pub queue_id: Option<u32>,
+    /// Stored at this time or before. Unit: ms since 1970.
+    pub until_ms: Option<u64>,
+    /// Before this physical offset.
+    pub before: Option<u64>,
+    /// A text that the body contains, unless it is empty.
+    pub containing: String,
+}
+
+/// The answer to `RAFTMQ_LIST_MESSAGES`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct MessageList {
+    /// Newest first.
+    pub messages: Vec<ListedMessage>,
+    /// The physical offset before which there are messages that were not looked at.
+    pub older: Option<u64>,
+    /// Messages that were looked at.
+    pub examined: u64,
+    /// Those of them whose body could not be searched, or not to its end.
+    pub unsearched: u64,
+}
+
+/// A message in a list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ListedMessage {
+    pub physical_offset: u64,
+    pub queue_id: u32,
+    pub queue_offset: u64,
+    /// Unit: ms since 1970.
+    pub stored_ms: u64,
+    /// Of its body.
+    pub bytes: u64,
+    /// Empty unless it is a retry or a dead letter.
+    pub origin_topic: String,
+    pub keys: String,
+    pub tag: String,
+    /// The start of the body as text or hexadecimal digits, or why there is none.
+    pub snippet: String,
+    pub reconsume_times: i32,
+    /// Whether it is a dead letter that its group has got again.
+    pub is_redriven: bool,
+}
+
+/// A row of the answer to `RAFTMQ_LIST_GROUP_TOTALS`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct GroupTotals {
+    pub name: String,
+    /// Messages that it has not consumed, including retries.
+    pub lag: u64,
+    /// Whether some queues were left out, so that the lag is larger.
+    pub is_partial: bool,
+    /// Topics in which it has offsets, except its retry topic.
+    pub topics: usize,
+    pub dead: u64,
+    /// Those of the dead letters that it has got again.
+    pub redriven: u64,
+}
+
+/// Selects the dead letters for `RAFTMQ_REDRIVE`. Those that were redriven before are left out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct RedriveSelection {
+    /// Physical offsets; `None` for all.
+    pub chosen: Option<Vec<u64>>,
+    /// Only those before this physical offset; `None` for the present end of the log.
+    pub before: Option<u64>,
+    /// Only counts them.
+    pub is_dry_run: bool,
+}
+
+/// The answer to `RAFTMQ_REDRIVE`, which sends a limited number at a time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct RedriveProgress {
+    pub sent: u64,
+    /// Those of the selection that remain.
+    pub left: u64,
+    /// For the next request, so that messages which fail again are not sent for ever.
+    pub before: u64,
+}

@@ -1,0 +1,41 @@
+//! Redrives of dead letters.
+
+use super::*;
+use crate::level::LEVEL_TRACE;
+use crate::{Redrive, Reject, Reply};
+
+fn redrive(expected: &str, value: &str, topics: &[&str]) -> Command {
+    let records = topics.iter().map(|topic| (7, record(topic, 0, "body")));
+    let [key, expected, value] = ["k", expected, value].map(str::to_owned);
+    Command::Redrive(Redrive::new(key, expected, value, records.collect()))
+}
+
+#[test]
+fn messages_and_their_record_are_stored_together_and_once() {
+    let mut replica = Replica::default();
+    let first = redrive("", "1", &["R", "R"]);
+    assert_eq!(
+        Command::decode(&Bytes::copy_from_slice(first.encode().as_bytes())).as_ref(),
+        Ok(&first)
+    );
+    let commands = [
+        put_topic("R", 1, 1),
+        first.clone(),
+        Command::RaiseLevel { level: LEVEL_TRACE },
+        first.clone(),
+        first,
+        redrive("1", "2", &["R", "missing"]),
+    ];
+    let output = replica.apply(1, &commands);
+    let rejected = |reason| Reply::Rejected { reason };
+    assert_eq!(output.replies[1], rejected(Reject::LevelTooLow));
+    let expected = [
+        Reply::Done,
+        rejected(Reject::StaleDelivery),
+        rejected(Reject::TopicNotExist),
+    ];
+    assert_eq!(output.replies[3..], expected);
+    assert_eq!(output.appended.len(), 2);
+    let restored = State::decode(&replica.state.encode()).unwrap();
+    assert_eq!(restored.key_values.get(Redrive::NAMESPACE, "k"), Some("1"));
+}
