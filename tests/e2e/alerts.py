@@ -20,6 +20,7 @@ import log_files
 import prometheus as monitoring
 import remoting
 from certificates import Authority
+from tracing import Shop
 
 DISK_MIB = 256
 # A file on each disk that does not belong to the broker; deleting it frees space.
@@ -108,6 +109,16 @@ def given_up(trial):
     fields = {"offset": int.from_bytes(body[28:36], "big"), "group": GROUP, "delayLevel": -1, "originTopic": TOPIC}
     remoting.ask(address, SEND_BACK, fields)
     yield time.monotonic()
+
+
+@contextlib.contextmanager
+def different_tags(trial):
+    """two members of a group subscribe to different tags"""
+    with Shop(trial.group) as one, Shop(trial.group) as other:
+        one.group(TOPIC)
+        one.join(TOPIC, "paid", "one@1")
+        other.join(TOPIC, "new", "other@1")
+        yield time.monotonic()
 
 
 @contextlib.contextmanager
@@ -243,6 +254,7 @@ def failed_renewal(trial):
 # The causes and the alerts they fire. An alert that another cause also fires is tested after that one has ended.
 CAUSES = [
     (given_up, ["RaftmqDeadLetters"]),
+    (different_tags, ["RaftmqSubscriptionsDiffer"]),
     (failed_renewal, ["RaftmqCertificateExpiring", "RaftmqCertificateReloadFailing"]),
     (one_killed, ["RaftmqMemberLost"]),
     (paused_followers, ["RaftmqNoQuorum"]),

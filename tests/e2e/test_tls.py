@@ -342,6 +342,9 @@ def test_a_starting_broker_has_tls(ca):
         e2e.await_that("the HTTP port", PATIENCE, lambda: e2e.http_get(address, "/livez"))
         assert http_get(address, "/status", ca.context())[1].startswith("starting for")
         assert http_get(address, "/status")[0] == 403
+        trusted = grpc.ssl_channel_credentials(ca.cert.read_bytes())
+        with grpc.secure_channel(address, trusted) as channel, pytest.raises(grpc.RpcError, match="broker is starting"):
+            channel.unary_unary("/raftmq.admin.v1.Admin/GetStatus")(b"", timeout=PATIENCE)
 
 
 def test_a_broker_verifies_its_name_servers(ca, tmp_path):

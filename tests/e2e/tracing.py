@@ -135,7 +135,8 @@ def in_flight(shop, name):
 def acknowledged(shop, name):
     shop.order(name)
     assert shop.take(name, invisible_ms=200)
-    shop.ok(ACK, e2e.await_that("the second delivery", SOON, lambda: shop.take(name)))
+    retry = {"topic": f"%RETRY%{name}_{name}"}
+    shop.ok(ACK, e2e.await_that("the second delivery", SOON, lambda: shop.take(name)) | retry)
 
 
 def passed(shop, name):
@@ -195,7 +196,7 @@ def make_dead_letters(shop, group, bodies):
         some = bodies[first : first + 200]
         for body in some:
             shop.write(remoting.SEND_MESSAGE, remoting.send_fields(f"%DLQ%{group}", properties), body)
-        assert {shop.answer()[0]["code"] for _ in some} == {remoting.SUCCESS}
+        assert {shop.read()[0]["code"] for _ in some} == {remoting.SUCCESS}
 
 
 def retries(brokers, group):
