@@ -143,6 +143,8 @@ def test_different_subscriptions_are_told(cluster, shop):
 def test_the_page_of_a_stuck_group_leads_to_its_message_and_holder(cluster):
     text = fetch(cluster["b"].all_nodes["n2"], "/group?name=behind", ROOT).text
     assert "behind@1 at 127.0.0.1" in text
+    assert "connected to another broker name" in get(cluster, "/group?name=behind").text
+    assert ">none<" not in get(cluster, "/groups?q=behind").text
     assert "stuck-order" in get(cluster, re.search(r'href="(/trace[^"]*)"', text)[1].replace("&#38;", "&")).text
 
 

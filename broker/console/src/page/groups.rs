@@ -105,6 +105,11 @@ pub(super) async fn list(
 }
 
 impl GroupsPage {
+    /// Consumers connect only to the broker names that have their topics.
+    fn members(online: &BTreeMap<String, usize>, row: &GroupTotals) -> usize {
+        online.get(&row.name).copied().unwrap_or(0).max(row.members)
+    }
+
     fn query(&self) -> String {
         format!("q={}", encoded(&self.q))
     }
@@ -162,6 +167,8 @@ struct GroupPage {
     /// The same by broker name, if there are several.
     by_name: Vec<(String, GroupTotals)>,
     notes: Vec<String>,
+    /// Members that are connected to other broker names.
+    elsewhere: usize,
     oldest: Option<Oldest>,
     topics: Found<TopicLag>,
     /// The topic whose queues are shown; empty if there is none.
@@ -235,6 +242,7 @@ pub(super) async fn show(
         config,
         lag: sum.lag,
         dead: sum.dead,
+        elsewhere: if totals.has_several { sum.members } else { 0 },
         topics: page_of(topics, page),
         topic,
         queues_total: queues.len(),

@@ -226,6 +226,7 @@ impl Gathered<Vec<GroupTotals>> {
             sum.lag = sum.lag.saturating_add(row.lag);
             sum.dead = sum.dead.saturating_add(row.dead);
             sum.redriven = sum.redriven.saturating_add(row.redriven);
+            sum.members = sum.members.max(row.members);
             sum.topics = sum.topics.max(row.topics);
             sum.is_partial |= row.is_partial || !self.notes.is_empty();
         }

@@ -69,6 +69,8 @@ pub struct GroupTotals {
     pub dead: u64,
     /// Those of the dead letters that it has got again.
     pub redriven: u64,
+    /// Its members that are connected to the broker that answers.
+    pub members: usize,
 }
 
 /// Selects the dead letters for `RAFTMQ_REDRIVE`. Those that were redriven before are left out.

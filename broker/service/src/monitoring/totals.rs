@@ -44,8 +44,14 @@ impl MonitoringService {
             only.as_ref().is_none_or(|only| only == group)
                 && caller.may(Permission::group(Action::Get, group))
         };
-        self.read(move |this| Ok(group_totals(&this.node.machine, is_shown)))
-            .await
+        self.read(move |this| {
+            let mut rows = group_totals(&this.node.machine, is_shown);
+            for row in &mut rows {
+                row.members = this.sessions.member_count(&row.name);
+            }
+            Ok(rows)
+        })
+        .await
     }
 }
 
