@@ -8,6 +8,7 @@ use raftmq_host::process::random_number;
 use raftmq_proto::v2::{Code, FilterExpression, FilterType, Message, ReceiveMessageRequest};
 use raftmq_remoting::{
     message::{MessageView, views},
+    pop::PopSource,
     properties::{PROPERTY_LITE_TOPIC, PROPERTY_TAGS},
     tags::TagExpression,
 };
@@ -227,7 +228,7 @@ impl Drop for Running {
 /// What becomes of a popped message that the client does not get.
 #[derive(Clone, Copy)]
 enum Withheld {
-    /// Its tag only has the hash of a wanted one.
+    /// Its tag only has the hash of a wanted one. A group is owed what it has had before, whatever its filter is now.
     Unwanted,
     /// An ordered message has used up its attempts. Others become dead letters when they are due again.
     Exhausted,
@@ -346,10 +347,11 @@ impl Poll {
                 }
                 .text();
                 let attempt = attempt_of(queue, &view);
-                if bytes >= ANSWER_BYTES || self.context.is_abandoned() {
-                    withheld.push((handle, Withheld::GivenBack));
-                } else if tags.as_ref().is_some_and(|tags| !has_tag(&view, tags)) {
+                let is_new = queue.source == PopSource::Topic && attempt == 1;
+                if is_new && tags.as_ref().is_some_and(|tags| !has_tag(&view, tags)) {
                     withheld.push((handle, Withheld::Unwanted));
+                } else if bytes >= ANSWER_BYTES || self.context.is_abandoned() {
+                    withheld.push((handle, Withheld::GivenBack));
                 } else if attempt > attempts_max {
                     withheld.push((handle, Withheld::Exhausted));
                 } else {
