@@ -46,7 +46,7 @@
 //!                     | count u32 (address u64 | tags_code i64 | stored_ms u64 | length u32 | record)*
 //!  33  RaiseFloors    count u32 (topic | queue_id u32 | number u32 | floor u64)*
 //!  34  ForgetPacks    before u64
-//!  35  Redrive        length u32 | key | expected | value | count u32 | (as in AppendBatch)*
+//!  35  Redrive        length u32 | (0 | key | expected | value) or (1 | as in Pop) | count u32 | (as in AppendBatch)*
 //! ```
 //! Text is `length u32 | UTF-8`, places are `base u64 | mask u64`. A tag is never reused for another meaning. The level
 //! of commands of feature level 1 is written as 0; see `level`. A token changes nothing in the state: it lets a

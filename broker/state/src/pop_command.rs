@@ -245,7 +245,7 @@ impl Pop {
     }
 }
 
-fn put_take(out: &mut BytesMut, take: &PopTake) {
+pub(crate) fn put_take(out: &mut BytesMut, take: &PopTake) {
     put_text(out, &take.group);
     out.put_u64_le(take.popped_ms);
     out.put_u32_le(take.invisible_ms);
@@ -267,7 +267,7 @@ fn put_take(out: &mut BytesMut, take: &PopTake) {
     }
 }
 
-fn read_take(reader: &mut Reader<'_>) -> Result<PopTake, DecodeError> {
+pub(crate) fn read_take(reader: &mut Reader<'_>) -> Result<PopTake, DecodeError> {
     Ok(PopTake {
         group: reader.text()?.to_owned(),
         popped_ms: reader.u64()?,

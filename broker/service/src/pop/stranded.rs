@@ -5,8 +5,8 @@
 //! | pops, and does not pull its retry topic | `%RETRY%group` | the pop retry topic of each one's origin |
 //! | pulls a topic and its retry topic | the pop retry topics; queues that the topic has hidden | `%RETRY%group` |
 //!
-//! The copies are stored first. Then the group's offset passes the originals, unless it has changed meanwhile. So a
-//! failure in between costs duplicates.
+//! One command stores the copies and moves the group's offset past the originals. Below feature level 13 those are two
+//! commands, in this order, so that a failure in between costs only duplicates.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -21,7 +21,10 @@ use raftmq_remoting::{
     },
     tags::tags_code,
 };
-use raftmq_state::{Command, Pop, PopPart, PopTake, State, level::LEVEL_DELIVERY};
+use raftmq_state::{
+    Command, Pop, PopPart, PopTake, Redrive, State,
+    level::{LEVEL_DELIVERY, LEVEL_TRACE},
+};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -234,16 +237,6 @@ impl PopService {
             );
             copies.entry(copy.topic).or_default().push(stored);
         }
-        for (target, records) in copies {
-            ensure_topic(node, TopicConfig::new(&target, 1, PERM_READ_WRITE)).await?;
-            if name::is_retry_topic(&target) {
-                show_as_lag(node, group, &target).await?;
-            }
-            node.propose(Command::AppendBatch { records }).await?;
-            if let Some(popped) = name::popped_topic(&target, group) {
-                self.waits.wake(group, popped);
-            }
-        }
         let part = PopPart {
             topic: topic.to_string(),
             queue_id,
@@ -251,15 +244,52 @@ impl PopService {
             next: found.next,
             places: Vec::new(),
         };
-        let pass = Pop::Take(PopTake {
+        let pass = PopTake {
             group: group.clone(),
             popped_ms: node.clock.now_ms(),
             invisible_ms: 0,
             order: None,
             parts: vec![part],
-        });
-        node.propose(Command::Pop(pass)).await?;
-        Ok(node.machine.state().consumer_offset(group, topic, queue_id) > expected)
+        };
+        let stored = self.store(copies, pass).await;
+        let now = node.machine.state().consumer_offset(group, topic, queue_id);
+        match stored {
+            Err(error) if now == expected => Err(error),
+            _ => Ok(now > expected),
+        }
+    }
+
+    /// `copies` are by topic.
+    async fn store(
+        &self,
+        copies: BTreeMap<String, Vec<(i64, Bytes)>>,
+        pass: PopTake,
+    ) -> Result<(), Error> {
+        let (node, group) = (&self.parts.node, pass.group.clone());
+        let targets = Vec::from_iter(copies.keys().cloned());
+        for target in &targets {
+            ensure_topic(node, TopicConfig::new(target, 1, PERM_READ_WRITE)).await?;
+            if name::is_retry_topic(target) {
+                show_as_lag(node, &group, target).await?;
+            }
+        }
+        if node.machine.level() >= LEVEL_TRACE && !copies.is_empty() {
+            let records = copies.into_values().flatten().collect();
+            node.propose(Command::Redrive(Redrive::passing(pass, records)))
+                .await?;
+        } else {
+            for records in copies.into_values() {
+                node.propose(Command::AppendBatch { records }).await?;
+            }
+            node.propose(Command::Pop(Pop::Take(pass))).await?;
+        }
+        for popped in targets
+            .iter()
+            .filter_map(|one| name::popped_topic(one, &group))
+        {
+            self.waits.wake(&group, popped);
+        }
+        Ok(())
     }
 
     /// A retry that names no topic that could be popped becomes a dead letter.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::level::LEVEL_TRACE;
-use crate::{Redrive, Reject, Reply};
+use crate::{PopPart, PopTake, Redrive, Reject, Reply};
 
 fn redrive(expected: &str, value: &str, topics: &[&str]) -> Command {
     let records = topics.iter().map(|topic| (7, record(topic, 0, "body")));
@@ -38,4 +38,40 @@ fn messages_and_their_record_are_stored_together_and_once() {
     assert_eq!(output.appended.len(), 2);
     let restored = State::decode(&replica.state.encode()).unwrap();
     assert_eq!(restored.key_values.get(Redrive::NAMESPACE, "k"), Some("1"));
+}
+
+#[test]
+fn copies_are_stored_only_if_the_offset_passes_their_originals() {
+    let moved = |topic: &str| {
+        let part = PopPart {
+            topic: "R".to_owned(),
+            queue_id: 0,
+            expected: None,
+            next: 1,
+            places: Vec::new(),
+        };
+        let pass = PopTake {
+            group: "g".to_owned(),
+            popped_ms: 1,
+            invisible_ms: 0,
+            order: None,
+            parts: vec![part],
+        };
+        Command::Redrive(Redrive::passing(pass, vec![(7, record(topic, 0, "body"))]))
+    };
+    let mut replica = Replica::default();
+    let before = [
+        put_topic("R", 1, 1),
+        put_topic("P", 1, 1),
+        Command::RaiseLevel { level: LEVEL_TRACE },
+        redrive("", "1", &["R"]),
+        moved("missing"),
+    ];
+    replica.apply(1, &before);
+    assert_eq!(replica.state.consumer_offset("g", "R", 0), None);
+    let output = replica.apply(2, &[moved("P"), moved("P")]);
+    let reason = Reject::StaleDelivery;
+    assert_eq!(output.replies, [Reply::Done, Reply::Rejected { reason }]);
+    assert_eq!(output.appended.len(), 1);
+    assert_eq!(replica.state.consumer_offset("g", "R", 0), Some(1));
 }
