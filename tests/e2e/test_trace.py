@@ -9,11 +9,12 @@ import pytest
 import browser as chromium
 import cluster as e2e
 import configured
+import messaging
 import names
 import remoting
 import tracing
 from configured import ROOT
-from delivery import SOON, Client
+from delivery import ACK, SOON, Client
 from test_http_access import fetch, session
 from test_secured_commands import Shell
 from tracing import ORDERS, Shop
@@ -143,7 +144,8 @@ def test_different_subscriptions_are_told(cluster, shop):
 def test_the_page_of_a_stuck_group_leads_to_its_message_and_holder(cluster):
     text = fetch(cluster["b"].all_nodes["n2"], "/group?name=behind", ROOT).text
     assert "behind@1 at 127.0.0.1" in text
-    assert "connected to another broker name" in get(cluster, "/group?name=behind").text
+    elsewhere = get(cluster, "/group?name=behind").text
+    assert "connected to another broker name" in elsewhere and "behind@1 at 127.0.0.1" in elsewhere
     assert ">none<" not in get(cluster, "/groups?q=behind").text
     assert "stuck-order" in get(cluster, re.search(r'href="(/trace[^"]*)"', text)[1].replace("&#38;", "&")).text
 
@@ -228,6 +230,60 @@ def test_chosen_dead_letters_are_redriven_once_and_remembered(cluster, shop):
     assert tracing.retries(cluster["b"], shop.name) == [b"2", b"1", b"3"] and open_ones() == []
 
 
+def test_a_grpc_group_gets_a_redrive_whatever_its_filter_is_now(cluster, shop):
+    def take(tag):
+        fields = {"filter_expression": {"type": "TAG", "expression": tag}, "long_polling_timeout": messaging.seconds(1)}
+        return client.receive(shop.name, shop.name, "b", **fields).messages
+
+    with messaging.Client(shop.node["grpcAddress"], ROOT) as client:
+        shop.order(shop.name, TAGS="A")
+        messaging.ok(client.dead_letter(shop.name, take("A")[0]))
+        cluster.run(f"group redrive {shop.name} --yes")
+        # This tag has the hash of BB.
+        shop.order(shop.name, "similar", TAGS="Aa")
+        assert [one.system_properties.tag for one in e2e.await_that("it", 2 * SOON, lambda: take("BB"))] == ["A"]
+
+
+@pytest.mark.parametrize("kind", [{"messageModel": "BROADCASTING"}, {"consumeType": "CONSUME_ACTIVELY"}], ids=str)
+def test_no_redrive_to_a_group_that_reads_no_retries(cluster, shop, kind):
+    name = "deaf" + "".join(kind)
+    shop.topic(name)
+    shop.group(name)
+    tracing.make_dead_letters(shop, name, [b"1"])
+    shop.join(name, **kind)
+    shop.pull(name, name)
+    assert "no retries" in cluster.run(f"group redrive {name} --yes", 1).stderr
+    assert sum(row["left"] for row in cluster.result(f"group redrive {name}")) == 1
+
+
+def test_a_dead_letter_under_another_name_belongs_to_its_message(cluster, shop):
+    sent = shop.order(shop.name, UNIQ_KEY="ELSEWHERE")
+    shop.pull(shop.name, shop.name)
+    shop.commit_and_wait(shop.name, 1)
+    with Shop(cluster["a"]) as other:
+        other.topic(f"%DLQ%{shop.name}")
+        other.order(f"%DLQ%{shop.name}", shop.name, UNIQ_KEY="ELSEWHERE", RETRY_TOPIC=shop.name)
+    for key in (shop.name, sent["msgId"]):
+        (trace,) = cluster.result(f"message trace {shop.name} {key}")
+        assert [outcome["state"] for outcome in trace["outcomes"]] == ["dead"]
+        text = get(cluster, f"/trace?topic={shop.name}&id={key}").text
+        assert ">dead letter<" in text and ">offset passed<" not in text
+
+
+def test_a_topic_that_is_created_again_has_no_history(cluster, shop):
+    shop.group("puller")
+    shop.order(shop.name, "old")
+    shop.ok(ACK, shop.take(shop.name))
+    assert shop.pull("puller", shop.name)
+    cluster.run(f"topic delete {shop.name} --yes")
+    cluster.await_current()
+    shop.topic(shop.name)
+    shop.order(shop.name, "new")
+    for group in (shop.name, "puller"):
+        (trace,) = shop.trace(shop.name, "new", group=group)["messages"]
+        assert [event["kind"] for event in trace["events"]] == ["stored"]
+
+
 def test_redrives_at_the_same_time_send_each_once(cluster, shop):
     bodies = [b"%d" % number for number in range(2500)]
     tracing.make_dead_letters(shop, shop.name, bodies)
@@ -271,3 +327,4 @@ def test_reasons_and_redrives_survive_a_failover(cluster, page):
     cluster["b"].kill(*cluster["b"].processes)
     for path in ("/trace?topic=dead&id=dead", "/dead-letters", "/groups"):
         e2e.await_that(path, SOON, lambda path=path: "b is not included" in get(cluster, path).text)
+    assert "was not sent" not in get(cluster, "/trace?topic=dead&id=dead").text

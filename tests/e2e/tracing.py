@@ -36,9 +36,9 @@ class Shop(Client):
         fields = {"tranStateTableOffset": sent["queueOffset"], "commitLogOffset": address, "topic": name}
         self.ok(END_TRANSACTION, {"producerGroup": "shop", "commitOrRollback": decision, **fields})
 
-    def join(self, name, expression="*", client=None, kind="TAG"):
+    def join(self, name, expression="*", client=None, kind="TAG", **other):
         subscription = {"topic": name, "subString": expression, "subVersion": 1, "expressionType": kind}
-        consumer = {"groupName": name, "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING"}
+        consumer = {"groupName": name, "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING"} | other
         consumer["subscriptionDataSet"] = [subscription]
         body = {"clientID": client or f"{name}@1", "consumerDataSet": [consumer]}
         self.write(remoting.HEART_BEAT, {}, json.dumps(body).encode(), version=VERSION)

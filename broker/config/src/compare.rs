@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Properties;
 
 /// Keys that are specific to one machine and may differ between members.
-const OF_ONE_MACHINE: [&str; 29] = [
+const OF_ONE_MACHINE: [&str; 30] = [
     "bindAddress",
     "brokerIP1",
     "brokerIP2",
@@ -19,6 +19,7 @@ const OF_ONE_MACHINE: [&str; 29] = [
     "haMasterAddress",
     "httpBindAddress",
     "httpPort",
+    "innerClientCredentialsPath",
     "leaderPort",
     "listenPort",
     "memoryBudgetBytes",

@@ -279,7 +279,7 @@ impl InitArgs {
         };
         format!(
             "wrote the files of a cluster with users and TLS to {}\n\n1. {start}\n\
-             2. Use the cluster as the super user {FIRST_USER}, whose secret is in that file:\n     . {}\n     raftmq cluster list\n\
+             2. Use the cluster as the super user {FIRST_USER}, whose secret is in this file and in those of the brokers:\n     . {}\n     raftmq cluster list\n\
              3. The console is at https://{first}:{HTTP_PORT}/. Browsers and clients must trust {}.\n\n\
              Keep {} away from the machines. You need it to renew their certificates within {} days.{warning}",
             quoted(&self.to),

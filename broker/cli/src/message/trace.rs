@@ -29,31 +29,42 @@ pub struct TraceArgs {
     connect: ConnectArgs,
 }
 
+/// Asks one broker name.
+async fn ask(
+    context: &mut Context,
+    broker: &str,
+    args: &TraceArgs,
+    key: &str,
+) -> Result<Traces, CliError> {
+    let request = request::trace(&args.topic, key, args.group.as_deref().unwrap_or_default());
+    let answered = context.cluster.ask_leader(broker, &request).await?;
+    if answered.code() == ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
+        let text = "it runs RocketMQ or an earlier release, which cannot trace messages";
+        return Err(CliError::Failed(text.to_owned()));
+    }
+    Ok(answered.success()?.body()?)
+}
+
 pub(super) async fn run(args: &TraceArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
-    let request = request::trace(
-        &args.topic,
-        &args.key,
-        args.group.as_deref().unwrap_or_default(),
-    );
-    let ask = async |context: &mut Context, broker: &str| {
-        let answered = context.cluster.ask_leader(broker, &request).await?;
-        if answered.code() == ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
-            let text = "it runs RocketMQ or an earlier release, which cannot trace messages";
-            return Err(CliError::Failed(text.to_owned()));
+    let by_key =
+        async |context: &mut Context, broker: &str| ask(context, broker, args, &args.key).await;
+    let mut asked = FanOut::ask(&mut context, &args.brokers, by_key).await?;
+    let mut all = Traces::default();
+    for traces in asked.done.values().cloned() {
+        all.messages.extend(traces.messages);
+        all.notes.extend(traces.notes);
+    }
+    if let Some((home, unique_key)) = all.found_by_id(&args.key) {
+        asked.done.remove(home);
+        let again = async |broker: &str, _| ask(&mut context, broker, args, unique_key).await;
+        asked = asked.then(again).await;
+        for others in asked.done.values().cloned() {
+            all.continue_with(others);
         }
-        Ok(answered.success()?.body::<Traces>()?)
-    };
-    let asked = FanOut::ask(&mut context, &args.brokers, ask).await?;
-    let mut notes = Vec::from_iter(asked.done.values().flat_map(|traces| &traces.notes));
-    notes.sort();
-    notes.dedup();
-    let found = asked
-        .done
-        .values()
-        .flat_map(|traces| traces.messages.clone());
-    let mut found = Vec::from_iter(found);
-    found.sort_by_key(|message| message.events.first().map(|first| first.time_ms));
+    }
+    all.join();
+    let (found, notes) = (all.messages, &all.notes);
     if !found.is_empty() {
         context.print(&found)?;
     }

@@ -34,7 +34,7 @@ use crate::{
         has_text, largest, page_of, shows_topic,
     },
     report::Question,
-    text::{Span, encoded, parse_time, since},
+    text::{Span, Time, encoded, parse_time, since},
 };
 
 /// Most members queried for their subscriptions.
@@ -176,7 +176,7 @@ struct GroupPage {
     /// If there are many, only those with the largest lag.
     queues: Vec<Progress>,
     queues_total: usize,
-    /// Age of the oldest message that the group has not consumed in that topic.
+    /// Age of the oldest message that the group has not consumed.
     waiting_for: Option<Span>,
     /// `None` if no member is connected. The error says why this is unknown.
     members: Result<Option<Members>, String>,
@@ -225,15 +225,25 @@ pub(super) async fn show(
     let names = Names::of(&console).await;
     let totals = names.group_totals(&console, &name).await?;
     let sum = totals.summed().pop().unwrap_or_default();
+    let each = totals.answers.iter();
+    let first = each
+        .filter_map(|(broker, rows)| Some((rows.first()?.oldest?, broker.as_str())))
+        .min();
+    let (oldest, waiting_since) = match first {
+        Some(first) => (
+            Oldest::of(&console, &names, &name, first).await,
+            Some(Time(first.0.0)),
+        ),
+        None => (None, None),
+    };
     let rows = totals.answers.into_iter().filter(|_| totals.has_several);
     let overview = console.overview().await;
     let now_ms = console.access().now_ms();
-    let oldest = queues.iter().filter_map(|queue| queue.waiting_since).min();
     let frame = Frame::new(&console, &headers, &overview, ("/groups", name.clone()));
     let page = GroupPage {
         frame: frame.with_notice(done.as_deref()),
         members: members(&console, &name).await,
-        oldest: Oldest::of(&console, &names, (&name, &topic), &queues).await,
+        oldest,
         by_name: rows
             .map(|(broker, mut rows)| (broker, rows.pop().unwrap_or_default()))
             .collect(),
@@ -247,39 +257,38 @@ pub(super) async fn show(
         topic,
         queues_total: queues.len(),
         queues: largest(queues, Progress::lag),
-        waiting_for: oldest.map(|oldest| since(now_ms, oldest)),
+        waiting_for: waiting_since.map(|oldest| since(now_ms, oldest)),
         now_ms,
     };
     render(&page.frame, &page)
 }
 
-/// The oldest message of a topic that a group has not finished.
+/// The oldest message that a group has not finished.
 struct Oldest {
+    topic: String,
     /// URL of its trace.
     trace: String,
     outcomes: Vec<TraceOutcome>,
 }
 
 impl Oldest {
-    /// Returns `None` unless it has waited for a while.
+    /// Returns `None` unless it has waited for a while, and the visitor may read it.
     async fn of(
         console: &Console,
         names: &Names,
-        (group, topic): (&str, &str),
-        queues: &[Progress],
+        group: &str,
+        ((stored_ms, at), broker): ((u64, u64), &str),
     ) -> Option<Self> {
-        let waiting = queues.iter().filter_map(Progress::waiting);
-        let (stored, at) = waiting.min().filter(|_| console.access().may_read(topic))?;
-        if since(console.access().now_ms(), stored).0 < STUCK_MS {
+        if since(console.access().now_ms(), Time(stored_ms)).0 < STUCK_MS {
             return None;
         }
-        let message = messages::find(console, names, "", at).await.ok()?;
-        let (first_topic, id) = trace::subject(&message);
+        let message = messages::find(console, names, broker, at).await.ok()?;
+        let (topic, id) = trace::subject(&message);
+        let (outcomes, _) = trace::outcomes(console, names, broker, (topic, &id, group)).await;
         Some(Self {
+            topic: topic.to_owned(),
             trace: trace::address(&message),
-            outcomes: trace::outcomes(console, names, "", (first_topic, &id, group))
-                .await
-                .0,
+            outcomes,
         })
     }
 }

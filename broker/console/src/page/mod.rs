@@ -44,7 +44,6 @@ use axum::{
 use raftmq_auth::Permission;
 use raftmq_host::process::blocking;
 use raftmq_remoting::body::GroupTotals;
-use raftmq_service::monitoring::group_totals;
 use raftmq_store::StoreError;
 use tokio::{
     sync::{Semaphore, watch},
@@ -221,7 +220,7 @@ impl Console {
             {
                 return visible(groups);
             }
-            let groups = Arc::new(group_totals(access.machine(), |_| true));
+            let groups = Arc::new(crate::read::groups::totals(access));
             *kept = Some((Instant::now(), Arc::clone(&groups)));
             visible(&groups)
         });

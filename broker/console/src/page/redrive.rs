@@ -13,7 +13,6 @@ use raftmq_remoting::{
     body::{RedriveProgress, RedriveSelection},
     name, request,
 };
-use raftmq_state::level::LEVEL_TRACE;
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -22,7 +21,7 @@ use super::{
     names::{Names, Offsets, json},
     render, requests, resend,
 };
-use crate::guard::Change;
+use crate::{guard::Change, read::groups::remembers_redrives};
 
 /// How long one form works before it shows its progress.
 const ROUND: Duration = Duration::from_millis(700);
@@ -86,7 +85,7 @@ async fn send_chosen(
     offsets: BTreeSet<u64>,
     sent: &mut u64,
 ) -> Result<(), Problem> {
-    if name == names.own && console.access().machine().level() < LEVEL_TRACE {
+    if name == names.own && !remembers_redrives(console.access()) {
         // Nothing can remember them yet.
         for at in offsets {
             resend::send_copy(console, names, (name, at), Some(group)).await?;

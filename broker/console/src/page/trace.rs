@@ -124,8 +124,8 @@ fn shows(console: &Console, group: &str) -> bool {
     group.is_empty() || console.access().may(to_see)
 }
 
-/// Asks the broker names that are selected. Returns the messages, and what may be missing.
-async fn ask(
+/// Asks the broker names that are selected.
+async fn gather(
     console: &Console,
     names: &Names,
     (topic, id, group): (&str, &str, &str),
@@ -139,16 +139,33 @@ async fn ask(
         all.messages.extend(traces.messages);
         all.notes.extend(traces.notes);
     }
+    Ok(all)
+}
+
+/// Returns the messages that the selected broker names have, with their copies under all names, and what may be missing.
+async fn ask(
+    console: &Console,
+    names: &Names,
+    (topic, id, group): (&str, &str, &str),
+    is_selected: impl Fn(&str) -> bool,
+) -> Result<Traces, Problem> {
+    let mut all = gather(console, names, (topic, id, group), is_selected).await?;
+    if let Some((home, unique_key)) = all.found_by_id(id) {
+        let others = gather(console, names, (topic, unique_key, group), |name| {
+            name != home
+        })
+        .await?;
+        all.continue_with(others);
+    }
+    all.join();
     for message in &mut all.messages {
         message.outcomes.retain(|one| shows(console, &one.group));
         message.events.retain(|one| shows(console, &one.group));
     }
-    all.notes.sort();
-    all.notes.dedup();
     Ok(all)
 }
 
-/// Returns where the message with an id is, under one broker name, and what may be missing of that.
+/// Returns where the message with an id of a broker name is, and what may be missing of that.
 pub(super) async fn outcomes(
     console: &Console,
     names: &Names,

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_remoting::body::SubscriptionGroupConfig;
+use raftmq_remoting::body::{GroupTotals, SubscriptionGroupConfig};
 use raftmq_remoting::name;
 use raftmq_replica::lag;
+use raftmq_service::monitoring::group_totals;
+use raftmq_state::level::LEVEL_TRACE;
 use raftmq_store::StoreError;
 
 use super::topics;
@@ -16,6 +18,16 @@ const QUEUES_MAX: usize = 10_000;
 const GROUPS_OF_TOPIC_MAX: usize = 10_000;
 /// Most queues considered for all groups together.
 const QUEUES_OF_ALL_MAX: usize = 200_000;
+
+/// Returns all groups of this broker name, the largest lag first.
+pub(crate) fn totals(access: &dyn Access) -> Vec<GroupTotals> {
+    group_totals(access.machine(), |_| true)
+}
+
+/// Whether this broker name can record which dead letters were redriven.
+pub(crate) fn remembers_redrives(access: &dyn Access) -> bool {
+    access.machine().level() >= LEVEL_TRACE
+}
 
 /// Returns the configuration of a group.
 pub(crate) fn config(access: &dyn Access, group: &str) -> Option<SubscriptionGroupConfig> {

@@ -71,6 +71,9 @@ pub struct GroupTotals {
     pub redriven: u64,
     /// Its members that are connected to the broker that answers.
     pub members: usize,
+    /// Store time (ms since 1970) and physical offset of the oldest message that it has not finished. Only if one group
+    /// is asked for.
+    pub oldest: Option<(u64, u64)>,
 }
 
 /// Selects the dead letters for `RAFTMQ_REDRIVE`. Those that were redriven before are left out.

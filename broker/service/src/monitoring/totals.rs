@@ -4,6 +4,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 use raftmq_remoting::{body::GroupTotals, name};
 use raftmq_replica::{lag, machine::Machine};
+use raftmq_store::StoreError;
 
 use super::MonitoringService;
 use crate::{
@@ -40,6 +41,7 @@ impl MonitoringService {
         request: Authorized<'_, ListGroupTotals<'_>>,
     ) -> Result<Vec<GroupTotals>, Error> {
         let (caller, only) = (request.caller().clone(), request.0.map(str::to_owned));
+        let is_single = only.is_some();
         let is_shown = move |group: &str| {
             only.as_ref().is_none_or(|only| only == group)
                 && caller.may(Permission::group(Action::Get, group))
@@ -48,6 +50,9 @@ impl MonitoringService {
             let mut rows = group_totals(&this.node.machine, is_shown);
             for row in &mut rows {
                 row.members = this.sessions.member_count(&row.name);
+                if is_single {
+                    row.oldest = oldest(&this.node.machine, &row.name)?;
+                }
             }
             Ok(rows)
         })
@@ -63,6 +68,31 @@ pub fn group_totals(machine: &Machine, is_shown: impl Fn(&str) -> bool) -> Vec<G
     // The names are sorted, and a stable sort keeps that order for equal lags.
     rows.sort_by_key(|row| Reverse(row.lag));
     rows
+}
+
+/// Returns the store time and the physical offset of the oldest message that a group has not finished.
+fn oldest(machine: &Machine, group: &str) -> Result<Option<(u64, u64)>, StoreError> {
+    let mut found = Vec::new();
+    for topic in lag::topics_of(machine, group) {
+        let queues = (0..).zip(lag::queues_of(machine, group, &topic));
+        let waiting = queues.filter(|(_, queue)| queue.messages(machine) > 0);
+        for (queue_id, queue) in waiting.take(QUEUES_MAX.saturating_sub(found.len())) {
+            let popped = machine
+                .state()
+                .pops
+                .offsets_in(group, &topic, queue_id)
+                .next();
+            let (min, _) = machine.index().bounds(queue.number);
+            let next = popped.or(queue.committed).unwrap_or(min).max(min);
+            let units = machine.index().read(queue.number, next, 1)?;
+            found.extend(
+                units
+                    .first()
+                    .map(|unit| (unit.store_timestamp_ms, unit.physical_offset)),
+            );
+        }
+    }
+    Ok(found.into_iter().min())
 }
 
 fn row(machine: &Machine, name: String, left: &mut usize) -> GroupTotals {

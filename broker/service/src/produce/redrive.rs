@@ -1,6 +1,6 @@
 //! Sends dead letters to their group again, each once, as retries with all their attempts.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use raftmq_remoting::{
@@ -25,6 +25,7 @@ use crate::{
     dead_letters::{Redriven, key_of},
     error::{Cause, Error},
     node::Node,
+    stats::readers::Way,
 };
 
 /// One request sends at most this many messages, in one entry of the log.
@@ -33,6 +34,8 @@ const MESSAGES_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
 /// Longest record of which dead letters were sent. Unit: bytes.
 const VALUE_BYTES_MAX: usize = 16 << 10;
+/// A group counts as pulling a topic for this long after a pull.
+const PULLS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Redrives some of the selected dead letters of a group.
 #[derive(Debug)]
@@ -119,9 +122,34 @@ impl ProduceService {
         Ok(progress)
     }
 
+    fn why_no_retries(&self, group: &str) -> Option<&'static str> {
+        let connected = self.sessions.consumer_group(group).unwrap_or_default();
+        if connected.message_model == "BROADCASTING"
+            || self.node.machine.state().claims.is_broadcasting(group)
+        {
+            return Some("its members broadcast, and read no retries");
+        }
+        let pulls = |topic: &String| {
+            self.stats
+                .readers
+                .reads(group, topic, Way::Pull, PULLS_WITHIN)
+        };
+        let is_deaf = connected.consume_type == "CONSUME_ACTIVELY"
+            && connected.subscriptions.keys().any(pulls)
+            && !pulls(&name::retry_topic(group));
+        is_deaf.then_some("its members are pull consumers that read no retries")
+    }
+
     async fn compose(&self, group: &str, batch: Batch) -> Result<Command, Error> {
         let node = &self.node;
         check_broker(node)?;
+        if let Some(reason) = self.why_no_retries(group) {
+            let text = format!(
+                "the group would not get them: {reason}. Read them from {}, or send them to their topic with `raftmq message resend`",
+                name::dlq_topic(group)
+            );
+            return Err(Error::new(Cause::InvalidArgument, text));
+        }
         if !node.accepts_message(BYTES_MAX) {
             return Err(Error::disk_full());
         }

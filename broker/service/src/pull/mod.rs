@@ -248,7 +248,12 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         let has_read = !offsets.is_empty() && !found.is_moved(self.pull.offset);
         has_read.then(|| {
             let now_ms = self.parts.node.clock.now_ms();
-            Span::new(offsets, now_ms, self.caller.address, &target.filter)
+            Span::new(
+                (target.queue, offsets),
+                now_ms,
+                self.caller.address,
+                &target.filter,
+            )
         })
     }
 

@@ -14,6 +14,8 @@ const FILTER_BYTES_MAX: usize = 1_024;
 /// Consecutive pulls of one consumer with one filter.
 #[derive(Debug, Clone)]
 pub(crate) struct Span {
+    /// Internal number of the queue. A topic that is created again has others.
+    pub queue: u32,
     pub offsets: Range<u64>,
     /// Times of the first and the last pull. Unit: ms since 1970.
     pub first_ms: u64,
@@ -25,12 +27,13 @@ pub(crate) struct Span {
 
 impl Span {
     pub(crate) fn new(
-        offsets: Range<u64>,
+        (queue, offsets): (u32, Range<u64>),
         now_ms: u64,
         consumer: SocketAddr,
         filter: &Filter,
     ) -> Self {
         Self {
+            queue,
             offsets,
             first_ms: now_ms,
             last_ms: now_ms,
@@ -44,7 +47,8 @@ impl Span {
             let address = |filter: &Filter| filter.selector.as_ref().map(Arc::as_ptr);
             one.tags == other.tags && address(one) == address(other)
         };
-        (self.offsets.end, self.consumer) == (next.offsets.start, next.consumer)
+        (self.queue, self.offsets.end, self.consumer)
+            == (next.queue, next.offsets.start, next.consumer)
             && match (&self.filter, &next.filter) {
                 (Some(one), Some(other)) => is_same(one, other),
                 (one, other) => one.is_none() && other.is_none(),
@@ -96,7 +100,7 @@ mod tests {
         for offset in 0..100 {
             let (offsets, time_ms) = (offset..offset + 1, offset * SPAN_MS);
             spans.add(Span::new(
-                offsets,
+                (0, offsets),
                 time_ms,
                 consumer(offset),
                 &Filter::default(),

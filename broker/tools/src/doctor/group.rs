@@ -233,7 +233,9 @@ impl Subject {
             .iter()
             .map(|server| ask_cluster(&self.connector, server));
         let answers = join_all(asked).await;
-        let any = answers.iter().any(Result::is_ok);
+        // Its own one comes with its start.
+        let will_embed = self.config.namesrv_port.is_some() && !self.is_running();
+        let any = will_embed || answers.iter().any(Result::is_ok);
         let mut findings = Vec::new();
         let mut members = Vec::new();
         for (server, answer) in servers.iter().zip(answers) {

@@ -132,11 +132,11 @@ pub(super) struct Pass {
 }
 
 impl Finder {
-    /// Returns what a group's pops have done with the message at an offset, oldest first.
+    /// Returns what a group's pops have done with the message at this offset and address, oldest first.
     pub(super) fn steps(
         &self,
         queue: GroupQueue<'_>,
-        offset: u64,
+        (offset, stored_at): (u64, u64),
     ) -> Result<Vec<Step>, StoreError> {
         let (hash, mut addresses) = (
             hash_of_block(hash_of_moves(queue), offset / BLOCK),
@@ -150,6 +150,8 @@ impl Finder {
             addresses.extend(older);
         }
         addresses.dedup();
+        // Earlier ones are about a deleted topic of the same name.
+        addresses.retain(|address| *address > stored_at);
         // The pop time in the valid receipt, and its consumer. The log also has commands with other receipts, which were rejected.
         let (mut steps, mut receipt, mut consumer) = (Vec::new(), None, None);
         for address in addresses.into_iter().rev() {

@@ -38,6 +38,8 @@ use crate::{
 
 /// Most groups in a trace.
 const GROUPS_MAX: usize = 64;
+/// Most further groups whose dead letters are searched.
+const FORMER_MAX: usize = 256;
 /// Most messages in a trace, the newest ones.
 const MESSAGES_MAX: usize = 16;
 /// Most events of a message: the first and the last half.
@@ -76,7 +78,10 @@ impl Operation for TraceMessages<'_> {
 struct Subject {
     topic: String,
     key: String,
+    /// Those that read the topic, and then others with dead letters, which may have read it once.
     groups: Vec<String>,
+    /// How many of them read the topic.
+    readers: usize,
     /// Whether the topic has groups that are not among them.
     has_others: bool,
 }
@@ -132,13 +137,33 @@ impl MessageService {
             ));
             groups.truncate(GROUPS_MAX);
         }
+        let (readers, has_others) = (groups.len(), all.iter().any(|one| !groups.contains(one)));
+        if asked.group.is_none() {
+            let former = self.with_dead_letters().into_iter();
+            let former = former.filter(|one| !all.contains(one) && caller.may(to_see(one)));
+            groups.extend(former.take(FORMER_MAX + 1));
+            if groups.len() > readers + FORMER_MAX {
+                notes.push(
+                    "Name a group that no longer reads the topic to see its dead letters."
+                        .to_owned(),
+                );
+            }
+        }
         let subject = Subject {
             topic: topic.to_owned(),
             key: asked.key.to_owned(),
-            has_others: all.iter().any(|group| !groups.contains(group)),
+            has_others,
             groups,
+            readers,
         };
         (subject, notes)
+    }
+
+    fn with_dead_letters(&self) -> Vec<String> {
+        let (state, prefix) = (self.node.machine.state(), name::dlq_topic(""));
+        let names = state.topics.iter().map(|topic| &topic.config.topic_name);
+        let groups = names.filter_map(|topic| topic.strip_prefix(&prefix));
+        groups.map(str::to_owned).collect()
     }
 
     async fn trace_once(&self, subject: &Arc<Subject>) -> Result<Traces, Error> {
@@ -203,14 +228,17 @@ fn trace_of(judge: &Judge<'_>, subject: &Subject, life: &Life) -> Result<Message
         trace.outcomes.push(judge.waiting(last)?);
         return Ok(trace);
     }
-    for group in &subject.groups {
+    for (at, group) in subject.groups.iter().enumerate() {
+        if at >= subject.readers && life.returned.iter().all(|(of, _)| of != group) {
+            continue;
+        }
         if let Some((mut outcome, events)) = judge.of_group(group, &life.copies_of(group))? {
             outcome.group.clone_from(group);
             trace.outcomes.push(outcome);
             trace.events.extend(events);
         }
     }
-    if subject.groups.is_empty() && !subject.has_others {
+    if trace.outcomes.is_empty() && subject.readers == 0 && !subject.has_others {
         let text = "No consumer group has subscribed to the topic.";
         trace.outcomes = vec![TraceOutcome::new(TraceState::NoConsumer, text)];
     }

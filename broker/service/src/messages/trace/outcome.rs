@@ -1,10 +1,13 @@
 //! Says where a message is now, by the replicated state. History and sightings add who and when.
 
 use raftmq_remoting::{
-    body::{TraceEvent, TraceOutcome, TraceState},
+    body::{SubscriptionData, TraceEvent, TraceOutcome, TraceState},
     message::MessageRecord,
     name::{self, SCHEDULE_TOPIC, TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC},
-    properties::{PROPERTY_DEDUP_KEY, PROPERTY_KEYS, PROPERTY_TIMER_OUT_MS, PROPERTY_UNIQ_KEY},
+    properties::{
+        PROPERTY_DEDUP_KEY, PROPERTY_KEYS, PROPERTY_TAGS, PROPERTY_TIMER_OUT_MS, PROPERTY_UNIQ_KEY,
+    },
+    tags::{TagExpression, tags_code},
 };
 use raftmq_replica::lag;
 use raftmq_state::TimerPlace;
@@ -227,7 +230,9 @@ impl Judge<'_> {
             .machine
             .state()
             .consumer_offset(group, queue.1, queue.2);
-        let mut steps = self.finder.steps(queue, copy.queue_offset)?;
+        let mut steps = self
+            .finder
+            .steps(queue, (copy.queue_offset, copy.physical_offset))?;
         // When the broker moves a message to another queue, it skips the old copy.
         steps.retain(|step| {
             next.is_none_or(|next| step.address < next && step.action != Action::Skipped)
@@ -286,14 +291,14 @@ impl Judge<'_> {
         if ordered.is_some()
             || evidence.is_passed() && evidence.last_action() == Some(Action::Acknowledged)
         {
-            return Ok(
-                evidence.outcome(TraceState::Acknowledged, "A consumer has acknowledged it.")
-            );
+            let acknowledged =
+                || evidence.outcome(TraceState::Acknowledged, "A consumer has acknowledged it.");
+            return Ok(self.colliding(evidence).unwrap_or_else(acknowledged));
         }
-        if let Some(filtered) = self.filtered(evidence) {
+        if let Some(filtered) = self.colliding(evidence).or_else(|| self.filtered(evidence)) {
             return Ok(filtered);
         }
-        Ok(if is_broadcast {
+        Ok(if is_broadcast && topic == self.topic {
             evidence.outcome(
                 TraceState::Broadcast,
                 "Each member gets every message, and keeps its own offsets.",
@@ -305,22 +310,55 @@ impl Judge<'_> {
                 TraceState::Forbidden,
                 "Consuming is switched off in the settings of the group.",
             )
-        } else if !evidence.is_present() {
-            TraceOutcome::new(
-                TraceState::NoConsumer,
-                "No consumer of the group is connected.",
-            )
-        } else if !evidence.seen.is_reading
-            && evidence.seen.subscription.is_none()
-            && topic == self.topic
-        {
-            TraceOutcome::new(
-                TraceState::NoConsumer,
-                "The consumers that are connected do not subscribe to the topic.",
-            )
+        } else if let Some(text) = self.why_unread(evidence) {
+            TraceOutcome::new(TraceState::NoConsumer, text)
         } else {
             self.ahead(evidence)?
         })
+    }
+
+    /// Says why nobody reads the queue of a copy, if that is so.
+    fn why_unread(&self, evidence: &Evidence<'_>) -> Option<&'static str> {
+        let (seen, group) = (evidence.seen, evidence.group);
+        if !evidence.is_present() {
+            return Some(match self.finder.node.machine.state().group(group) {
+                Some(_) => "No consumer of the group is connected.",
+                None => "There is no such group under this broker name.",
+            });
+        }
+        if evidence.copy.topic == name::retry_topic(group) {
+            let text = "It waits as a retry, and the consumers that are connected read no retries at present.";
+            return (!seen.reads_retries).then_some(text);
+        }
+        let text = "The consumers that are connected do not subscribe to the topic.";
+        (!seen.is_reading && seen.subscription.is_none()).then_some(text)
+    }
+
+    fn subscription(&self, evidence: &Evidence<'_>) -> Option<SubscriptionData> {
+        let stored = || {
+            subscriptions::stored(
+                &self.finder.node.machine.state(),
+                evidence.group,
+                self.topic,
+            )
+        };
+        evidence.seen.subscription.clone().or_else(stored)
+    }
+
+    /// Returns the outcome if its tag only has the hash of a wanted one. It is delivered, but reaches no handler.
+    fn colliding(&self, evidence: &Evidence<'_>) -> Option<TraceOutcome> {
+        let (copy, subscription) = (evidence.copy, self.subscription(evidence)?);
+        let (tag, filter) = (
+            copy.properties.get(PROPERTY_TAGS)?,
+            &subscription.sub_string,
+        );
+        let tags = TagExpression::parse(filter).ok()?;
+        let collides = copy.topic == self.topic
+            && subscription.expression_type != "SQL92"
+            && !tags.is_all()
+            && tags.matches(tags_code(Some(tag)))
+            && tags.tags().iter().all(|wanted| wanted != tag);
+        collides.then(|| TraceOutcome::new(TraceState::Filtered, left_out_by(filter)))
     }
 
     /// Returns the outcome if the group has left the message out, or will.
@@ -329,15 +367,7 @@ impl Judge<'_> {
         if copy.topic != self.topic {
             return None;
         }
-        let stored = || {
-            subscriptions::stored(
-                &self.finder.node.machine.state(),
-                evidence.group,
-                self.topic,
-            )
-        };
-        let subscription = evidence.seen.subscription.clone().or_else(stored);
-        let excluding = subscription.filter(|one| {
+        let excluding = self.subscription(evidence).filter(|one| {
             let filter =
                 self.filters
                     .of_expression(self.topic, Some(&one.expression_type), &one.sub_string);
@@ -347,10 +377,7 @@ impl Judge<'_> {
             || !pulls.is_empty() && pulls.iter().all(|pull| pull.is_filtered);
         let was_delivered = !(was_skipped || pulls.is_empty() && evidence.steps.is_empty());
         let text = match excluding {
-            Some(one) if !was_delivered => format!(
-                "The group subscribes with the filter \"{}\", which leaves it out.",
-                one.sub_string
-            ),
+            Some(one) if !was_delivered => left_out_by(&one.sub_string),
             None if was_skipped => {
                 "The filter of the consumer that came to it has left it out.".to_owned()
             }
@@ -412,16 +439,19 @@ impl Judge<'_> {
                 TraceState::Delivered,
                 "A consumer has pulled it, and may have finished it.",
             ),
-            (false, false) => (TraceState::Behind, "The group has not come to it."),
+            (false, false) => (
+                TraceState::Behind,
+                "The group has not finished those before it, and no member remembers a pull of it.",
+            ),
         };
         let text =
             format!("{how} Its offset stands at {first}{named}, {others} before this message.");
         let mut outcome = evidence.outcome(state, text);
         if state == TraceState::Behind {
-            let popped = self.finder.steps(evidence.queue(), first)?.pop();
-            let popper = popped
-                .and_then(|step| step.consumer)
-                .map(|one| evidence.seen.name_of(one));
+            let stored_at = unit.map_or(u64::MAX, |unit| unit.physical_offset);
+            let steps = self.finder.steps(evidence.queue(), (first, stored_at))?;
+            let popper = steps.last().and_then(|step| step.consumer);
+            let popper = popper.map(|one| evidence.seen.name_of(one));
             outcome.holder = locker.or(popper).or(outcome.holder);
         }
         outcome.behind = front.as_ref().map(id_of);
@@ -444,6 +474,10 @@ impl Judge<'_> {
             .transpose()?;
         Ok(units.and_then(|units| units.first().copied()))
     }
+}
+
+fn left_out_by(filter: &str) -> String {
+    format!("The group subscribes with the filter \"{filter}\", which leaves it out.")
 }
 
 fn passed(evidence: &Evidence<'_>) -> TraceOutcome {

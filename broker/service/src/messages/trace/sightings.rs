@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use raftmq_remoting::{
     body::SubscriptionData,
     message::MessageRecord,
+    name,
     properties::{PROPERTY_TAGS, Properties},
     tags::tags_code,
 };
@@ -82,6 +83,8 @@ pub(super) struct Sighting {
     pub consumers: BTreeMap<SocketAddr, String>,
     /// Whether the group pulls or pops the topic at present.
     pub is_reading: bool,
+    /// Whether it gets what is in `%RETRY%group`.
+    pub reads_retries: bool,
     pub subscription: Option<SubscriptionData>,
     /// Whether its members have different subscriptions.
     pub is_divided: bool,
@@ -112,6 +115,7 @@ impl Sightings {
             all.pulls.sort_by_key(|pull| pull.first_ms);
             all.consumers.extend(seen.consumers);
             all.is_reading |= seen.is_reading;
+            all.reads_retries |= seen.reads_retries;
             all.is_divided |= seen.is_divided;
             all.subscription = all.subscription.take().or(seen.subscription);
         }
@@ -156,6 +160,8 @@ impl MessageService {
             let reads = |way| readers.reads(group, topic, way, PRESENT_FOR);
             let mut seen = Sighting {
                 is_reading: reads(Way::Pull) || reads(Way::Pop),
+                reads_retries: reads(Way::Pop)
+                    || readers.reads(group, &name::retry_topic(group), Way::Pull, PRESENT_FOR),
                 ..Sighting::default()
             };
             if let Some(mut connected) = self.sessions.consumer_group(group) {
@@ -166,7 +172,14 @@ impl MessageService {
                 seen.subscription = connected.subscriptions.remove(topic);
             }
             for copy in &asked.copies {
-                for span in readers.spans((group, &copy.topic, copy.queue_id), copy.offset) {
+                let spans = readers.spans((group, &copy.topic, copy.queue_id), copy.offset);
+                let state = self.node.machine.state();
+                let queue = state
+                    .topic(&copy.topic)
+                    .and_then(|topic| topic.queue(copy.queue_id));
+                let number = queue.map(|queue| queue.number);
+                drop(state);
+                for span in spans.into_iter().filter(|span| Some(span.queue) == number) {
                     let excludes =
                         |filter: Filter| !is_wanted(&filter, &Properties::parse(&copy.properties));
                     seen.pulls.push(SeenPull {
