@@ -10,7 +10,7 @@ use raftmq_remoting::{
     message::{MessageView, views},
     pop::PopSource,
     properties::{PROPERTY_LITE_TOPIC, PROPERTY_TAGS},
-    tags::TagExpression,
+    tags::{TagExpression, tags_code},
 };
 use raftmq_service::{
     access::Permission,
@@ -347,8 +347,8 @@ impl Poll {
                 }
                 .text();
                 let attempt = attempt_of(queue, &view);
-                let is_new = queue.source == PopSource::Topic && attempt == 1;
-                if is_new && tags.as_ref().is_some_and(|tags| !has_tag(&view, tags)) {
+                let is_retry = queue.source != PopSource::Topic;
+                if !is_retry && tags.as_ref().is_some_and(|tags| collides(&view, tags)) {
                     withheld.push((handle, Withheld::Unwanted));
                 } else if bytes >= ANSWER_BYTES || self.context.is_abandoned() {
                     withheld.push((handle, Withheld::GivenBack));
@@ -383,11 +383,12 @@ impl Poll {
     }
 }
 
-fn has_tag(view: &MessageView<'_>, wanted: &TagExpression) -> bool {
-    wanted.is_all()
-        || view
-            .property(PROPERTY_TAGS)
-            .is_some_and(|tag| wanted.tags().iter().any(|one| one == tag))
+/// Whether its tag only has the hash of a wanted one.
+fn collides(view: &MessageView<'_>, wanted: &TagExpression) -> bool {
+    let tag = view.property(PROPERTY_TAGS);
+    !wanted.is_all()
+        && wanted.matches(tags_code(tag))
+        && wanted.tags().iter().all(|one| Some(one.as_str()) != tag)
 }
 
 fn attempt_of(queue: &PoppedQueue, view: &MessageView<'_>) -> i32 {

@@ -32,12 +32,14 @@ use crate::{
     error::{Cause, Error},
     filter::selected_at_a_time,
     node::{Node, purged},
-    pull::read::Range,
+    pull::read::{Found, Range},
 };
 
 /// Number of unwanted messages from which the group's offset is moved past them even if none is
 /// wanted. Scanning fewer again the next time costs less than a log entry.
 const SKIPPED_MAX: u64 = 32;
+/// Most messages that are read to find those of an ordered batch again.
+const HELD_SPAN_MAX: usize = 1_024;
 /// Most looks in one attempt, each starting where the previous one moved the group's offset. The
 /// next pop or wake-up continues from there.
 const ATTEMPTS_MAX: usize = 64;
@@ -154,35 +156,32 @@ async fn choose<'a>(
     let selector = pop.filter.selector.as_ref().filter(|_| !is_retry);
     let tags: TagFilter = pop.filter.tags.clone().filter(|_| !is_retry);
     let wanted = pop.messages_max - batch.messages;
-    let range = Range {
+    let bytes_max = pop.bytes_max.saturating_sub(batch.bytes);
+    let range_of = |filter, messages_max| Range {
         queue: source.queue,
-        filter: tags,
+        filter,
         offset: i64::try_from(begin).unwrap_or(i64::MAX),
-        messages_max: selector.map_or(wanted, |selector| selected_at_a_time(selector)),
-        bytes_max: pop.bytes_max.saturating_sub(batch.bytes),
+        messages_max,
+        bytes_max,
     };
-    let mut found = parts.reader.look_at(range).await?;
-    if found.next < begin {
-        return back_to_end(node, pop, &source, found.max).await;
-    }
-    if !found.chosen.is_empty() {
-        let bytes = batch.bytes + found.bytes();
-        if batch.messages > 0 && bytes > pop.bytes_max {
-            batch.rest += found.max - begin;
-            return Ok(());
-        }
-        let room = timeout(ROOM_TIMEOUT, context.reserve(&node.metrics, bytes)).await;
-        room.unwrap_or(Err(NoRoom::Busy))?;
-        found.read(node).await?;
-    }
-    // A new group that begins with the oldest message has a claim to the purged ones too.
-    let skips = found.skips_purged() || expected.is_none() && begin > 0 && begin == found.min;
-    let missed = expected.map_or(0, |offset| found.next.saturating_sub(offset));
-    if skips && !Box::pin(skip_purged(node, &source, missed)).await {
+    let range = range_of(tags, selector.map_or(wanted, |one| selected_at_a_time(one)));
+    let Some(mut found) = read(parts, context, pop, &source, (range, expected), batch).await?
+    else {
         return Ok(());
-    }
+    };
     if let Some(selector) = selector {
         found.keep_matching(selector, wanted);
+    }
+    if let Some(held) = held_against_filter(node, pop, &source, &found) {
+        let span = held.last().map_or(1, |last| last.saturating_sub(begin) + 1);
+        let span = usize::try_from(span).unwrap_or(usize::MAX);
+        let range = range_of(None, span.min(HELD_SPAN_MAX));
+        let reading = Box::pin(read(parts, context, pop, &source, (range, expected), batch));
+        let Some(all) = reading.await? else {
+            return Ok(());
+        };
+        found = all;
+        found.keep(|view| held.contains(&view.queue_offset()), wanted);
     }
     keep_wanted(node, pop, &source, &mut found, wanted)?;
     let offsets = std::mem::take(&mut found.offsets);
@@ -216,6 +215,59 @@ async fn choose<'a>(
         _guard: guard,
     });
     Ok(())
+}
+
+/// Reads a queue from the beginning of a pop. `expected` is the group's offset. Returns `None` if nothing may be taken now.
+async fn read(
+    parts: &PopParts,
+    context: &Context,
+    pop: &Pop<'_>,
+    source: &Source,
+    (range, expected): (Range, Option<u64>),
+    batch: &mut Batch<'_>,
+) -> Result<Option<Found>, Error> {
+    let (node, begin) = (&parts.node, range.offset.cast_unsigned());
+    let mut found = parts.reader.look_at(range).await?;
+    if found.next < begin {
+        return back_to_end(node, pop, source, found.max)
+            .await
+            .map(|()| None);
+    }
+    if !found.chosen.is_empty() {
+        let bytes = batch.bytes + found.bytes();
+        if batch.messages > 0 && bytes > pop.bytes_max {
+            batch.rest += found.max - begin;
+            return Ok(None);
+        }
+        let room = timeout(ROOM_TIMEOUT, context.reserve(&node.metrics, bytes)).await;
+        room.unwrap_or(Err(NoRoom::Busy))?;
+        found.read(node).await?;
+    }
+    // A new group that begins with the oldest message has a claim to the purged ones too.
+    let skips = found.skips_purged() || expected.is_none() && begin > 0 && begin == found.min;
+    let missed = expected.map_or(0, |offset| found.next.saturating_sub(offset));
+    if skips && !Box::pin(skip_purged(node, source, missed)).await {
+        return Ok(None);
+    }
+    Ok(Some(found))
+}
+
+/// Returns the offsets that the group has got in order and not acknowledged, if its filter now leaves one of them out.
+/// Like any retry, they are owed to it whatever its filter is.
+fn held_against_filter(
+    node: &Node,
+    pop: &Pop<'_>,
+    source: &Source,
+    found: &Found,
+) -> Option<Vec<u64>> {
+    if pop.order.is_none() || pop.filter.tags.is_none() && pop.filter.selector.is_none() {
+        return None;
+    }
+    let held = earlier_deliveries(node, pop.queues.group, source);
+    let held = Vec::from_iter(held.into_iter().map(|(offset, _)| offset));
+    let is_left_out =
+        |offset: &u64| (found.min..found.next).contains(offset) && !found.offsets.contains(offset);
+    (source.kind == PopSource::Topic && held.iter().any(is_left_out)).then_some(held)
 }
 
 /// Returns whether a group may go on behind purged messages, and then counts the `missed` ones.
