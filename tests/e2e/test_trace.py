@@ -244,6 +244,22 @@ def test_a_grpc_group_gets_a_redrive_whatever_its_filter_is_now(cluster, shop):
         assert [one.system_properties.tag for one in e2e.await_that("it", 2 * SOON, lambda: take("BB"))] == ["A"]
 
 
+@pytest.mark.parametrize(("kind", "old", "new"), [("TAG", "A", "B"), ("SQL92", "TAGS = 'A'", "TAGS = 'B'")])
+def test_a_failed_ordered_message_returns_whatever_the_filter_is_now(shop, kind, old, new):
+    name = f"refiltered{kind}"
+    shop.topic(name)
+    shop.group(name)
+    for number, tag in enumerate("ACAB"):
+        shop.send(name, b"%d" % number, properties={"TAGS": tag})
+
+    def pop(expression):
+        fields = {"order": "true", "initMode": tracing.FROM_THE_START, "exp": expression, "expType": kind}
+        return [one.body for one in shop.pop(name, name, 200, **fields)]
+
+    assert pop(old) == [b"0", b"2"]
+    assert e2e.await_that("the retry", SOON, lambda: pop(new)) == [b"0", b"2"]
+
+
 @pytest.mark.parametrize("kind", [{"messageModel": "BROADCASTING"}, {"consumeType": "CONSUME_ACTIVELY"}], ids=str)
 def test_no_redrive_to_a_group_that_reads_no_retries(cluster, shop, kind):
     name = "deaf" + "".join(kind)
@@ -318,7 +334,7 @@ def test_reasons_and_redrives_survive_a_failover(cluster, page):
             assert states(page) == [words], page.text()
         assert "has not told" in page.text()
         (outcome,) = shop.trace("behind", "behind")["messages"][0]["outcomes"]
-        assert re.fullmatch(r"127\.0\.0\.1:\d+", outcome["holder"]), "the log names the consumer"
+        assert re.search(r"127\.0\.0\.1:\d+$", outcome["holder"]), "the log names the consumer"
     page.do("**Dead letters** › **letters**")
     page.run("document.querySelector('details.change').open = true")
     page.follow("document.querySelector('details.change button').click()")

@@ -34,8 +34,8 @@ const MESSAGES_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
 /// Longest record of which dead letters were sent. Unit: bytes.
 const VALUE_BYTES_MAX: usize = 16 << 10;
-/// A group counts as pulling a topic for this long after a pull.
-const PULLS_WITHIN: Duration = Duration::from_secs(60);
+/// A group counts as reading for this long after a call. Waiting ones count while they wait.
+const READS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Redrives some of the selected dead letters of a group.
 #[derive(Debug)]
@@ -123,20 +123,31 @@ impl ProduceService {
     }
 
     fn why_no_retries(&self, group: &str) -> Option<&'static str> {
-        let connected = self.sessions.consumer_group(group).unwrap_or_default();
-        if connected.message_model == "BROADCASTING"
-            || self.node.machine.state().claims.is_broadcasting(group)
+        let (is_lite, has_broadcast) = {
+            let state = self.node.machine.state();
+            (
+                lag::parent_of(&state, group).is_some(),
+                state.claims.is_broadcasting(group),
+            )
+        };
+        if is_lite {
+            return Some("it reads lite topics, which have no retries");
+        }
+        let (connected, readers) = (
+            self.sessions.consumer_group(group).unwrap_or_default(),
+            &self.stats.readers,
+        );
+        if readers.reads_any(group, Way::Pop, READS_WITHIN) {
+            return None;
+        }
+        if (has_broadcast || connected.message_model == "BROADCASTING")
+            && !self.sessions.has_clustering_member(group)
         {
             return Some("its members broadcast, and read no retries");
         }
-        let pulls = |topic: &String| {
-            self.stats
-                .readers
-                .reads(group, topic, Way::Pull, PULLS_WITHIN)
-        };
         let is_deaf = connected.consume_type == "CONSUME_ACTIVELY"
-            && connected.subscriptions.keys().any(pulls)
-            && !pulls(&name::retry_topic(group));
+            && readers.reads_any(group, Way::Pull, READS_WITHIN)
+            && !readers.reads(group, &name::retry_topic(group), Way::Pull, READS_WITHIN);
         is_deaf.then_some("its members are pull consumers that read no retries")
     }
 

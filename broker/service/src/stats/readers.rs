@@ -117,6 +117,13 @@ impl Readers {
         reader.is_some_and(|reader| lock(&reader).reads(way, within))
     }
 
+    /// Like [`Self::reads`], for any topic.
+    pub(crate) fn reads_any(&self, group: &str, way: Way, within: Duration) -> bool {
+        let groups = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = groups.get(group).into_iter().flat_map(BTreeMap::values);
+        topics.any(|reader| lock(reader).reads(way, within))
+    }
+
     /// Returns by queue id where the group's last pulls have ended.
     pub(crate) fn pulled(&self, group: &str, topic: &str) -> BTreeMap<u32, u64> {
         let reader = self.get(group, topic);

@@ -78,7 +78,7 @@ impl Operation for TraceMessages<'_> {
 struct Subject {
     topic: String,
     key: String,
-    /// Those that read the topic, and then others with dead letters, which may have read it once.
+    /// Those that read the topic, and then others that may have retries or dead letters of it.
     groups: Vec<String>,
     /// How many of them read the topic.
     readers: usize,
@@ -139,7 +139,7 @@ impl MessageService {
         }
         let (readers, has_others) = (groups.len(), all.iter().any(|one| !groups.contains(one)));
         if asked.group.is_none() {
-            let former = self.with_dead_letters().into_iter();
+            let former = self.with_returns(topic).into_iter();
             let former = former.filter(|one| !all.contains(one) && caller.may(to_see(one)));
             groups.extend(former.take(FORMER_MAX + 1));
             if groups.len() > readers + FORMER_MAX {
@@ -159,10 +159,20 @@ impl MessageService {
         (subject, notes)
     }
 
-    fn with_dead_letters(&self) -> Vec<String> {
+    /// Returns the groups with dead letters. If only other broker names have the topic, also those with retries.
+    fn with_returns(&self, topic: &str) -> BTreeSet<String> {
         let (state, prefix) = (self.node.machine.state(), name::dlq_topic(""));
-        let names = state.topics.iter().map(|topic| &topic.config.topic_name);
-        let groups = names.filter_map(|topic| topic.strip_prefix(&prefix));
+        let is_elsewhere = state.topic(topic).is_none();
+        let groups = state.topics.iter().filter_map(|one| {
+            let (name, is_used) = (
+                &one.config.topic_name,
+                one.queues.iter().any(|queue| queue.next_offset > 0),
+            );
+            let retrying = name::group_of_retry_topic(name).filter(|group| {
+                is_elsewhere && (is_used || state.schedule.waiting_retries(group) > 0)
+            });
+            name.strip_prefix(&prefix).or(retrying)
+        });
         groups.map(str::to_owned).collect()
     }
 
