@@ -35,6 +35,7 @@ EMPTY = {
     "restorable_until_timestamp_seconds > 0": "there is no archive",
     "raftmq_tls_": "there are no certificates",
     "raftmq_auth_refusals_total": "nobody was refused",
+    "raftmq_group_subscriptions_differ": "the members of each group agree",
     "raftmq_grpc_": "no client uses gRPC",
     "raftmq_operator_last_backup_timestamp_seconds": "there is no RaftBackup",
     "raftmq_operator_cluster_resources": "all resources are ready",

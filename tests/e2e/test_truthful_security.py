@@ -55,6 +55,12 @@ def test_without_authorization_only_super_users_manage_users_and_a_denial_fails(
         assert "no effect" in cluster.run("acl grant one --producer --topic U").stderr
 
 
+def test_in_audit_mode_a_denial_succeeds_with_a_warning():
+    with names.running("a", **configured.SECURED | {"authAuditOnly": "true"}) as cluster:
+        cluster.run("user create one")
+        assert "only logs" in cluster.run("acl deny one --producer --topic T").stderr
+
+
 def test_a_self_signed_certificate_works_once_it_is_trusted(tmp_path):
     for name in ("own", "other"):
         files = ["-keyout", tmp_path / f"{name}.key", "-out", tmp_path / f"{name}.crt"]

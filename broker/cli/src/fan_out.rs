@@ -277,21 +277,13 @@ impl Context {
             .is_some_and(|value| value == "true"))
     }
 
-    /// Returns why a broker name lets users do what their rules forbid, if it does.
-    pub(crate) async fn why_rules_are_idle(
-        &mut self,
-        broker: &str,
-    ) -> Result<Option<&'static str>, CliError> {
+    /// Returns whether a broker name checks the rules of users, and whether it only logs what they forbid.
+    pub(crate) async fn enforcement(&mut self, broker: &str) -> Result<(bool, bool), CliError> {
         let request = RemotingCommand::request(RequestCode::GET_BROKER_CONFIG);
         let config = properties_of(&self.demand(broker, &request).await?);
         let is_set = |key| config.get(key).is_some_and(|value| value == "true");
-        Ok(
-            match is_set("authorizationEnabled") || is_set("aclEnable") {
-                true => is_set("authAuditOnly")
-                    .then_some("authAuditOnly=true only logs what they forbid"),
-                false => Some("authorizationEnabled is not set"),
-            },
-        )
+        let is_checked = is_set("authorizationEnabled") || is_set("aclEnable");
+        Ok((is_checked, is_set("authAuditOnly")))
     }
 
     /// Returns whether a broker name runs RocketMQ, which ignores what RaftMQ adds to requests.

@@ -223,8 +223,14 @@ async fn rewrite(
     done.report(&context, &user.name)?;
     let mut idle = Vec::new();
     for broker in done.done.keys() {
-        let why = context.why_rules_are_idle(broker).await?;
-        idle.extend(why.map(|why| format!("at {broker}, {why}")));
+        match context.enforcement(broker).await? {
+            (false, _) => idle.push(format!("at {broker}, authorizationEnabled is not set")),
+            // Trying rules out is what audit mode is for.
+            (true, true) => note(&format!(
+                "warning: at {broker}, authAuditOnly=true only logs what the rules forbid"
+            )),
+            (true, false) => {}
+        }
     }
     let text = format!(
         "the rules are stored, but have no effect: {}",
