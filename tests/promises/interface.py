@@ -92,8 +92,9 @@ def json_paths(path: str, value: object) -> Iterator[str]:
 
 def printed_fields(deployment: Deployment, command: str) -> Iterator[str]:
     option = "--format" if command.startswith("bench") else "--output"
-    # The exit code of doctor depends on the machine.
-    text = deployment.run(f"{command} {option} json", check=not command.startswith("doctor")).strip()
+    # The exit code of doctor depends on the machine. Taking a right away fails where no rule is checked, as here.
+    may_fail = command.startswith(("doctor", "acl deny", "acl revoke"))
+    text = deployment.run(f"{command} {option} json", check=not may_fail).strip()
     assert text, f"{command} printed nothing"
     while text:
         value, end = json.JSONDecoder().raw_decode(text)
