@@ -25,6 +25,7 @@ E2E = [
     "history.py",
     "full_disk.py",
     "retention_pressure.py",
+    "retention_headroom.py",
     "pops.py",
     "repair.py",
     "master_slave.py",

@@ -5,7 +5,8 @@
 //! are free. Another process may take free bytes at any moment, but not the space preallocated
 //! after the log's end (see `raftmq_store`). So
 //!
-//! - messages need free space: preallocated space alone is not enough,
+//! - messages need free space: preallocated space alone is not enough. They also leave the headroom, in which retention
+//!   copies what is still needed of old segments,
 //! - offsets and metadata may use preallocated space, down to a remainder, without which a node does not take over from
 //!   a leader,
 //! - a follower writes the leader's entries into it, down to a smaller remainder,
@@ -99,7 +100,14 @@ impl DiskGuard {
     /// Returns whether a message of `bytes` bytes may be proposed while `waiting` bytes are in flight.
     pub fn accepts_message(&self, log: &CommitLog, waiting: usize, bytes: usize) -> bool {
         let wanted = self.limits.message_space + waiting as u64 + bytes as u64;
-        !self.above.load(Ordering::Relaxed) && log.space().available_bytes() >= wanted
+        !self.above.load(Ordering::Relaxed)
+            && log.space().available_bytes() >= wanted
+            && room(log) >= wanted + log.space().headroom()
+    }
+
+    /// Returns how many bytes of messages fit before a headroom of this size stops them.
+    pub fn room_for_messages(&self, log: &CommitLog, headroom: u64) -> u64 {
+        room(log).saturating_sub(self.limits.message_space + headroom)
     }
 
     /// Returns whether offsets or metadata may be proposed.

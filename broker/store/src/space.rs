@@ -15,6 +15,7 @@ pub struct Space {
     preallocated: AtomicU64,
     available: AtomicU64,
     claimed: AtomicU64,
+    headroom: AtomicU64,
 }
 
 impl Space {
@@ -30,6 +31,16 @@ impl Space {
     /// never count as available, because they may be taken between two measurements.
     pub fn claim(&self, bytes: u64) {
         self.claimed.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Bytes by which the log has to grow before it can shrink. Writes that can wait leave them free.
+    pub fn headroom(&self) -> u64 {
+        self.headroom.load(Ordering::Relaxed)
+    }
+
+    /// Sets the [`headroom`](Self::headroom).
+    pub fn set_headroom(&self, bytes: u64) {
+        self.headroom.store(bytes, Ordering::Relaxed);
     }
 
     /// Bytes preallocated behind the log's end. The last entry that fits may leave some of them

@@ -9,7 +9,7 @@ use super::{
     Checkpoints, Job, is_flushed,
     jobs::{Jobs, jobs},
 };
-use crate::host::blocking;
+use crate::{disk_guard::room, host::blocking};
 
 /// Disk usage up to which runs of the index are merged: a merge needs as much space as its runs
 /// take. Unit: percent.
@@ -114,9 +114,16 @@ impl Files {
         }
     }
 
+    /// The runs that a merge replaces stay as long as a checkpoint names them.
+    fn merge_leaves_headroom(&self) -> bool {
+        let headroom = self.log.space().headroom();
+        headroom == 0 || room(&self.log) >= headroom + self.index.merge_bytes()
+    }
+
     fn tidy(&self) {
         let space = self.checkpoints.space().unwrap_or_default();
         if space.used_percent() <= MERGE_USED_MAX
+            && self.merge_leaves_headroom()
             && let Err(error) = self.index.merge_step()
         {
             tracing::error!(%error, "failed to merge index runs");

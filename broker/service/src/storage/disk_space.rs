@@ -63,12 +63,15 @@ pub(super) async fn run(node: Arc<Node>) {
             consensus.stand_for_election(may_lead);
             told = Some(may_lead);
         }
-        let plenty = node.machine.log().space().available_bytes() >= PLENTY;
-        sleep(if plenty {
-            node.until_tick(CHECK_INTERVAL_PLENTY)
-        } else {
-            CHECK_INTERVAL
-        })
-        .await;
+        sleep(interval(&node)).await;
+    }
+}
+
+/// Returns the time until the next measurement.
+pub(super) fn interval(node: &Node) -> Duration {
+    if node.machine.log().space().available_bytes() >= PLENTY {
+        node.until_tick(CHECK_INTERVAL_PLENTY)
+    } else {
+        CHECK_INTERVAL
     }
 }

@@ -17,7 +17,7 @@ use super::{
     StorageService,
     expiry::Expiry,
     needs::{Readers, Subject},
-    relocation::off_thread,
+    off_thread,
 };
 use crate::{
     access::{Action, Authorized, Operation, Permission},

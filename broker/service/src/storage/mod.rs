@@ -5,6 +5,7 @@ pub mod disk_space;
 mod disk_watch;
 mod expiry;
 mod floors;
+mod headroom;
 mod needs;
 mod packing;
 mod plan;
@@ -18,14 +19,21 @@ mod usage;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use raftmq_host::process::blocking;
+use raftmq_store::StoreError;
 use tokio::sync::Notify;
 
 pub(crate) use self::usage::{is_stricter, would_delete};
 pub use self::{floors::PurgeTopic, usage::GetUsage};
-use self::{packing::Packer, relocation::Relocator};
+use self::{headroom::Headroom, packing::Packer, relocation::Relocator};
 use crate::{
-    access::Authorized, archive::ArchiveService, error::Error, membership::MembershipService,
-    node::Node, node::purged::StorePack, timers::Upcoming,
+    access::Authorized,
+    archive::ArchiveService,
+    error::{Cause, Error},
+    membership::MembershipService,
+    node::Node,
+    node::purged::StorePack,
+    timers::Upcoming,
 };
 
 /// Deletes old segments and messages, keeps those that are needed, looks for damage, and watches the space and the speed of the disk.
@@ -68,7 +76,13 @@ impl StorageService {
         let node = || Arc::clone(&self.node);
         let (membership, timers) = (Arc::clone(&self.membership), Arc::clone(&self.timers));
         let (archive, asked) = (Arc::clone(&self.archive), Arc::clone(&self.clean_asked));
-        let relocator = Relocator::new(node(), Arc::clone(&timers), Arc::clone(&self.packer));
+        let headroom = Arc::new(Headroom::new(node(), Arc::clone(&timers)));
+        let relocator = Relocator::new(
+            node(),
+            Arc::clone(&timers),
+            Arc::clone(&self.packer),
+            Arc::clone(&headroom),
+        );
         vec![
             Box::pin(retention::run(
                 node(),
@@ -77,10 +91,19 @@ impl StorageService {
                 (timers, relocator),
                 asked,
             )),
+            Box::pin(headroom.run()),
             Box::pin(floors::run(node())),
             Box::pin(disk_space::run(node())),
             Box::pin(scrub::run(node())),
             Box::pin(disk_watch::run(node())),
         ]
     }
+}
+
+async fn off_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, Error> {
+    Ok(blocking(work)
+        .await
+        .map_err(|error| Error::new(Cause::ShuttingDown, error.to_string()))??)
 }

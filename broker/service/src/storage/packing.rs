@@ -10,7 +10,7 @@ use raftmq_state::{
     Command, Reject, Reply,
     kept::{Keep, PackedMessage, QueueName},
 };
-use raftmq_store::{StoreError, index::IndexUnit};
+use raftmq_store::{CommitLog, StoreError, index::IndexUnit};
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep},
@@ -36,6 +36,16 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 const UNITS_AT_A_TIME: u64 = 256;
 /// Timeout for the leader's answer, which comes after a commit.
 const STORE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// On a small volume, segments are smaller than what is configured.
+fn full_pack_bytes(log: &CommitLog) -> u64 {
+    PACK_BYTES.min(log.config().segment_bytes / SEGMENT_PART)
+}
+
+/// Returns the room that packing takes besides the packs: a step on its way, which may have a pack too many, and what it leaves.
+pub(super) fn working_room(log: &CommitLog) -> u64 {
+    (2 * FULL_PACKS_AT_A_TIME + 1) * full_pack_bytes(log)
+}
 
 /// Messages of a queue that have to move.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,18 +75,23 @@ impl Packer {
         &self,
         mut moves: Vec<Move>,
         location: u64,
+        is_urgent: bool,
     ) -> Result<u64, Error> {
-        let segment_bytes = self.segment_bytes();
-        let part = segment_bytes / SEGMENT_PART;
+        let log = self.node.machine.log();
+        let segment_bytes = log.config().segment_bytes;
         // Later messages must not take the room of those that have to move.
-        let is_tight = room(self.node.machine.log()) < 2 * segment_bytes;
-        let filling = if is_tight { 0 } else { part };
-        let limits = (PACK_BYTES.min(part), filling / moves.len().max(1) as u64);
+        let is_tight = room(log) < 2 * segment_bytes + log.space().headroom();
+        let filling = if is_tight {
+            0
+        } else {
+            segment_bytes / SEGMENT_PART
+        };
+        let limits = (full_pack_bytes(log), filling / moves.len().max(1) as u64);
         let mut applied = 0;
         moves.reverse();
         while !moves.is_empty() {
             let machine = Arc::clone(&self.node.machine);
-            let (began, is_paced) = (Instant::now(), self.has_room());
+            let (began, is_paced) = (Instant::now(), !is_urgent && self.has_room());
             let mut step_bytes = FULL_PACKS_AT_A_TIME * limits.0;
             if is_paced {
                 step_bytes = step_bytes.min(PACED_BYTES);
@@ -96,11 +111,6 @@ impl Packer {
             }
         }
         Ok(applied)
-    }
-
-    /// On a small volume, this is less than what is configured.
-    fn segment_bytes(&self) -> u64 {
-        self.node.machine.log().config().segment_bytes
     }
 
     /// Whether the disk is below every usage at which retention hurries.
@@ -154,7 +164,7 @@ impl Packer {
             return Ok(applied);
         }
         // Packs may pass the watermark: they are what makes room.
-        let spare = PACK_BYTES.min(self.segment_bytes() / SEGMENT_PART) * FULL_PACKS_AT_A_TIME;
+        let spare = full_pack_bytes(node.machine.log()) * FULL_PACKS_AT_A_TIME;
         let wanted = (node.proposer.waiting_bytes() + pack.command.len()) as u64 + spare;
         if room(node.machine.log()) < wanted {
             return Err(Error::disk_full());

@@ -25,13 +25,15 @@ pub(super) enum Pressure {
     Short,
     /// Unexpired ones go too, but no unexpired message does.
     Strict,
+    /// Consumed messages go before the watermark, because the owed ones could not be copied any later.
+    Early,
     /// Unexpired messages may go.
     Forced,
 }
 
 /// Which messages of a queue are to stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Claim {
+pub(super) enum Claim {
     Promised,
     Kept,
     Owed,
@@ -39,7 +41,7 @@ enum Claim {
 }
 
 /// What has to be done before the next purge.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) until: RollPoint,
     pub(super) moves: Vec<Move>,
@@ -49,8 +51,8 @@ pub(super) struct Plan {
     pub(super) losers: Vec<String>,
 }
 
-struct Planner<'a> {
-    node: &'a Node,
+pub(super) struct Planner<'a> {
+    pub(super) node: &'a Node,
     needs: Vec<Need>,
 }
 
@@ -81,8 +83,17 @@ fn packed(topic: &str, offsets: &Range<u64>, bytes: u64) -> u64 {
         + topic.len() as u64
 }
 
-impl Planner<'_> {
-    fn log_bytes(&self, until: u64) -> u64 {
+impl<'a> Planner<'a> {
+    pub(super) fn new(
+        expiry: &'a Expiry,
+        timers: &Upcoming,
+        with_owed: bool,
+    ) -> Result<Self, StoreError> {
+        let (node, needs) = (&*expiry.node, survey(expiry, timers, with_owed)?);
+        Ok(Self { node, needs })
+    }
+
+    pub(super) fn log_bytes(&self, until: u64) -> u64 {
         let log = self.node.machine.log();
         until
             .min(log.max_physical())
@@ -108,7 +119,7 @@ impl Planner<'_> {
     }
 
     /// A lite topic has a stake of its own.
-    fn stakes(&self, promised: Claim) -> Result<Vec<Stake>, StoreError> {
+    pub(super) fn stakes(&self, promised: Claim) -> Result<Vec<Stake>, StoreError> {
         let mut stakes = BTreeMap::<&str, Stake>::new();
         for need in &self.needs {
             let topic = &need.queue.topic;
@@ -126,7 +137,7 @@ impl Planner<'_> {
     }
 
     /// Returns the claimed messages that are only in the log before a roll point.
-    fn moves(
+    pub(super) fn moves(
         &self,
         roll: RollPoint,
         claim_of: impl Fn(&Need) -> Claim,
@@ -176,8 +187,8 @@ impl Planner<'_> {
         Ok(moves)
     }
 
-    /// Whether these messages take at most a share of the log before a roll point.
-    fn is_cheap(&self, moves: &[Move], roll: RollPoint, percent: u64) -> Result<bool, StoreError> {
+    /// Returns how much of the log these messages take in packs.
+    pub(super) fn packed_bytes(&self, moves: &[Move]) -> Result<u64, StoreError> {
         let size = |one: &Move| {
             let bytes = self.node.sizes.exact(
                 self.node.machine.index(),
@@ -186,15 +197,20 @@ impl Planner<'_> {
             )?;
             Ok(packed(&one.queue.topic, &one.offsets, bytes))
         };
-        let bytes = moves.iter().map(size).sum::<Result<u64, StoreError>>()?;
+        moves.iter().map(size).sum()
+    }
+
+    /// Whether these messages take at most a share of the log before a roll point.
+    fn is_cheap(&self, moves: &[Move], roll: RollPoint, percent: u64) -> Result<bool, StoreError> {
         Ok(is_within(
-            bytes,
+            self.packed_bytes(moves)?,
             percent,
             self.log_bytes(roll.physical_offset),
         ))
     }
 
-    /// Takes the largest backlogs out of a plan, if it has to be. Returns whether the whole log can be made to shrink.
+    /// Takes the largest backlogs out of a plan, if it has to be, and puts the others last, since the disk may not take all.
+    /// Returns whether the whole log can be made to shrink.
     fn triage(&self, plan: &mut Plan, promised: Claim) -> Result<bool, StoreError> {
         let (stakes, log_bytes) = (self.stakes(promised)?, self.log_bytes(u64::MAX));
         let losers = triage::given_up(&stakes, log_bytes);
@@ -214,24 +230,15 @@ impl Planner<'_> {
             plan.losers = lost.map(|one| one.queue.topic.clone()).collect();
             plan.moves = spared;
         }
+        let ranks = BTreeMap::from_iter(stakes.iter().map(|stake| (&stake.topic, stake.rank())));
+        plan.moves
+            .sort_by_cached_key(|one| ranks.get(&one.queue.topic).copied());
         Ok(is_within(
             stakes.iter().map(|stake| stake.promised).sum(),
             PRESSED_MOVED_PERCENT_MAX,
             log_bytes,
         ))
     }
-}
-
-/// Whether owed messages are close to being given up.
-pub(super) fn is_at_risk(expiry: &Expiry, timers: &Upcoming) -> Result<bool, StoreError> {
-    let planner = Planner {
-        node: &expiry.node,
-        needs: survey(expiry, timers, true)?,
-    };
-    Ok(triage::is_at_risk(
-        &planner.stakes(Claim::Promised)?,
-        planner.log_bytes(u64::MAX),
-    ))
 }
 
 /// Plans the purge of all these roll points if nothing has to move, and else that of the first. `None` if moving would free
@@ -248,12 +255,10 @@ pub(super) fn plan(
     let (claim, promised) = match pressure {
         Pressure::None | Pressure::Short => (Claim::Kept, Claim::Kept),
         Pressure::Strict => (Claim::Unexpired, Claim::Unexpired),
+        Pressure::Early => (Claim::Owed, Claim::Owed),
         Pressure::Forced => (Claim::Owed, Claim::Promised),
     };
-    let planner = Planner {
-        node: &expiry.node,
-        needs: survey(expiry, timers, claim != Claim::Kept)?,
-    };
+    let planner = Planner::new(expiry, timers, claim != Claim::Kept)?;
     let all = planner.moves(last, |_| claim)?;
     let mut plan = Plan {
         until: last,
@@ -268,6 +273,8 @@ pub(super) fn plan(
     plan.has_promised = !planner.moves(first, |_| promised)?.is_empty();
     let pays = match pressure {
         _ if plan.moves.is_empty() => true,
+        // Otherwise there would be no headroom.
+        Pressure::Early => true,
         Pressure::Strict | Pressure::Forced => {
             planner.triage(&mut plan, promised)?
                 || planner.is_cheap(&plan.moves, first, MOVED_PERCENT_MAX)?

@@ -6,16 +6,16 @@ use std::{
     time::Duration,
 };
 
-use raftmq_host::process::blocking;
 use raftmq_replica::checkpoint::RollPoint;
 use raftmq_state::level::LEVEL_RETENTION;
-use raftmq_store::StoreError;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     expiry::Expiry,
+    headroom::Headroom,
+    off_thread,
     packing::Packer,
-    plan::{Pressure, is_at_risk, plan},
+    plan::{Plan, Pressure, plan},
 };
 use crate::{
     error::{Cause, Error},
@@ -26,7 +26,7 @@ use crate::{
 /// How long a member waits until it has applied the packs, and the interval at which it looks.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const APPLY_POLL: Duration = Duration::from_millis(10);
-/// How long moving may fail before a disk that takes no messages gives up owed ones.
+/// How long moving may fail before a disk that takes no messages gives up owed ones. Space that is missing may come back.
 const FAILING_MAX: Duration = Duration::from_secs(20);
 /// How often the needs are checked again before one purge. They change while messages move.
 const ROUNDS_MAX: usize = 4;
@@ -38,15 +38,22 @@ pub(super) struct Relocator {
     node: Arc<Node>,
     timers: Arc<Upcoming>,
     packer: Arc<Packer>,
+    pub(super) headroom: Arc<Headroom>,
     failing_since: Option<Instant>,
 }
 
 impl Relocator {
-    pub(super) fn new(node: Arc<Node>, timers: Arc<Upcoming>, packer: Arc<Packer>) -> Self {
+    pub(super) fn new(
+        node: Arc<Node>,
+        timers: Arc<Upcoming>,
+        packer: Arc<Packer>,
+        headroom: Arc<Headroom>,
+    ) -> Self {
         Self {
             node,
             timers,
             packer,
+            headroom,
             failing_since: None,
         }
     }
@@ -64,6 +71,7 @@ impl Relocator {
         let error = match self.try_to_clear(rolls, pressure, &mut dispensable).await {
             Ok(cleared) => {
                 self.failing_since = None;
+                self.headroom.note_failing(false);
                 return cleared;
             }
             Err(error) => error,
@@ -72,23 +80,37 @@ impl Relocator {
         // Without a leader, nothing is written that would need the room.
         let has_leader = self.node.is_serving() || self.node.consensus.role_now().leader.is_some();
         self.failing_since = has_leader.then(|| self.failing_since.unwrap_or_else(Instant::now));
-        let is_hopeless = matches!(error.cause, Cause::DiskFull | Cause::LimitReached)
-            || self
-                .failing_since
-                .is_some_and(|since| since.elapsed() >= FAILING_MAX);
+        let keeps_failing = self
+            .failing_since
+            .is_some_and(|since| since.elapsed() >= FAILING_MAX);
+        self.headroom.note_failing(keeps_failing);
+        let is_hopeless = error.cause == Cause::LimitReached || keeps_failing;
         let is_last_resort =
             is_hopeless && pressure == Pressure::Forced && !self.node.accepts_message(0);
-        let (until, losers) = dispensable.filter(|_| is_last_resort)?;
-        self.note_loss(&losers);
-        Some(until)
+        let plan = dispensable.filter(|_| is_last_resort)?;
+        self.note_loss(&self.left_behind(&plan));
+        Some(plan.until)
     }
 
-    /// `dispensable` gets a point before which nothing is promised, with the topics that have needed messages there.
+    /// Returns the topics that lose messages if a plan is cut short now.
+    fn left_behind(&self, plan: &Plan) -> Vec<String> {
+        let (state, until) = (self.node.machine.state(), plan.until.physical_offset);
+        let left = plan.moves.iter().filter(|one| {
+            let unpacked = state
+                .kept
+                .unpacked(one.queue.number, one.offsets.clone(), until);
+            !unpacked.is_empty()
+        });
+        let topics = left.map(|one| &one.queue.topic).chain(&plan.losers);
+        topics.cloned().collect()
+    }
+
+    /// `dispensable` gets the plan that has failed, if it moves nothing that is promised.
     async fn try_to_clear(
         &self,
         mut rolls: &[RollPoint],
         pressure: Pressure,
-        dispensable: &mut Option<(RollPoint, Vec<String>)>,
+        dispensable: &mut Option<Plan>,
     ) -> Result<Option<RollPoint>, Error> {
         for _ in 0..ROUNDS_MAX {
             let (expiry, timers) = (Expiry::of(&self.node).await?, Arc::clone(&self.timers));
@@ -98,15 +120,14 @@ impl Relocator {
                 return Ok(None);
             };
             if !plan.moves.is_empty() {
-                let topics = plan
-                    .moves
-                    .iter()
-                    .map(|one| one.queue.topic.clone())
-                    .chain(plan.losers.clone());
-                *dispensable = (!plan.has_promised).then(|| (plan.until, topics.collect()));
+                *dispensable = (!plan.has_promised).then(|| plan.clone());
                 let applied = self
                     .packer
-                    .carry_out(plan.moves, plan.until.physical_offset)
+                    .carry_out(
+                        plan.moves,
+                        plan.until.physical_offset,
+                        pressure != Pressure::None,
+                    )
                     .await?;
                 rolls = &rolls[..1];
                 // A full disk may take the packs only after the purge. They are committed, so they will come.
@@ -151,28 +172,4 @@ impl Relocator {
             );
         }
     }
-
-    /// Finds out whether unread messages would be deleted if the disk went on filling up.
-    pub(super) async fn assess(&self, may_be_forced: bool) {
-        let assess = async {
-            let (expiry, timers) = (Expiry::of(&self.node).await?, Arc::clone(&self.timers));
-            off_thread(move || is_at_risk(&expiry, &timers)).await
-        };
-        let is_relevant = may_be_forced && self.node.machine.level() >= LEVEL_RETENTION;
-        match if is_relevant { assess.await } else { Ok(false) } {
-            Ok(is_at_risk) => self
-                .node
-                .unread_at_risk
-                .store(is_at_risk, Ordering::Relaxed),
-            Err(error) => tracing::warn!(%error, "failed to add up the unread messages"),
-        }
-    }
-}
-
-pub(super) async fn off_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, Error> {
-    Ok(blocking(work)
-        .await
-        .map_err(|error| Error::new(Cause::ShuttingDown, error.to_string()))??)
 }

@@ -6,7 +6,8 @@
 //! `cleanFileForciblyEnable` is false. To delete segments, the checkpoint at a segment boundary becomes the
 //! Raft snapshot, and Raft purges the log up to it. Every replica decides for itself.
 //!
-//! Messages that are still needed move to the end of the log first; see [`super::relocation`].
+//! Messages that are still needed move to the end of the log first; see [`super::relocation`]. If their copies would
+//! not fit at `diskSpaceCleanForciblyRatio`, that begins earlier; see [`super::headroom`].
 //!
 //! Popped messages may be needed again if their consumers fail. So they are kept for twice the time, if the
 //! disk has the space and no administrator asks for a cleanup.
@@ -16,8 +17,8 @@
 //!
 //! The messages of a restored group have not aged while they were only in the archive.
 //!
-//! What the archive lacks is kept until the usage exceeds `diskSpaceCleanForciblyRatio`: a gap in the archive is
-//! better than a broker that takes no messages.
+//! What the archive lacks is kept until unexpired segments have to go: a gap in the archive is better than a broker that
+//! takes no messages.
 //!
 //! A damaged range that all peers have deleted cannot be repaired. It is deleted here too, with everything
 //! before it.
@@ -34,7 +35,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{ages::Ages, expiry::Expiry, plan::Pressure, relocation::Relocator};
+use super::{
+    ages::Ages, expiry::Expiry, headroom::Headroom, plan::Pressure, relocation::Relocator,
+};
 use crate::{
     archive::ArchiveService,
     error::Error,
@@ -168,8 +171,8 @@ pub(super) async fn run(
         };
         let situation = observe(&node, asked);
         let is_forced = matches!(
-            pressure(&node, &situation),
-            Pressure::Strict | Pressure::Forced
+            pressure(&node, &situation, &relocator.headroom),
+            Pressure::Strict | Pressure::Early | Pressure::Forced
         );
         let is_damaged = situation.gone_until.is_some();
         if asked || is_forced || is_damaged || cleaned.elapsed() >= CLEAN_INTERVAL {
@@ -197,6 +200,7 @@ async fn clean(
     let (log, consensus) = (node.machine.log(), &node.consensus);
     let mut rolls = consensus.checkpoints().rolls();
     let purged = log.purged_id().map(|id| id.index);
+    let pressure = pressure(node, &situation, &relocator.headroom);
     let times = (situation.expired_ms, situation.now_ms);
     if situation.is_due()
         && !situation.is_asked
@@ -207,7 +211,8 @@ async fn clean(
     }
     ages.date(node, &mut rolls, times, situation.is_due()).await;
     if let Some(archived) = archived.filter(|_| situation.gone_until.is_none()) {
-        let is_pressed = situation.disk_used > node.config().retention.clean_forcibly_ratio;
+        let is_pressed = pressure == Pressure::Early
+            || situation.disk_used > node.config().retention.clean_forcibly_ratio;
         rolls = spare_for_archive(rolls, purged, archived, is_pressed);
     }
     let mut decided = decide(situation, &rolls, purged);
@@ -221,14 +226,9 @@ async fn clean(
         decided = decide(situation, &rolls, purged);
     }
     let is_ahead = |roll: &RollPoint| purged.is_none_or(|purged| roll.id.index > purged);
-    let pressure = pressure(node, &situation);
-    if pressure == Pressure::Strict {
+    if matches!(pressure, Pressure::Strict | Pressure::Early) {
         decided = decided.or(rolls.iter().copied().find(is_ahead));
     }
-    let may_be_forced = situation.clean_forcibly.is_some() && pressure != Pressure::None;
-    relocator
-        .assess(may_be_forced && rolls.iter().any(is_ahead))
-        .await;
     rolls.retain(|roll| {
         is_ahead(roll) && decided.is_some_and(|last| roll.id.index <= last.id.index)
     });
@@ -239,7 +239,10 @@ async fn clean(
             None => relocator.clear(&rolls, pressure).await,
         };
         let Some(cleared) = cleared else { break };
-        if !purge(node, cleared, situation.disk_used).await {
+        relocator.headroom.note_purging(true);
+        let is_purged = purge(node, cleared, situation.disk_used).await;
+        relocator.headroom.note_purging(false);
+        if !is_purged {
             break;
         }
         rolls.retain(|roll| roll.id.index > cleared.id.index);
@@ -248,7 +251,7 @@ async fn clean(
     tidy(node).await;
 }
 
-fn pressure(node: &Node, situation: &Situation) -> Pressure {
+fn pressure(node: &Node, situation: &Situation, headroom: &Headroom) -> Pressure {
     let is_full = situation.disk_used > node.config().retention.clean_forcibly_ratio;
     // Without floors, nothing in an unexpired segment has been deleted.
     let has_floors = || {
@@ -260,6 +263,7 @@ fn pressure(node: &Node, situation: &Situation) -> Pressure {
     };
     match situation.clean_forcibly {
         Some(limit) if situation.disk_used > limit => Pressure::Forced,
+        Some(_) if headroom.is_due() => Pressure::Early,
         None if is_full && has_floors() => Pressure::Strict,
         _ if situation.disk_used > situation.max_used => Pressure::Short,
         _ => Pressure::None,

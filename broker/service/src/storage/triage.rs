@@ -11,6 +11,13 @@ pub(super) struct Stake {
     pub(super) owed: u64,
 }
 
+impl Stake {
+    /// Orders topics for copying: those with promised messages first, and then the smallest backlogs.
+    pub(super) fn rank(&self) -> (bool, u64) {
+        (self.promised == 0, self.owed)
+    }
+}
+
 /// Segments are purged by age if at most this share of them has to move. So kept messages take twice their size at most.
 pub(super) const MOVED_PERCENT_MAX: u64 = 50;
 /// The same when the disk is short of space.

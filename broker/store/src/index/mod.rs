@@ -364,6 +364,14 @@ impl QueueIndex {
         Ok(is_true.then(|| inner.manifest(table.clone()).encode()))
     }
 
+    /// Returns about how many bytes the next [`merge_step`](Self::merge_step) writes at most.
+    pub fn merge_bytes(&self) -> u64 {
+        let sizes = self.read_lock().sizes();
+        let inputs = merge::pick(&sizes, RUNS_PER_MERGE, self.run_units_max).unwrap_or(0..0);
+        let units: u64 = sizes[inputs].iter().map(|(_, units)| units).sum();
+        units * format::UNIT_BYTES as u64
+    }
+
     /// Merges runs once; returns false if there are too few of them. Replaced files stay until [`QueueIndex::retire`].
     /// A merge writes at most 1.75 GiB.
     pub fn merge_step(&self) -> Result<bool, StoreError> {

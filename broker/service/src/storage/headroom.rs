@@ -1,0 +1,263 @@
+//! Keeps enough space free for the log to shrink without a loss, and warns if that will fail.
+//!
+//! The needed messages of a segment are copied before it is deleted, and a copy is larger than its message. The space above
+//! the watermarks is usually enough for that. It is not for very large segments, or for a large backlog of tiny messages.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use raftmq_replica::{checkpoint::RollPoint, disk_guard::room};
+use raftmq_state::{kept::PackedMessage, level::LEVEL_RETENTION};
+use raftmq_store::StoreError;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    disk_space,
+    expiry::Expiry,
+    off_thread,
+    packing::working_room,
+    plan::{Claim, Planner},
+    triage::{PRESSED_MOVED_PERCENT_MAX, is_at_risk, is_within},
+};
+use crate::{error::Error, node::Node, timers::Upcoming};
+
+/// What a packed message takes in the consume queue. Unit: bytes.
+const INDEX_BYTES: u64 = 56;
+/// Copying begins when sends have this much of the volume left, or less if the watermarks are closer. Unit: percent.
+const MARGIN_PERCENT_MAX: u8 = 5;
+/// The headroom is worked out again when the room has changed by this part of that margin, or after an interval.
+const MARGIN_PART: u64 = 4;
+const INTERVAL: Duration = Duration::from_secs(10);
+const INTERVAL_WHILE_DUE: Duration = Duration::from_secs(1);
+/// It is worked out for about this many of the purges ahead.
+const SAMPLES: usize = 16;
+
+/// Tells the disk guard how much room sends must leave, and retention when to begin. It has a task of its own, because
+/// sends go on while retention copies and deletes.
+#[derive(Debug)]
+pub(super) struct Headroom {
+    node: Arc<Node>,
+    timers: Arc<Upcoming>,
+    is_due: AtomicBool,
+    is_purging: AtomicBool,
+    is_failing: AtomicBool,
+}
+
+/// What becomes of the owed messages if the disk goes on filling up.
+#[derive(Clone, Copy, Debug, Default)]
+struct Outlook {
+    is_at_risk: bool,
+    /// The room that copying them takes; 0 if it would free too little, or does not fit any more. Unit: bytes.
+    headroom: u64,
+    is_due: bool,
+    /// How much sends may still write when copying begins. Unit: bytes.
+    margin: u64,
+}
+
+impl Headroom {
+    pub(super) fn new(node: Arc<Node>, timers: Arc<Upcoming>) -> Self {
+        Self {
+            node,
+            timers,
+            is_due: AtomicBool::default(),
+            is_purging: AtomicBool::default(),
+            is_failing: AtomicBool::default(),
+        }
+    }
+
+    /// Whether copying has to begin, because sends are about to reach the headroom.
+    pub(super) fn is_due(&self) -> bool {
+        self.is_due.load(Ordering::Relaxed)
+    }
+
+    /// During a purge, the log is shorter before its space is free.
+    pub(super) fn note_purging(&self, is_purging: bool) {
+        self.is_purging.store(is_purging, Ordering::SeqCst);
+    }
+
+    /// Room for a copy that keeps failing would refuse sends for ever.
+    pub(super) fn note_failing(&self, is_failing: bool) {
+        self.is_failing.store(is_failing, Ordering::Relaxed);
+    }
+
+    /// Follows the disk for as long as the process runs.
+    pub(super) async fn run(self: Arc<Self>) {
+        let (node, log) = (&*self.node, self.node.machine.log());
+        let (mut next, mut last_room, mut step) = (Instant::now(), 0, 0);
+        loop {
+            sleep(disk_space::interval(node)).await;
+            if Instant::now() < next && room(log).abs_diff(last_room) < step {
+                continue;
+            }
+            last_room = room(log);
+            let mut outlook = Outlook::default();
+            match self.look_ahead().await {
+                Ok(found) => outlook = found,
+                Err(error) => {
+                    tracing::warn!(%error, "failed to add up the unread messages");
+                    outlook.is_at_risk = node.unread_at_risk.load(Ordering::Relaxed);
+                    outlook.margin = u64::MAX;
+                }
+            }
+            let is_failing = self.is_failing.load(Ordering::Relaxed);
+            log.space()
+                .set_headroom(if is_failing { 0 } else { outlook.headroom });
+            node.unread_at_risk
+                .store(outlook.is_at_risk, Ordering::Relaxed);
+            self.is_due.store(outlook.is_due, Ordering::Relaxed);
+            step = outlook.margin / MARGIN_PART;
+            next = Instant::now()
+                + if outlook.is_due {
+                    INTERVAL_WHILE_DUE
+                } else {
+                    INTERVAL
+                };
+        }
+    }
+
+    async fn look_ahead(self: &Arc<Self>) -> Result<Outlook, Error> {
+        let (this, expiry) = (Arc::clone(self), Expiry::of(&self.node).await?);
+        off_thread(move || this.outlook(&expiry)).await
+    }
+
+    /// May wait for the disk.
+    fn outlook(&self, expiry: &Expiry) -> Result<Outlook, StoreError> {
+        let (node, log, config) = (&*self.node, self.node.machine.log(), self.node.config());
+        let (retention, margin) = (&config.retention, margin(node)?);
+        let mut outlook = Outlook {
+            margin,
+            ..Outlook::default()
+        };
+        let rolls = node.consensus.checkpoints().rolls();
+        let has_rolls = purges(log.min_physical(), &rolls).next().is_some();
+        if !has_rolls || !retention.clean_forcibly || node.machine.level() < LEVEL_RETENTION {
+            return Ok(outlook);
+        }
+        let is_short =
+            node.disk.used_percent() > retention.max_used_ratio.min(retention.clean_forcibly_ratio);
+        let is_near = |headroom| node.disk.room_for_messages(log, headroom) < margin;
+        // Sends go on until the next look, so this is one margin ahead.
+        let may_matter = is_near(at_most(node, &rolls) + margin);
+        if !is_short && !may_matter {
+            return Ok(outlook);
+        }
+        let planner = Planner::new(expiry, &self.timers, true)?;
+        let (stakes, log_bytes) = (
+            planner.stakes(Claim::Promised)?,
+            planner.log_bytes(u64::MAX),
+        );
+        outlook.is_at_risk = is_short && is_at_risk(&stakes, log_bytes);
+        let owed = stakes.iter().map(|one| one.promised + one.owed).sum();
+        if !may_matter || !is_within(owed, PRESSED_MOVED_PERCENT_MAX, log_bytes) {
+            return Ok(outlook);
+        }
+        let needed = match peak(&planner, &rolls)? {
+            0 => return Ok(outlook),
+            peak => peak + working_room(log),
+        };
+        let is_purging = self.is_purging.load(Ordering::SeqCst);
+        log.look_at_space()?;
+        // The figure is an estimate, so a copy that has begun goes on until it fails.
+        let fits = needed <= room(log) || self.is_due();
+        if fits || is_purging {
+            (outlook.headroom, outlook.is_due) = (needed, fits && is_near(needed));
+        } else {
+            outlook.is_at_risk = true;
+        }
+        Ok(outlook)
+    }
+}
+
+fn margin(node: &Node) -> Result<u64, StoreError> {
+    let (config, volume) = (node.config(), node.machine.log().look_at_space()?);
+    let retention = &config.retention;
+    let percent = retention
+        .warning_ratio
+        .saturating_sub(retention.clean_forcibly_ratio)
+        .clamp(1, MARGIN_PERCENT_MAX);
+    let share = volume.total_bytes() / 100 * u64::from(percent);
+    Ok(share.max(config.max_message_size.into()))
+}
+
+/// Returns the headroom if every message were owed. It reads nothing.
+fn at_most(node: &Node, rolls: &[RollPoint]) -> u64 {
+    let (log, index) = (node.machine.log(), node.machine.index());
+    let longest = purges(log.min_physical(), rolls).map(|(from, to)| to.physical_offset - from);
+    let growth = index.total_units() * (PackedMessage::HEAD_BYTES as u64 + INDEX_BYTES);
+    longest.max().unwrap_or(0) + growth + working_room(log)
+}
+
+/// Returns by how much the copies are ahead of the purges at most. Unit: bytes.
+fn peak(planner: &Planner, rolls: &[RollPoint]) -> Result<u64, StoreError> {
+    let mut peak = 0;
+    for (from, to) in sampled(planner.node.machine.log().min_physical(), rolls) {
+        let moves = planner.moves(to, |_| Claim::Owed)?;
+        let messages = moves.iter().map(|one| one.offsets.end - one.offsets.start);
+        let copied = planner.packed_bytes(&moves)? + messages.sum::<u64>() * INDEX_BYTES;
+        peak = peak.max(copied.saturating_sub(planner.log_bytes(from)));
+    }
+    Ok(peak)
+}
+
+/// Returns the address at which each purge begins, and the roll point at which it ends.
+fn purges(begin: u64, rolls: &[RollPoint]) -> impl Iterator<Item = (u64, RollPoint)> {
+    let ahead = rolls
+        .iter()
+        .filter(move |roll| roll.physical_offset > begin);
+    ahead.scan(begin, |from, roll| {
+        Some((std::mem::replace(from, roll.physical_offset), *roll))
+    })
+}
+
+/// Returns the first and the last of those, all long ones, and enough of the others to be evenly spread.
+fn sampled(begin: u64, rolls: &[RollPoint]) -> Vec<(u64, RollPoint)> {
+    let end = rolls.last().map_or(begin, |last| last.physical_offset);
+    let stride = (end.saturating_sub(begin) / SAMPLES as u64).max(1);
+    let is_chosen = |(from, to): &(u64, RollPoint)| {
+        let crosses = (from - begin) / stride < (to.physical_offset - begin) / stride;
+        *from == begin || to.physical_offset == end || crosses
+    };
+    purges(begin, rolls).filter(is_chosen).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmq_store::LogId;
+
+    use super::*;
+
+    fn sampled_ends(begin: u64, ends: impl IntoIterator<Item = u64>) -> Vec<(u64, u64)> {
+        let roll = |physical_offset| RollPoint {
+            id: LogId {
+                term: 1,
+                node: 0,
+                index: physical_offset,
+            },
+            physical_offset,
+            last_store_timestamp_ms: 1,
+        };
+        let rolls = Vec::from_iter(ends.into_iter().map(roll));
+        let ends = |(from, to): (u64, RollPoint)| (from, to.physical_offset);
+        sampled(begin, &rolls).into_iter().map(ends).collect()
+    }
+
+    #[test]
+    fn a_short_log_is_examined_at_each_purge() {
+        assert_eq!(sampled_ends(10, [10, 20, 50]), [(10, 20), (20, 50)]);
+        assert_eq!(sampled_ends(10, [5]), []);
+    }
+
+    #[test]
+    fn a_sample_of_a_long_log_has_its_ends_and_its_large_segments() {
+        let sample = sampled_ends(0, (1..=700).chain(801..=1_601));
+        assert!(sample.len() <= SAMPLES + 2);
+        for purge in [(0, 1), (700, 801), (1_600, 1_601)] {
+            assert!(sample.contains(&purge), "{purge:?}");
+        }
+    }
+}
