@@ -3,14 +3,17 @@
 
 import concurrent.futures
 import contextlib
+import os
+import re
 import shutil
 import struct
+import time
 
 import cluster as e2e
 import configured
 import disks
 import remoting
-from delivery import Client
+from delivery import SOON, Client
 from retention_pressure import LARGE, send
 
 SETTINGS = {
@@ -24,7 +27,10 @@ VOLUME_MIB = 256
 QUARTER = {"mappedFileSizeCommitLog": VOLUME_MIB << 18}
 # Nearly fills such a segment.
 BACKLOG = 300
-BATCH, BATCHES = 5_000, 130
+BATCH = 5_000
+AT_RISK = 'raftmq_problem{reason="UnreadAtRisk"}'
+# How long a broker gets to do what it must not, and how long it tries to copy before it gives up. Unit: seconds.
+REST, PATIENCE = 8, 20
 
 
 def start(broker, settings):
@@ -45,6 +51,11 @@ def bounds(client, topic):
     return tuple(remoting.queue_bounds(client.node["address"], topic, 0))
 
 
+def used_share(broker):
+    usage = shutil.disk_usage(disks.of(broker, "n1"))
+    return usage.used / usage.total
+
+
 def send_consumed_until(client, what, is_done):
     def step():
         for _ in range(20):
@@ -52,6 +63,12 @@ def send_consumed_until(client, what, is_done):
         return is_done()
 
     e2e.await_that(what, 240, step)
+
+
+def send_tiny(client, count):
+    one = struct.pack(">iiiiish", 23, 0, 0, 0, 1, b"x", 0)
+    for _ in range(count // BATCH):
+        client.ok(remoting.SEND_MESSAGE, remoting.send_fields("Unread", "", batch="true"), one * BATCH)
 
 
 def turn_over(client):
@@ -84,43 +101,88 @@ def former_segments(checks, broker):
         check_whole(checks, client, "Unread", BACKLOG, "a backlog in a segment of a former size stays")
 
 
+def former_segments_unread(checks, broker):
+    """At first, the whole log is unread, so copying frees nothing. The volume is twice as large as the others."""
+    count = 1_670
+    with start(broker, {key: 2 * size for key, size in QUARTER.items()}) as client:
+        subscribe(client, "Unread")
+        client.send("Unread", *[LARGE] * count)
+    with start(broker, {}) as client:
+        turn_over(client)
+        check_whole(checks, client, "Unread", count, "a backlog that fills the former segments stays")
+
+
+def early_warning(checks, broker):
+    """The backlog leaves just the room to copy a segment, and the segments stay large."""
+    with start(broker, QUARTER) as client:
+        subscribe(client, "Unread")
+        client.send("Unread", *[LARGE] * 730)
+        e2e.await_that("the warning", SOON, lambda: (AT_RISK, 1) in broker.metrics("n1"))
+        checks.check(used_share(broker) < 0.75, "a lack of room for copies is reported before the disk is short")
+
+
 def tiny_messages(checks, broker):
-    one = struct.pack(">iiiiish", 23, 0, 0, 0, 1, b"x", 0)
     with start(broker, {}) as client:
         subscribe(client, "Unread")
-        for _ in range(BATCHES):
-            client.ok(remoting.SEND_MESSAGE, remoting.send_fields("Unread", "", batch="true"), one * BATCH)
+        send_tiny(client, 650_000)
         turn_over(client)
-        check_whole(checks, client, "Unread", BATCH * BATCHES, "a large backlog of tiny messages stays")
+        check_whole(checks, client, "Unread", 650_000, "a large backlog of tiny messages stays")
+
+
+def too_many_tiny_messages(checks, broker):
+    """Their copies would take the disk above the watermark, and most of the log."""
+    with start(broker, {}) as client:
+        subscribe(client, "Unread")
+        send_tiny(client, 870_000)
+        send_consumed_until(client, "a volume that is short of space", lambda: used_share(broker) > 0.76)
+        time.sleep(REST)
+        checks.check(bounds(client, "Busy")[0] == 0 and used_share(broker) < 0.85, "nothing is copied in vain")
+        check_whole(checks, client, "Unread", 870_000, "too large a backlog stays below the watermark")
+
+
+def foreign_file(checks, broker):
+    """The file comes during an early copy. With both, the disk is full."""
+    filler = disks.of(broker, "n1") / disks.FILLER
+    with start(broker, QUARTER) as client:
+        subscribe(client, "Unread")
+        client.send("Unread", *[LARGE] * BACKLOG)
+        for _ in range(BACKLOG + 105):
+            client.commit("G", "Busy", int(send(client, "Busy", LARGE)["queueOffset"]) + 1)
+        before, deadline = used_share(broker), time.monotonic() + SOON
+        while used_share(broker) < before + 0.01 and time.monotonic() < deadline:
+            time.sleep(0.001)
+        with open(filler, "wb") as file:
+            os.posix_fallocate(file.fileno(), 0, 45 << 20)
+        time.sleep(PATIENCE + REST)
+        filler.unlink()
+        send(client, "Busy", LARGE)
+        check_whole(checks, client, "Unread", BACKLOG, "an early copy that runs out of space loses nothing")
 
 
 def too_late(checks, broker):
     """The volume is too full for the copy already when the broker may begin to delete."""
-
-    def is_nearly_full():
-        usage = shutil.disk_usage(disks.of(broker, "n1"))
-        return usage.used > 0.82 * usage.total
-
     with start(broker, QUARTER | {"cleanFileForciblyEnable": "false"}) as client:
         subscribe(client, "Clicks", "Orders")
         client.send("Clicks", *[LARGE] * BACKLOG)
         client.send("Orders", *[LARGE] * 10)
-        send_consumed_until(client, "a nearly full volume", is_nearly_full)
+        send_consumed_until(client, "a nearly full volume", lambda: used_share(broker) > 0.82)
     with start(broker, QUARTER) as client:
         send_consumed_until(client, "the purge of the first segment", lambda: bounds(client, "Clicks")[0] > 0)
         check_whole(checks, client, "Orders", 10, "a small backlog stays beside one that does not fit")
-    named = [line for line in broker.log_of("n1").read_text().splitlines() if "deleting the oldest" in line]
-    checks.check(named and all("Clicks" in line and "Orders" not in line for line in named), "the loser is named", named)
+    named = set(re.findall("deleting the oldest of these topics topics=(.*)", broker.log_of("n1").read_text()))
+    checks.check(named == {'["Clicks"]'}, "only the topic that has lost messages is named", named)
 
 
 def run(checks):
-    cases = (tiny_messages, large_segments, former_segments, too_late)
+    cases = [tiny_messages, too_many_tiny_messages, large_segments, former_segments, former_segments_unread]
+    cases += [early_warning, foreign_file, too_late]
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
         brokers = []
         for case in cases:
             (folder / case.__name__).mkdir()
             brokers.append(configured.Brokers(folder / case.__name__, SETTINGS, count=1))
-            stack.enter_context(disks.small_disks([disks.of(brokers[-1], "n1")], VOLUME_MIB, "tmpfs"))
+            size = 2 * VOLUME_MIB if case is former_segments_unread else VOLUME_MIB
+            stack.enter_context(disks.small_disks([disks.of(brokers[-1], "n1")], size, "tmpfs"))
             stack.callback(brokers[-1].stop)
         # A broker ends with the thread that has started it.
         pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor(len(cases)))

@@ -13,7 +13,7 @@ use std::{
 
 use raftmq_replica::{checkpoint::RollPoint, disk_guard::room};
 use raftmq_state::{kept::PackedMessage, level::LEVEL_RETENTION};
-use raftmq_store::StoreError;
+use raftmq_store::{CommitLog, HEADER_BYTES, PAYLOAD_BYTES_MAX, StoreError};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -22,12 +22,13 @@ use super::{
     off_thread,
     packing::working_room,
     plan::{Claim, Planner},
-    triage::{PRESSED_MOVED_PERCENT_MAX, is_at_risk, is_within},
+    triage::{PRESSED_MOVED_PERCENT_MAX, given_up, is_at_risk, is_within},
 };
 use crate::{error::Error, node::Node, timers::Upcoming};
 
-/// What a packed message takes in the consume queue. Unit: bytes.
-const INDEX_BYTES: u64 = 56;
+/// What a message takes in the consume queue, and what a packed one takes. Unit: bytes.
+const UNIT_BYTES: u64 = 28;
+const INDEX_BYTES: u64 = 2 * UNIT_BYTES;
 /// Copying begins when sends have this much of the volume left, or less if the watermarks are closer. Unit: percent.
 const MARGIN_PERCENT_MAX: u8 = 5;
 /// The headroom is worked out again when the room has changed by this part of that margin, or after an interval.
@@ -151,15 +152,21 @@ impl Headroom {
             planner.stakes(Claim::Promised)?,
             planner.log_bytes(u64::MAX),
         );
-        outlook.is_at_risk = is_short && is_at_risk(&stakes, log_bytes);
+        let peak = if may_matter {
+            peak(&planner, &rolls)?
+        } else {
+            0
+        };
+        let needed = peak + working_room(log);
+        let is_crowded = peak > 0 && is_near(needed);
+        outlook.is_at_risk = (is_short || is_crowded) && is_at_risk(&stakes, log_bytes);
         let owed = stakes.iter().map(|one| one.promised + one.owed).sum();
-        if !may_matter || !is_within(owed, PRESSED_MOVED_PERCENT_MAX, log_bytes) {
+        let pays =
+            is_within(owed, PRESSED_MOVED_PERCENT_MAX, log_bytes) || has_oversized_segment(log);
+        // Copies are larger. Those of a backlog that is given up anyway would only bring that about sooner.
+        if peak == 0 || !pays || !given_up(&stakes, longest_log(&planner)?).is_empty() {
             return Ok(outlook);
         }
-        let needed = match peak(&planner, &rolls)? {
-            0 => return Ok(outlook),
-            peak => peak + working_room(log),
-        };
         let is_purging = self.is_purging.load(Ordering::SeqCst);
         log.look_at_space()?;
         // The figure is an estimate, so a copy that has begun goes on until it fails.
@@ -167,7 +174,7 @@ impl Headroom {
         if fits || is_purging {
             (outlook.headroom, outlook.is_due) = (needed, fits && is_near(needed));
         } else {
-            outlook.is_at_risk = true;
+            outlook.is_at_risk = stakes.iter().any(|one| one.owed > 0);
         }
         Ok(outlook)
     }
@@ -182,6 +189,23 @@ fn margin(node: &Node) -> Result<u64, StoreError> {
         .clamp(1, MARGIN_PERCENT_MAX);
     let share = volume.total_bytes() / 100 * u64::from(percent);
     Ok(share.max(config.max_message_size.into()))
+}
+
+/// Returns how long the log can be at the watermark once the owed messages are in packs. Their former units stay for a while.
+fn longest_log(planner: &Planner) -> Result<u64, StoreError> {
+    let (machine, config) = (&planner.node.machine, planner.node.config());
+    let volume = machine.log().look_at_space()?;
+    let watermark = volume.total_bytes() / 100 * u64::from(config.retention.clean_forcibly_ratio);
+    let index_growth = (planner.owed_messages() * (UNIT_BYTES + INDEX_BYTES))
+        .saturating_sub(machine.index().total_units() * UNIT_BYTES);
+    Ok((planner.log_bytes(u64::MAX) + watermark).saturating_sub(volume.used_bytes + index_growth))
+}
+
+/// Whether a closed segment has a former, larger size. Copying it pays even if that frees nothing: the new ones need less room.
+fn has_oversized_segment(log: &CommitLog) -> bool {
+    let longest = log.config().segment_bytes + (HEADER_BYTES + PAYLOAD_BYTES_MAX) as u64;
+    let bases = log.segment_bases();
+    bases.windows(2).any(|pair| pair[1] - pair[0] > longest)
 }
 
 /// Returns the headroom if every message were owed. It reads nothing.

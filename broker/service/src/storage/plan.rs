@@ -118,6 +118,11 @@ impl<'a> Planner<'a> {
         claim.on(need).map(size).sum()
     }
 
+    pub(super) fn owed_messages(&self) -> u64 {
+        let runs = self.needs.iter().flat_map(|need| Claim::Owed.on(need));
+        runs.map(|(offsets, _)| offsets.end - offsets.start).sum()
+    }
+
     /// A lite topic has a stake of its own.
     pub(super) fn stakes(&self, promised: Claim) -> Result<Vec<Stake>, StoreError> {
         let mut stakes = BTreeMap::<&str, Stake>::new();

@@ -40,6 +40,9 @@ pub(super) struct Relocator {
     packer: Arc<Packer>,
     pub(super) headroom: Arc<Headroom>,
     failing_since: Option<Instant>,
+    is_early: bool,
+    /// Whether an early copy has not led to its purge yet.
+    is_unfinished: bool,
 }
 
 impl Relocator {
@@ -55,7 +58,17 @@ impl Relocator {
             packer,
             headroom,
             failing_since: None,
+            is_early: false,
+            is_unfinished: false,
         }
+    }
+
+    /// Whether the pressure is [`Pressure::Early`]. It stays so above the watermark: the space that early copies take must not
+    /// be the reason for a loss.
+    pub(super) fn is_early(&mut self, is_above_watermark: bool) -> bool {
+        let may_go_on = self.is_early || !is_above_watermark;
+        self.is_early = self.is_unfinished || may_go_on && self.headroom.is_due();
+        self.is_early
     }
 
     /// Returns one of these roll points before which nothing is needed any more; `None` if the log has to stay for now.
@@ -68,7 +81,9 @@ impl Relocator {
             return rolls.last().copied();
         }
         let mut dispensable = None;
-        let error = match self.try_to_clear(rolls, pressure, &mut dispensable).await {
+        let outcome = self.try_to_clear(rolls, pressure, &mut dispensable).await;
+        self.is_unfinished = pressure == Pressure::Early && !matches!(outcome, Ok(Some(_)));
+        let error = match outcome {
             Ok(cleared) => {
                 self.failing_since = None;
                 self.headroom.note_failing(false);
@@ -83,7 +98,11 @@ impl Relocator {
         let keeps_failing = self
             .failing_since
             .is_some_and(|since| since.elapsed() >= FAILING_MAX);
-        self.headroom.note_failing(keeps_failing);
+        let is_stuck = keeps_failing && error.cause != Cause::DiskFull;
+        self.headroom.note_failing(is_stuck);
+        if is_stuck {
+            (self.is_early, self.is_unfinished) = (false, false);
+        }
         let is_hopeless = error.cause == Cause::LimitReached || keeps_failing;
         let is_last_resort =
             is_hopeless && pressure == Pressure::Forced && !self.node.accepts_message(0);

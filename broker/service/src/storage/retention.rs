@@ -35,9 +35,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{
-    ages::Ages, expiry::Expiry, headroom::Headroom, plan::Pressure, relocation::Relocator,
-};
+use super::{ages::Ages, expiry::Expiry, plan::Pressure, relocation::Relocator};
 use crate::{
     archive::ArchiveService,
     error::Error,
@@ -171,7 +169,7 @@ pub(super) async fn run(
         };
         let situation = observe(&node, asked);
         let is_forced = matches!(
-            pressure(&node, &situation, &relocator.headroom),
+            pressure(&node, &situation, &mut relocator),
             Pressure::Strict | Pressure::Early | Pressure::Forced
         );
         let is_damaged = situation.gone_until.is_some();
@@ -200,7 +198,7 @@ async fn clean(
     let (log, consensus) = (node.machine.log(), &node.consensus);
     let mut rolls = consensus.checkpoints().rolls();
     let purged = log.purged_id().map(|id| id.index);
-    let pressure = pressure(node, &situation, &relocator.headroom);
+    let pressure = pressure(node, &situation, relocator);
     let times = (situation.expired_ms, situation.now_ms);
     if situation.is_due()
         && !situation.is_asked
@@ -251,7 +249,7 @@ async fn clean(
     tidy(node).await;
 }
 
-fn pressure(node: &Node, situation: &Situation, headroom: &Headroom) -> Pressure {
+fn pressure(node: &Node, situation: &Situation, relocator: &mut Relocator) -> Pressure {
     let is_full = situation.disk_used > node.config().retention.clean_forcibly_ratio;
     // Without floors, nothing in an unexpired segment has been deleted.
     let has_floors = || {
@@ -262,8 +260,8 @@ fn pressure(node: &Node, situation: &Situation, headroom: &Headroom) -> Pressure
             .any(|(_, queue)| queue.floor > 0)
     };
     match situation.clean_forcibly {
+        Some(_) if relocator.is_early(is_full) => Pressure::Early,
         Some(limit) if situation.disk_used > limit => Pressure::Forced,
-        Some(_) if headroom.is_due() => Pressure::Early,
         None if is_full && has_floors() => Pressure::Strict,
         _ if situation.disk_used > situation.max_used => Pressure::Short,
         _ => Pressure::None,
