@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_store::{CommitLog, index::QueueIndex};
+use raftmq_store::{CommitLog, DiskSpace, index::QueueIndex};
 use tokio::time::sleep;
 
 use super::{
@@ -14,6 +14,9 @@ use crate::{disk_guard::room, host::blocking};
 /// Disk usage up to which runs of the index are merged: a merge needs as much space as its runs
 /// take. Unit: percent.
 const MERGE_USED_MAX: u8 = 90;
+/// A merge writes at most this part of the volume. Its inputs stay while a checkpoint names them, and its purged units until
+/// all are purged. A larger one could take the disk above the watermark, where unread messages may be deleted.
+const MERGE_VOLUME_PART: u64 = 50;
 /// Pause between checks whether an entry is flushed.
 const FLUSH_WAIT: Duration = Duration::from_millis(2);
 /// Number of checks before giving up.
@@ -114,17 +117,21 @@ impl Files {
         }
     }
 
-    /// The runs that a merge replaces stay as long as a checkpoint names them.
-    fn merge_leaves_headroom(&self) -> bool {
-        let headroom = self.log.space().headroom();
-        headroom == 0 || room(&self.log) >= headroom + self.index.merge_bytes()
+    fn merge_bytes_max(&self, space: DiskSpace) -> u64 {
+        let share = match space.total_bytes() {
+            0 => u64::MAX,
+            volume => volume / MERGE_VOLUME_PART,
+        };
+        match self.log.space().headroom() {
+            0 => share,
+            headroom => share.min(room(&self.log).saturating_sub(headroom)),
+        }
     }
 
     fn tidy(&self) {
         let space = self.checkpoints.space().unwrap_or_default();
         if space.used_percent() <= MERGE_USED_MAX
-            && self.merge_leaves_headroom()
-            && let Err(error) = self.index.merge_step()
+            && let Err(error) = self.index.merge_step_within(self.merge_bytes_max(space))
         {
             tracing::error!(%error, "failed to merge index runs");
         }

@@ -364,25 +364,22 @@ impl QueueIndex {
         Ok(is_true.then(|| inner.manifest(table.clone()).encode()))
     }
 
-    /// Returns about how many bytes the next [`merge_step`](Self::merge_step) writes at most.
-    pub fn merge_bytes(&self) -> u64 {
-        let sizes = self.read_lock().sizes();
-        let inputs = merge::pick(&sizes, RUNS_PER_MERGE, self.run_units_max).unwrap_or(0..0);
-        let units: u64 = sizes[inputs].iter().map(|(_, units)| units).sum();
-        units * format::UNIT_BYTES as u64
-    }
-
     /// Merges runs once; returns false if there are too few of them. Replaced files stay until [`QueueIndex::retire`].
     /// A merge writes at most 1.75 GiB.
     pub fn merge_step(&self) -> Result<bool, StoreError> {
+        self.merge_step_within(u64::MAX)
+    }
+
+    /// The same, but only for runs that take at most about this many bytes together.
+    pub fn merge_step_within(&self, bytes: u64) -> Result<bool, StoreError> {
+        let units_max = self.run_units_max.min(bytes / format::UNIT_BYTES as u64);
         let _one_at_a_time = self
             .merging
             .lock()
             .expect("no thread panics during a merge");
         let (inputs, run_id, min_physical) = {
             let mut inner = self.write_lock();
-            let Some(range) = merge::pick(&inner.sizes(), RUNS_PER_MERGE, self.run_units_max)
-            else {
+            let Some(range) = merge::pick(&inner.sizes(), RUNS_PER_MERGE, units_max) else {
                 return Ok(false);
             };
             (
