@@ -22,7 +22,7 @@ use super::{
     off_thread,
     packing::working_room,
     plan::{Claim, Planner},
-    triage::{PRESSED_MOVED_PERCENT_MAX, given_up, is_at_risk, is_within},
+    triage::{PRESSED_MOVED_PERCENT_MAX, Stake, given_up, is_at_risk, is_within},
 };
 use crate::{error::Error, node::Node, timers::Upcoming};
 
@@ -160,11 +160,9 @@ impl Headroom {
         let needed = peak + working_room(log);
         let is_crowded = peak > 0 && is_near(needed);
         outlook.is_at_risk = (is_short || is_crowded) && is_at_risk(&stakes, log_bytes);
-        let owed = stakes.iter().map(|one| one.promised + one.owed).sum();
-        let pays =
-            is_within(owed, PRESSED_MOVED_PERCENT_MAX, log_bytes) || has_oversized_segment(log);
-        // Copies are larger. Those of a backlog that is given up anyway would only bring that about sooner.
-        if peak == 0 || !pays || !given_up(&stakes, longest_log(&planner)?).is_empty() {
+        let can_lose = stakes.iter().any(|one| one.owed > 0);
+        if peak == 0 || !is_worth_copying(&planner, &stakes, margin)? {
+            outlook.is_at_risk |= is_crowded && can_lose;
             return Ok(outlook);
         }
         let is_purging = self.is_purging.load(Ordering::SeqCst);
@@ -173,9 +171,9 @@ impl Headroom {
         let fits = needed <= room(log) || self.is_due();
         if fits || is_purging {
             (outlook.headroom, outlook.is_due) = (needed, fits && is_near(needed));
-        } else {
-            outlook.is_at_risk = stakes.iter().any(|one| one.owed > 0);
         }
+        let is_stalled = room(log) < working_room(log);
+        outlook.is_at_risk |= can_lose && !is_purging && (!fits || is_stalled);
         Ok(outlook)
     }
 }
@@ -188,17 +186,36 @@ fn margin(node: &Node) -> Result<u64, StoreError> {
         .saturating_sub(retention.clean_forcibly_ratio)
         .clamp(1, MARGIN_PERCENT_MAX);
     let share = volume.total_bytes() / 100 * u64::from(percent);
-    Ok(share.max(config.max_message_size.into()))
+    // A refused message must lead to a purge. None is larger than a segment in practice.
+    let segment_bytes = node.machine.log().config().segment_bytes;
+    Ok(share.max(segment_bytes.min(config.max_message_size.into())))
 }
 
-/// Returns how long the log can be at the watermark once the owed messages are in packs. Their former units stay for a while.
-fn longest_log(planner: &Planner) -> Result<u64, StoreError> {
-    let (machine, config) = (&planner.node.machine, planner.node.config());
-    let volume = machine.log().look_at_space()?;
-    let watermark = volume.total_bytes() / 100 * u64::from(config.retention.clean_forcibly_ratio);
-    let index_growth = (planner.owed_messages() * (UNIT_BYTES + INDEX_BYTES))
-        .saturating_sub(machine.index().total_units() * UNIT_BYTES);
-    Ok((planner.log_bytes(u64::MAX) + watermark).saturating_sub(volume.used_bytes + index_growth))
+/// Whether copying early frees enough, and the owed messages can then stay. Copies are larger, so those of a backlog that is
+/// given up anyway would only bring that about sooner.
+fn is_worth_copying(planner: &Planner, stakes: &[Stake], margin: u64) -> Result<bool, StoreError> {
+    let (node, log) = (planner.node, planner.node.machine.log());
+    let owed: u64 = stakes.iter().map(|one| one.promised + one.owed).sum();
+    let (log_bytes, messages) = (planner.log_bytes(u64::MAX), planner.owed_messages());
+    let pays_in = |log_bytes| is_within(owed, PRESSED_MOVED_PERCENT_MAX, log_bytes);
+    // The former units of packed messages stay for a while.
+    let index_growth = (messages * (UNIT_BYTES + INDEX_BYTES))
+        .saturating_sub(node.machine.index().total_units() * UNIT_BYTES);
+
+    let volume = log.look_at_space()?;
+    let percent = node.config().retention.clean_forcibly_ratio;
+    let watermark = volume.total_bytes() / 100 * u64::from(percent);
+    let log_at_watermark = (log_bytes + watermark).saturating_sub(volume.used_bytes + index_growth);
+
+    let next_headroom =
+        owed.min(log.config().segment_bytes) + working_room(log) + messages * UNIT_BYTES;
+    let log_at_next_turn = (log_bytes + node.disk.room_for_messages(log, 0))
+        .saturating_sub(index_growth + next_headroom + margin);
+    let hardly_grows = messages * INDEX_BYTES <= margin;
+
+    Ok((pays_in(log_bytes) || has_oversized_segment(log))
+        && given_up(stakes, log_at_watermark).is_empty()
+        && (hardly_grows || pays_in(log_at_next_turn)))
 }
 
 /// Whether a closed segment has a former, larger size. Copying it pays even if that frees nothing: the new ones need less room.

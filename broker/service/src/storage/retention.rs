@@ -35,7 +35,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{ages::Ages, expiry::Expiry, plan::Pressure, relocation::Relocator};
+use super::{ages::Ages, disk_space, expiry::Expiry, plan::Pressure, relocation::Relocator};
 use crate::{
     archive::ArchiveService,
     error::Error,
@@ -285,7 +285,11 @@ async fn purge(node: &Arc<Node>, roll: RollPoint, disk_used: u8) -> bool {
     consensus.await_removals().await;
     let pruner = Arc::clone(node);
     // A task that does not panic is lost only when the runtime shuts down.
-    let _ = blocking(move || pruner.sizes.prune(pruner.machine.index())).await;
+    let _ = blocking(move || {
+        disk_space::look(&pruner);
+        pruner.sizes.prune(pruner.machine.index())
+    })
+    .await;
     let removed = before.iter().filter(|base| **base < begin).count();
     node.metrics
         .log
