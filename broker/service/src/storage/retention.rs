@@ -247,6 +247,11 @@ async fn clean(
     }
     node.machine.index().set_min_physical(log.min_physical());
     tidy(node).await;
+    if pressure == Pressure::Early {
+        // The last measurement may be of the copies beside their segment, which would look like a full disk.
+        let node = Arc::clone(node);
+        let _ = blocking(move || disk_space::look(&node)).await;
+    }
 }
 
 fn pressure(node: &Node, situation: &Situation, relocator: &mut Relocator) -> Pressure {
@@ -285,11 +290,7 @@ async fn purge(node: &Arc<Node>, roll: RollPoint, disk_used: u8) -> bool {
     consensus.await_removals().await;
     let pruner = Arc::clone(node);
     // A task that does not panic is lost only when the runtime shuts down.
-    let _ = blocking(move || {
-        disk_space::look(&pruner);
-        pruner.sizes.prune(pruner.machine.index())
-    })
-    .await;
+    let _ = blocking(move || pruner.sizes.prune(pruner.machine.index())).await;
     let removed = before.iter().filter(|base| **base < begin).count();
     node.metrics
         .log
