@@ -25,7 +25,6 @@ E2E = [
     "history.py",
     "full_disk.py",
     "retention_pressure.py",
-    "retention_headroom.py",
     "pops.py",
     "repair.py",
     "master_slave.py",
@@ -58,6 +57,8 @@ E2E = [
     alone("transfer.py 3"),
     alone("topics.py"),
     alone("power_cut.py 2 --async"),
+    # Its eight brokers keep the cores busy.
+    alone("retention_headroom.py"),
 ]
 
 COMPAT = [
