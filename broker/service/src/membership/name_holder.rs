@@ -59,7 +59,15 @@ impl MembershipService {
             .any(|member| member.address == address)
     }
 
+    /// A member that gets the log from a leader passes through the former memberships of its group.
+    fn is_catching_up(&self) -> bool {
+        let consensus = &self.node.consensus;
+        let status = consensus.status().borrow().clone();
+        !status.ready && status.leader_id != Some(status.node_id) && consensus.hears_leader()
+    }
+
     pub fn holder_of(&self, card: &GroupCard) -> Holder {
+        let is_catching_up = self.is_catching_up();
         let (config, (voters, _)) = (self.node.config(), self.node.consensus.members());
         let formation = self.node.consensus.formation();
         let Some(formation) = formation.filter(|_| !voters.is_empty()) else {
@@ -78,6 +86,7 @@ impl MembershipService {
         // The slaves of a master that has moved still know its former address.
         let is_led_elsewhere = config.enable_dledger_commit_log && !self.is_member(&card.leader);
         match is_copy || is_led_elsewhere && card.teller != config.ha_address() {
+            true if is_catching_up => Holder::Undecided,
             true => Holder::OtherGroup,
             false => Holder::OwnGroup,
         }
