@@ -487,6 +487,22 @@ fn a_leader_whose_disk_alone_stalls_is_replaced_once() {
 }
 
 #[test]
+fn long_election_timeouts_also_bear_with_a_stalled_disk() {
+    let calm = [
+        "raftElectionTimeoutMinMs=1500",
+        "raftElectionTimeoutMaxMs=2000",
+    ];
+    for (stall_ms, stays) in [(900, true), (5_000, false)] {
+        let mut bed = Bed::with(7, &calm);
+        let (leader, other, _) = bed.places();
+        bed.cluster.nodes[leader].slow = Duration::from_millis(stall_ms);
+        assert!(bed.accepts_message(other, SOON_MS));
+        bed.run(SOON_MS);
+        assert_eq!(bed.leader() == Some(leader), stays, "{stall_ms} ms");
+    }
+}
+
+#[test]
 fn a_group_that_starts_on_slow_disks_gets_a_leader_and_keeps_it() {
     let mut bed = Bed::new(14);
     let start_ms = bed.cluster.now_ms + 1_000;

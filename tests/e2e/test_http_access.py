@@ -176,9 +176,9 @@ def group(authority):
         "tls.test.mode.enable": "false",
         "tls.server.certPath": pair.cert,
         "tls.server.keyPath": pair.key,
-        # A browser on the same cores must not cause an election.
-        "raftElectionTimeoutMinMs": 1500,
-        "raftElectionTimeoutMaxMs": 2000,
+        # A browser on the same cores must not cause an election, nor other tests on the same disk a hand-over.
+        "raftElectionTimeoutMinMs": 3000,
+        "raftElectionTimeoutMaxMs": 4000,
     }
     with configured.running_brokers(settings) as brokers:
         leader, _ = roles(brokers)

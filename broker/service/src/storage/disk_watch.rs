@@ -16,9 +16,10 @@ use crate::node::Node;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time counted per check. If more has passed, the machine was short of CPU time.
 const LOOK_MAX: Duration = Duration::from_millis(150);
-/// A leader hands over if its disk is stalled for longer. Heartbeats and elections take about as long.
+/// A leader hands over if its disk is stalled for longer, or than the longest election timeout if that is more. A group that
+/// is told to bear with a silent leader bears with a slow one too.
 const STALL_MAX: Duration = Duration::from_millis(500);
-/// How often this limit doubles at most, to 16 s.
+/// How often this limit doubles at most: by default to 16 s.
 const DOUBLINGS_MAX: u8 = 5;
 
 /// Watches the disk while this node leads.
@@ -43,7 +44,8 @@ pub(super) async fn run(node: Arc<Node>) {
             }
             stall.look(log.waits_for_disk_since(), Duration::ZERO)
         };
-        if node.is_serving() && stalled > stall_max(consensus.stalls().in_a_row()) {
+        let election = Duration::from_millis(node.config().raft.election_max_ms);
+        if node.is_serving() && stalled > stall_max(election, consensus.stalls().in_a_row()) {
             tracing::warn!(?stalled, "the disk is stalled; handing over the leadership");
             if let Err(error) = consensus.leave_stalled_disk().await {
                 tracing::warn!(%error, "failed to hand over the leadership from a stalled disk");
@@ -53,8 +55,8 @@ pub(super) async fn run(node: Arc<Node>) {
 }
 
 /// Returns how long a stall may last after `in_a_row` consecutive hand-overs.
-fn stall_max(in_a_row: u8) -> Duration {
-    STALL_MAX * (1 << in_a_row.min(DOUBLINGS_MAX))
+fn stall_max(election_timeout: Duration, in_a_row: u8) -> Duration {
+    STALL_MAX.max(election_timeout) * (1 << in_a_row.min(DOUBLINGS_MAX))
 }
 
 /// The current stall.
@@ -103,8 +105,8 @@ mod tests {
 
     #[test]
     fn each_hand_over_doubles_the_patience() {
-        assert_eq!(stall_max(0), STALL_MAX);
-        assert_eq!(stall_max(1), 2 * STALL_MAX);
-        assert_eq!(stall_max(200), ms(16_000));
+        assert_eq!(stall_max(ms(375), 0), STALL_MAX);
+        assert_eq!(stall_max(ms(375), 1), 2 * STALL_MAX);
+        assert_eq!(stall_max(ms(375), 200), ms(16_000));
     }
 }
