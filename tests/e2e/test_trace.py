@@ -141,12 +141,18 @@ def test_different_subscriptions_are_told(cluster, shop):
     e2e.await_that("the end of it", SOON, lambda: series not in dict(cluster["b"].metrics(shop.node["name"])))
 
 
-def test_the_page_of_a_stuck_group_leads_to_its_message_and_holder(cluster):
-    text = fetch(cluster["b"].all_nodes["n2"], "/group?name=behind", ROOT).text
-    assert "behind@1 at 127.0.0.1" in text
-    elsewhere = get(cluster, "/group?name=behind").text
-    assert "connected to another broker name" in elsewhere and "behind@1 at 127.0.0.1" in elsewhere
-    assert ">none<" not in get(cluster, "/groups?q=behind").text
+def test_the_page_of_a_stuck_group_leads_to_its_message_and_holder(cluster, shop):
+    tracing.behind(shop, shop.name)
+    cluster.await_current()
+    path, holder = f"/group?name={shop.name}", f"{shop.name}@1 at 127.0.0.1"
+    # The page tells of a message once it has waited for a second.
+    e2e.await_that("a stuck message", SOON, lambda: 'id="oldest"' in get(cluster, path).text)
+    text = fetch(cluster["b"].all_nodes["n2"], path, ROOT).text
+    assert holder in text
+    elsewhere = get(cluster, path).text
+    assert "connected to another broker name" in elsewhere and holder in elsewhere
+    listed = get(cluster, f"/groups?q={shop.name}").text
+    assert path in listed and ">none<" not in listed
     assert "stuck-order" in get(cluster, re.search(r'href="(/trace[^"]*)"', text)[1].replace("&#38;", "&")).text
 
 
