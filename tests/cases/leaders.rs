@@ -20,7 +20,7 @@ const SOON_MS: u64 = 15_000;
 const LATER_MS: u64 = 150_000;
 const PAUSE: Duration = Duration::from_millis(50);
 
-fn leader(cluster: &Cluster) -> Option<usize> {
+pub(crate) fn leader(cluster: &Cluster) -> Option<usize> {
     let leads = |node: &Node| {
         node.status()
             .is_some_and(|status| status.role == RaftRole::Leader)
@@ -29,7 +29,7 @@ fn leader(cluster: &Cluster) -> Option<usize> {
 }
 
 /// Runs a client against the leader.
-fn with_client<T: Send + 'static, F>(
+pub(crate) fn with_client<T: Send + 'static, F>(
     cluster: &mut Cluster,
     work: impl FnOnce(Client, String) -> F,
 ) -> T

@@ -13,4 +13,5 @@ mod leaders;
 mod lost_ends;
 mod master_slave;
 mod repeats;
+mod unequal_disks;
 mod waiting;

@@ -140,7 +140,7 @@ def too_many_tiny_messages(checks, broker):
         check_whole(checks, client, "Unread", 870_000, "too large a backlog stays below the watermark")
 
 
-def foreign_file(checks, broker):
+def foreign_file(checks, broker, restarts=False):
     """The file comes during an early copy. With both, the disk is full."""
     filler = disks.of(broker, "n1") / disks.FILLER
     with start(broker, QUARTER) as client:
@@ -153,10 +153,20 @@ def foreign_file(checks, broker):
             time.sleep(0.001)
         with open(filler, "wb") as file:
             os.posix_fallocate(file.fileno(), 0, 45 << 20)
-        time.sleep(PATIENCE + REST)
-        filler.unlink()
+    if restarts:
+        time.sleep(REST)
+        broker.kill("n1")
+        broker.start()
+    time.sleep(PATIENCE + REST)
+    filler.unlink()
+    with Client(broker) as client:
         send(client, "Busy", LARGE)
-        check_whole(checks, client, "Unread", BACKLOG, "an early copy that runs out of space loses nothing")
+        subject = "an early copy that runs out of space loses nothing" + " at a restart" * restarts
+        check_whole(checks, client, "Unread", BACKLOG, subject)
+
+
+def foreign_file_and_restart(checks, broker):
+    foreign_file(checks, broker, restarts=True)
 
 
 def too_late(checks, broker):
@@ -175,7 +185,7 @@ def too_late(checks, broker):
 
 def run(checks):
     cases = [tiny_messages, too_many_tiny_messages, large_segments, former_segments, former_segments_unread]
-    cases += [early_warning, foreign_file, too_late]
+    cases += [early_warning, foreign_file, foreign_file_and_restart, too_late]
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
         brokers = []
         for case in cases:

@@ -333,7 +333,7 @@ impl Services {
             Box::pin(Arc::clone(&self.archive).run()),
         ];
         tasks.extend(self.membership.tasks(disk()));
-        tasks.extend(self.storage.tasks());
+        tasks.extend(self.storage.tasks_on(disk()));
         tasks.into_iter().collect()
     }
 

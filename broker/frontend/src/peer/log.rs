@@ -1,4 +1,4 @@
-//! What members ask each other when they purge: where a queue or the log begins, and to store a pack.
+//! What members ask each other when they purge: where a queue or the log begins, how full a disk is, and to store a pack.
 
 use futures::future::BoxFuture;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
@@ -6,7 +6,7 @@ use raftmq_replica::raft::ForwardError;
 use raftmq_service::{
     access::Caller,
     error::{Cause, Error},
-    node::purged::{self, LogPeers, QueueStart, StorePack},
+    node::purged::{self, DiskReport, LogPeers, QueueStart, StorePack},
 };
 use tokio::time::Instant;
 
@@ -28,6 +28,13 @@ impl LogPeers for PeerClient {
                 .ask(member, &RemotingCommand::request(LOG_START), deadline)
                 .await;
             number(&answer.ok()??, "address")
+        })
+    }
+
+    fn disk(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<DiskReport>> {
+        Box::pin(async move {
+            let report = self.brief_report(member, deadline).await?;
+            Some(DiskReport::new(report.is_disk_full, report.disk_free_bytes))
         })
     }
 

@@ -54,6 +54,15 @@ pub(crate) fn answer_clock(
     )
 }
 
+impl PeerClient {
+    pub(super) async fn brief_report(&self, member: u64, deadline: Instant) -> Option<Report> {
+        let question = body::encode(&Question::without_samples());
+        let request = RemotingCommand::request(MEMBER_REPORT).with_body(question);
+        let answer = self.ask(member, &request, deadline).await.ok()??;
+        body::decode(&answer.body).ok()
+    }
+}
+
 impl MemberPeers for PeerClient {
     fn clock(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<ClockReading>> {
         Box::pin(async move {
@@ -80,10 +89,7 @@ impl MemberPeers for PeerClient {
 
     fn condition(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<Condition>> {
         Box::pin(async move {
-            let question = body::encode(&Question::without_samples());
-            let request = RemotingCommand::request(MEMBER_REPORT).with_body(question);
-            let answer = self.ask(member, &request, deadline).await.ok()??;
-            let report: Report = body::decode(&answer.body).ok()?;
+            let report = self.brief_report(member, deadline).await?;
             Some(Condition {
                 is_ready: report.not_ready.is_none(),
                 is_disk_full: report.is_disk_full,

@@ -35,7 +35,7 @@ pub(super) async fn hand_over(node: &Node, peers: &dyn MemberPeers) -> Result<u6
 
 /// Hands over whenever this node leads, its disk takes no messages, and a quorum without it has room for them.
 pub(super) async fn leave_full_disk(node: Arc<Node>, peers: Arc<dyn MemberPeers>) {
-    let is_stuck = || node.is_serving() && !node.accepts_message(0);
+    let is_stuck = || node.is_serving() && !node.has_room_for_message(0);
     loop {
         node.until_serving().await;
         sleep(node.until_tick(CHECK_INTERVAL)).await;

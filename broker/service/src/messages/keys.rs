@@ -187,7 +187,9 @@ async fn merge(node: &Arc<Node>, index: &Arc<KeyIndex>) {
         let (reader, merger) = (Arc::clone(node), Arc::clone(index));
         let merged = blocking(move || {
             let log = reader.machine.log();
-            while reader.accepts_message(ROOM_BYTES) && merger.merge_step(log.min_physical())? {}
+            while reader.has_room_for_message(ROOM_BYTES)
+                && merger.merge_step(log.min_physical())?
+            {}
             Ok::<(), StoreError>(())
         });
         match merged.await {
@@ -211,7 +213,7 @@ fn step(node: &Node, index: &KeyIndex) -> Result<Step, StoreError> {
     let next = index.next_index();
     // The state counts entries; the log numbers them from 0.
     let end = node.machine.state().applied_index();
-    if next < first || next >= end || !node.accepts_message(ROOM_BYTES) {
+    if next < first || next >= end || !node.has_room_for_message(ROOM_BYTES) {
         return Ok(Step::UpToDate);
     }
     let from_files = !log.is_in_tail(next);

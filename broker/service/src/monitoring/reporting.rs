@@ -182,7 +182,7 @@ impl MonitoringService {
             started_ms: self.boot_timestamp_ms,
             disk_bytes: space.total_bytes(),
             disk_free_bytes: space.available_bytes,
-            is_disk_full: !self.node.accepts_message(0),
+            is_disk_full: !self.node.has_room_for_message(0),
             log_bytes: log.max_physical().saturating_sub(log.min_physical()),
             damaged_places: log.damage().count() as u64,
             problems: match self.node.machine.level() >= LEVEL_CLOCKS {

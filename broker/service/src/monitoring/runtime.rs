@@ -185,7 +185,7 @@ impl MonitoringService {
             waiting_bytes: self.node.proposer.waiting_bytes() as u64,
             oldest_unflushed: log.oldest_unflushed_since().unwrap_or_default(),
             disk_used_percent: self.node.disk.used_percent(),
-            disk_full: !self.node.accepts_message(0),
+            disk_full: !self.node.has_room_for_message(0),
             // A damaged consume queue counts until a restart rebuilds it, as consumers miss messages until
             // then.
             damaged_places: log.damage().count() as u64

@@ -17,7 +17,10 @@ pub(crate) mod time;
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -81,6 +84,8 @@ pub struct Node {
     pub(crate) name_is_taken: AtomicBool,
     /// Whether the disk is filling up with messages that consumers are still owed.
     pub(crate) unread_at_risk: AtomicBool,
+    /// Whether this node leads, and has no quorum without voters whose disks take no messages.
+    pub(crate) quorum_is_full: AtomicBool,
     pub(crate) sizes: sizes::Sizes,
     pub(crate) startup: startup::Startup,
     pub(crate) opened: opened::Opened,
@@ -122,6 +127,7 @@ impl Node {
             archive_is_damaged: AtomicBool::default(),
             name_is_taken: AtomicBool::default(),
             unread_at_risk: AtomicBool::default(),
+            quorum_is_full: AtomicBool::default(),
             sizes: sizes::Sizes::default(),
             startup: startup::Startup::default(),
             opened: opened::Opened::default(),
@@ -297,8 +303,13 @@ impl Node {
         let _ = self.consensus.role().wait_for(|role| role.serving).await;
     }
 
-    /// Whether the disk has room for a message of `bytes` bytes.
+    /// Whether the disk has room for a message of `bytes` bytes. A leader also needs room at a quorum.
     pub fn accepts_message(&self, bytes: usize) -> bool {
+        !self.quorum_is_full.load(Ordering::Relaxed) && self.has_room_for_message(bytes)
+    }
+
+    /// The same for this node's disk alone.
+    pub(crate) fn has_room_for_message(&self, bytes: usize) -> bool {
         let waiting = self.proposer.waiting_bytes();
         self.disk
             .accepts_message(self.machine.log(), waiting, bytes)

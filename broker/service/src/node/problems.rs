@@ -24,7 +24,7 @@ impl Node {
                 "the machine's clock has jumped or disagrees with those of other members, so nothing is deleted by it; \
                  check the time synchronisation",
             ),
-            (!self.accepts_message(0), Reason::DiskFull, full),
+            (!self.has_room_for_message(0), Reason::DiskFull, full),
             (
                 log.since_removal()
                     .is_some_and(|since| since < REMOVAL_REPORTED),

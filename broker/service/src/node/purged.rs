@@ -40,6 +40,11 @@ pub trait LogPeers: Debug + Send + Sync {
         Box::pin(async { None })
     }
 
+    /// Returns how full a member's disk is, if it tells.
+    fn disk(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<DiskReport>> {
+        Box::pin(async { None })
+    }
+
     /// Has the leader store a pack. Returns how many entries must be applied to have it.
     fn store_pack<'a>(
         &'a self,
@@ -48,6 +53,24 @@ pub trait LogPeers: Debug + Send + Sync {
         _deadline: Instant,
     ) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async { Err(Error::new(Cause::FeatureDisabled, "packs cannot be sent")) })
+    }
+}
+
+/// What a member tells about its disk.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct DiskReport {
+    /// Whether it would refuse messages as the leader.
+    pub is_full: bool,
+    pub free_bytes: u64,
+}
+
+impl DiskReport {
+    pub fn new(is_full: bool, free_bytes: u64) -> Self {
+        Self {
+            is_full,
+            free_bytes,
+        }
     }
 }
 

@@ -73,10 +73,14 @@ pub(crate) fn check_disk(node: &Node, bytes: usize) -> Result<(), Error> {
     }
     node.metrics.requests.disk_full_total.inc();
     let used = f64::from(node.disk.used_percent()) / 100.0;
+    let elsewhere = match node.quorum_is_full.load(Ordering::Relaxed) {
+        true => " Too few other members of its group have free disk space.",
+        false => "",
+    };
     let text = format!(
         "service not available now. It may be caused by one of the following reasons: the broker's \
          disk is full [CL: {used:5.2} CQ: {used:5.2} INDEX: {used:5.2}], messages are put to the \
-         slave, message store has been shut down, etc."
+         slave, message store has been shut down, etc.{elsewhere}"
     );
     Err(Error::new(Cause::NoRoomForMessages, text))
 }

@@ -9,7 +9,7 @@ use crate::node::Node;
 
 /// Interval between measurements. A process that writes 300 MB/s takes 30 MB in that time, which is less than
 /// what is always preallocated. A measurement is a system call of about a microsecond.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval while more than [`PLENTY`] is free: an idle broker should cost next to nothing.
 const CHECK_INTERVAL_PLENTY: Duration = Duration::from_secs(1);
 /// Free space that no process fills between two measurements.

@@ -3,12 +3,15 @@
 mod ages;
 pub mod disk_space;
 mod disk_watch;
+mod early_copy;
 mod expiry;
 mod floors;
 mod headroom;
 mod needs;
+mod obstacle;
 mod packing;
 mod plan;
+mod quorum_space;
 mod relocation;
 mod retention;
 mod scatter;
@@ -20,12 +23,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftmq_host::process::blocking;
-use raftmq_store::StoreError;
+use raftmq_store::{Disk, RealDisk, StoreError};
 use tokio::sync::Notify;
 
 pub(crate) use self::usage::{is_stricter, would_delete};
+use self::{early_copy::EarlyCopy, headroom::Headroom, packing::Packer, relocation::Relocator};
 pub use self::{floors::PurgeTopic, usage::GetUsage};
-use self::{headroom::Headroom, packing::Packer, relocation::Relocator};
 use crate::{
     access::Authorized,
     archive::ArchiveService,
@@ -73,27 +76,37 @@ impl StorageService {
 
     /// Returns the background tasks. Each is spawned by itself, so that none delays the watch for a stalled disk.
     pub fn tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+        self.tasks_on(Arc::new(RealDisk))
+    }
+
+    /// The same for a data folder on this disk.
+    pub(crate) fn tasks_on(&self, disk: Arc<dyn Disk>) -> Vec<BoxFuture<'static, ()>> {
         let node = || Arc::clone(&self.node);
         let (membership, timers) = (Arc::clone(&self.membership), Arc::clone(&self.timers));
         let (archive, asked) = (Arc::clone(&self.archive), Arc::clone(&self.clean_asked));
         let headroom = Arc::new(Headroom::new(node(), Arc::clone(&timers)));
-        let relocator = Relocator::new(
-            node(),
-            Arc::clone(&timers),
-            Arc::clone(&self.packer),
-            Arc::clone(&headroom),
-        );
+        let retention = {
+            let (node, packer, headroom) =
+                (node(), Arc::clone(&self.packer), Arc::clone(&headroom));
+            let root = node.config().store_root.clone();
+            async move {
+                let early_copy = EarlyCopy::recall(disk, &root).await;
+                let relocator = Relocator::new(
+                    Arc::clone(&node),
+                    Arc::clone(&timers),
+                    packer,
+                    headroom,
+                    early_copy,
+                );
+                retention::run(node, archive, membership, (timers, relocator), asked).await;
+            }
+        };
         vec![
-            Box::pin(retention::run(
-                node(),
-                archive,
-                membership,
-                (timers, relocator),
-                asked,
-            )),
+            Box::pin(retention),
             Box::pin(headroom.run()),
             Box::pin(floors::run(node())),
             Box::pin(disk_space::run(node())),
+            Box::pin(quorum_space::run(node(), Arc::clone(&self.packer))),
             Box::pin(scrub::run(node())),
             Box::pin(disk_watch::run(node())),
         ]

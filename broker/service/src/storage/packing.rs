@@ -1,6 +1,13 @@
 //! Copies messages to the end of the log, in packs. Any member makes packs of its own data, and the leader stores them.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -62,12 +69,22 @@ pub(super) struct Packer {
     node: Arc<Node>,
     /// By the number of a queue.
     turns: [Mutex<()>; PACKS_AT_A_TIME],
+    has_refused: AtomicBool,
 }
 
 impl Packer {
     pub(super) fn new(node: Arc<Node>) -> Self {
         let turns = std::array::from_fn(|_| Mutex::default());
-        Self { node, turns }
+        Self {
+            node,
+            turns,
+            has_refused: AtomicBool::default(),
+        }
+    }
+
+    /// Returns whether this leader has lacked the room for a pack since the last call.
+    pub(super) fn take_refusal(&self) -> bool {
+        self.has_refused.swap(false, Ordering::Relaxed)
     }
 
     /// Has these messages stored behind a location. Returns how many entries this member must have applied to see them there.
@@ -167,6 +184,7 @@ impl Packer {
         let spare = full_pack_bytes(node.machine.log()) * FULL_PACKS_AT_A_TIME;
         let wanted = (node.proposer.waiting_bytes() + pack.command.len()) as u64 + spare;
         if room(node.machine.log()) < wanted {
+            self.has_refused.store(true, Ordering::Relaxed);
             return Err(Error::disk_full());
         }
         let stored = node.proposer.propose_entry(command.encode()).await?;

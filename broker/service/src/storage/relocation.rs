@@ -8,11 +8,13 @@ use std::{
 
 use raftmq_replica::checkpoint::RollPoint;
 use raftmq_state::level::LEVEL_RETENTION;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::{
+    early_copy::EarlyCopy,
     expiry::Expiry,
     headroom::Headroom,
+    obstacle::{Failures, is_own_obstacle},
     off_thread,
     packing::Packer,
     plan::{Plan, Pressure, plan},
@@ -26,8 +28,6 @@ use crate::{
 /// How long a member waits until it has applied the packs, and the interval at which it looks.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const APPLY_POLL: Duration = Duration::from_millis(10);
-/// How long moving may fail before a disk that takes no messages gives up owed ones. Space that is missing may come back.
-const FAILING_MAX: Duration = Duration::from_secs(20);
 /// How often the needs are checked again before one purge. They change while messages move.
 const ROUNDS_MAX: usize = 4;
 /// Most topics in a line of the log.
@@ -39,10 +39,9 @@ pub(super) struct Relocator {
     timers: Arc<Upcoming>,
     packer: Arc<Packer>,
     pub(super) headroom: Arc<Headroom>,
-    failing_since: Option<Instant>,
+    failures: Failures,
     is_early: bool,
-    /// Whether an early copy has not led to its purge yet.
-    is_unfinished: bool,
+    early_copy: EarlyCopy,
 }
 
 impl Relocator {
@@ -51,15 +50,16 @@ impl Relocator {
         timers: Arc<Upcoming>,
         packer: Arc<Packer>,
         headroom: Arc<Headroom>,
+        early_copy: EarlyCopy,
     ) -> Self {
         Self {
             node,
             timers,
             packer,
             headroom,
-            failing_since: None,
+            failures: Failures::default(),
             is_early: false,
-            is_unfinished: false,
+            early_copy,
         }
     }
 
@@ -67,7 +67,7 @@ impl Relocator {
     /// be the reason for a loss.
     pub(super) fn is_early(&mut self, is_above_watermark: bool) -> bool {
         let may_go_on = self.is_early || !is_above_watermark;
-        self.is_early = self.is_unfinished || may_go_on && self.headroom.is_due();
+        self.is_early = self.early_copy.is_unfinished() || may_go_on && self.headroom.is_due();
         self.is_early
     }
 
@@ -81,31 +81,33 @@ impl Relocator {
             return rolls.last().copied();
         }
         let mut dispensable = None;
-        let outcome = self.try_to_clear(rolls, pressure, &mut dispensable).await;
-        self.is_unfinished = pressure == Pressure::Early && !matches!(outcome, Ok(Some(_)));
-        let error = match outcome {
+        if pressure == Pressure::Early {
+            self.early_copy.set_unfinished(true).await;
+        }
+        let error = match self.try_to_clear(rolls, pressure, &mut dispensable).await {
             Ok(cleared) => {
-                self.failing_since = None;
+                if cleared.is_some() {
+                    self.early_copy.set_unfinished(false).await;
+                }
+                self.failures = Failures::default();
                 self.headroom.note_failing(false);
                 return cleared;
             }
             Err(error) => error,
         };
         tracing::warn!(%error, "failed to move the needed messages out of the oldest segment");
-        // Without a leader, nothing is written that would need the room.
-        let has_leader = self.node.is_serving() || self.node.consensus.role_now().leader.is_some();
-        self.failing_since = has_leader.then(|| self.failing_since.unwrap_or_else(Instant::now));
-        let keeps_failing = self
-            .failing_since
-            .is_some_and(|since| since.elapsed() >= FAILING_MAX);
+        let is_own = is_own_obstacle(&self.node, &error);
+        let term = self.node.consensus.role_now().term;
+        let keeps_failing = self.failures.note(is_own, term);
         let is_stuck = keeps_failing && error.cause != Cause::DiskFull;
         self.headroom.note_failing(is_stuck);
         if is_stuck {
-            (self.is_early, self.is_unfinished) = (false, false);
+            self.is_early = false;
+            self.early_copy.set_unfinished(false).await;
         }
         let is_hopeless = error.cause == Cause::LimitReached || keeps_failing;
         let is_last_resort =
-            is_hopeless && pressure == Pressure::Forced && !self.node.accepts_message(0);
+            is_hopeless && pressure == Pressure::Forced && !self.node.has_room_for_message(0);
         let plan = dispensable.filter(|_| is_last_resort)?;
         self.note_loss(&self.left_behind(&plan));
         Some(plan.until)
@@ -152,7 +154,7 @@ impl Relocator {
                 // A full disk may take the packs only after the purge. They are committed, so they will come.
                 if self.has_applied(applied).await {
                     continue;
-                } else if self.node.accepts_message(0) {
+                } else if self.node.has_room_for_message(0) {
                     return Ok(None);
                 }
             }

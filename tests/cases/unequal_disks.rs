@@ -1,0 +1,124 @@
+//! A small backlog stays at every member, whichever disks of the group are short of space.
+
+use std::sync::Arc;
+
+use raftmq_remoting::{body::SubscriptionGroupConfig, request};
+use raftmq_tests::sim::client::{Client, group_name};
+use raftmq_tests::sim::cluster::Cluster;
+use raftmq_tests::sim::history::Outcome;
+use raftmq_tests::sim::net::Way;
+use raftmq_tests::sim::node::NodeSettings;
+
+use crate::leaders::{leader, with_client};
+
+/// The queue that nobody reads, and the one that is consumed at once.
+const UNREAD: u32 = 0;
+const BUSY: u32 = 1;
+/// Far longer than a member tries to copy before it gives up. Unit: ms.
+const PATIENCE_MS: u64 = 45_000;
+
+fn send(cluster: &mut Cluster, queue: u32) -> Outcome<()> {
+    let id = cluster.now_ms;
+    with_client(cluster, async move |mut client, broker| {
+        let padding = format!("padding\u{1}{}\u{2}", "x".repeat(8_000));
+        match client.send_as(&broker, queue, id, &padding).await {
+            Outcome::Done(place) => {
+                let next = if queue == BUSY {
+                    place.queue_offset + 1
+                } else {
+                    0
+                };
+                client.commit(&broker, (0, queue), next).await
+            }
+            Outcome::Refused => Outcome::Refused,
+            Outcome::Unknown => Outcome::Unknown,
+        }
+    })
+}
+
+/// Returns a group with a backlog in its oldest segment, its leader and its followers.
+fn group(seed: u64) -> (Cluster, usize, [usize; 2]) {
+    let mut cluster = Cluster::new(NodeSettings::SMALL, seed);
+    // The reserve for checkpoints gets its size at the start.
+    for node in &cluster.nodes {
+        node.disk().set_quota(Some(7 << 19));
+    }
+    cluster.configure(vec!["cleanFileForciblyEnable=true".to_owned()]);
+    with_client(&mut cluster, async |mut client, broker| {
+        assert!(client.create_topic(&broker, 2).await);
+        let group = request::put_group(&SubscriptionGroupConfig::new(group_name(0).as_str()));
+        assert!(client.call(&broker, group).await.is_ok());
+    });
+    for queue in [UNREAD; 14].into_iter().chain([BUSY; 220]) {
+        assert_eq!(send(&mut cluster, queue), Outcome::Done(()));
+    }
+    let leads = leader(&cluster).unwrap();
+    (cluster, leads, [(leads + 1) % 3, (leads + 2) % 3])
+}
+
+fn fill_to(cluster: &Cluster, at: usize, percent: u64) {
+    let disk = cluster.nodes[at].disk();
+    disk.set_quota(Some(disk.used_bytes() * 100 / percent));
+}
+
+/// Returns the first offset of a queue at each member.
+fn beginnings(cluster: &mut Cluster, queue: u32) -> [u64; 3] {
+    std::array::from_fn(|at| {
+        let mut client = Client::new(Arc::clone(&cluster.clients_net));
+        let broker = cluster.nodes[at].client_address();
+        let asked = async move { client.begin_of_own(&broker, queue).await };
+        cluster.await_client(PATIENCE_MS, asked).flatten().unwrap()
+    })
+}
+
+#[test]
+fn sends_wait_for_two_followers_with_small_disks() {
+    let (mut cluster, leads, followers) = group(1);
+    fill_to(&cluster, leads, 10);
+    for at in followers {
+        fill_to(&cluster, at, 70);
+    }
+    // Three times as fast as a member purges.
+    for _ in 0..1_500 {
+        assert_ne!(send(&mut cluster, BUSY), Outcome::Unknown);
+        cluster.step_until(30, |_| false);
+    }
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+    let busy = beginnings(&mut cluster, BUSY);
+    assert!(followers.iter().all(|at| busy[*at] > 400), "{busy:?}");
+}
+
+#[test]
+fn a_leader_without_room_for_packs_makes_way_although_all_disks_are_full() {
+    let (mut cluster, old, followers) = group(2);
+    fill_to(&cluster, old, 100);
+    for at in followers {
+        fill_to(&cluster, at, 91);
+    }
+    cluster.step_until(PATIENCE_MS, |_| false);
+    assert_ne!(leader(&cluster), Some(old));
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+    assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
+}
+
+#[test]
+fn a_full_member_that_is_cut_off_gives_up_nothing() {
+    for is_leader in [false, true] {
+        let (mut cluster, leads, [follower, _]) = group(3);
+        let at = if is_leader { leads } else { follower };
+        let cut = Way {
+            cut: true,
+            ..Way::default()
+        };
+        for other in [1, 2].map(|step| cluster.nodes[(at + step) % 3].id) {
+            cluster.network.set_way(cluster.nodes[at].id, other, cut);
+            cluster.network.set_way(other, cluster.nodes[at].id, cut);
+        }
+        fill_to(&cluster, at, 95);
+        cluster.step_until(PATIENCE_MS, |_| false);
+        cluster.free_ways();
+        cluster.step_until(PATIENCE_MS, |_| false);
+        assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+        assert!(beginnings(&mut cluster, BUSY)[at] > 0);
+    }
+}
