@@ -7,7 +7,8 @@ use raftmq_tests::sim::client::{Client, group_name};
 use raftmq_tests::sim::cluster::Cluster;
 use raftmq_tests::sim::history::Outcome;
 use raftmq_tests::sim::net::Way;
-use raftmq_tests::sim::node::NodeSettings;
+use raftmq_tests::sim::node::{End, NodeSettings};
+use raftmq_tests::sim::scenario::mishaps::purge_alone;
 
 use crate::leaders::{leader, with_client};
 
@@ -121,4 +122,19 @@ fn a_full_member_that_is_cut_off_gives_up_nothing() {
         assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
         assert!(beginnings(&mut cluster, BUSY)[at] > 0);
     }
+}
+
+#[test]
+fn a_full_leader_keeps_the_last_running_copy_until_a_missing_voter_is_back() {
+    let (mut cluster, leads, [short, away]) = group(4);
+    assert_eq!(purge_alone(&mut cluster, short), Ok(true));
+    cluster.nodes[away].kill(End::Killed);
+    fill_to(&cluster, leads, 100);
+    cluster.step_until(PATIENCE_MS, |_| false);
+    assert_eq!(leader(&cluster), Some(leads));
+    assert_eq!(send(&mut cluster, BUSY), Outcome::Refused);
+    cluster.restart_later(away);
+    cluster.step_until(2 * PATIENCE_MS, |_| false);
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+    assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
 }

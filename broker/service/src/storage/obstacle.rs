@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raftmq_replica::disk_guard::room;
 use raftmq_state::limits::PACKS_MAX;
+use raftmq_telemetry::status::RaftStatus;
 use tokio::time::Instant;
 
 use super::packing::working_room;
@@ -15,11 +16,13 @@ use crate::{
 
 /// How long moving may fail before a disk that takes no messages gives up owed ones. Space that is missing may come back.
 const FAILING_MAX: Duration = Duration::from_secs(20);
+/// The same after a segment has been given up. Replication takes a moment to use the room.
+const FAILING_AGAIN_MAX: Duration = Duration::from_secs(5);
 /// A failure after a longer pause begins a new series.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Whether this disk cannot take the packs, the messages are damaged, or the state takes no packs of them. Otherwise the group
-/// has no working leader, or other members lack the room.
+/// has no working leader, or other members lack the room or are away.
 pub(super) fn is_own_obstacle(node: &Node, error: &Error) -> bool {
     let (consensus, log) = (&node.consensus, node.machine.log());
     let leads = node.is_serving();
@@ -37,10 +40,20 @@ pub(super) fn is_own_obstacle(node: &Node, error: &Error) -> bool {
         _ if !is_led => false,
         Cause::Storage | Cause::Conflict | Cause::LimitReached => true,
         Cause::Consensus if has_most_packs() => true,
-        Cause::DiskFull => leads || room(log) < working_room(log),
+        Cause::DiskFull if leads => !misses_voter(&consensus.status().borrow()),
+        Cause::DiskFull => room(log) < working_room(log),
         // The quorum may be waiting for this follower, which cannot take the leader's next entries.
         _ => !leads && node.disk.room_for_messages(log, working_room(log)) == 0,
     }
+}
+
+/// A voter that returns may have the room, and would lose its own copy to a snapshot.
+fn misses_voter(status: &RaftStatus) -> bool {
+    let votes = |id| status.voters.iter().any(|voter| voter.id == id);
+    status
+        .peers
+        .iter()
+        .any(|peer| votes(peer.id) && !peer.answers)
 }
 
 /// The present series of failures for obstacles of this member.
@@ -50,7 +63,7 @@ pub(super) struct Failures(Option<Series>);
 #[derive(Clone, Copy, Debug)]
 struct Series {
     term: u64,
-    first: Instant,
+    deadline: Instant,
     last: Instant,
 }
 
@@ -59,9 +72,22 @@ impl Failures {
     pub(super) fn note(&mut self, is_own: bool, term: u64) -> bool {
         let last = Instant::now();
         let goes_on = |series: &Series| series.term == term && last - series.last <= PAUSE_MAX;
-        let first = self.0.filter(goes_on).map_or(last, |series| series.first);
-        self.0 = is_own.then_some(Series { term, first, last });
-        is_own && last - first >= FAILING_MAX
+        let deadline = self
+            .0
+            .filter(goes_on)
+            .map_or(last + FAILING_MAX, |series| series.deadline);
+        self.0 = is_own.then_some(Series {
+            term,
+            deadline,
+            last,
+        });
+        is_own && last >= deadline
+    }
+
+    pub(super) fn note_given_up(&mut self) {
+        if let Some(series) = &mut self.0 {
+            series.deadline = Instant::now() + FAILING_AGAIN_MAX;
+        }
     }
 }
 
@@ -87,5 +113,9 @@ mod tests {
             tokio::time::advance(Duration::from_secs(seconds)).await;
             assert_eq!(failures.note(is_own, term), lasts, "step {step}");
         }
+        failures.note_given_up();
+        assert!(!failures.note(own, 2));
+        tokio::time::advance(FAILING_AGAIN_MAX).await;
+        assert!(failures.note(own, 2));
     }
 }

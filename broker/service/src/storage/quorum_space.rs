@@ -46,17 +46,17 @@ async fn lead(node: &Node, packer: &Packer) {
     let step = STEP_BYTES.min(log.config().segment_bytes / SEGMENT_PART);
     let (mut asked_end, mut next) = (0, Instant::now());
     while node.is_serving() {
-        let (end, has_refused_pack) = (log.max_physical(), packer.take_refusal());
+        let end = log.max_physical();
         let (growth, is_late) = (end.abs_diff(asked_end), Instant::now() >= next);
         let was_full = node.quorum_is_full.load(Ordering::Relaxed);
-        if growth >= step || growth > 0 && is_late || was_full || has_refused_pack {
+        if growth >= step || growth > 0 && is_late || was_full {
             (asked_end, next) = (end, Instant::now() + SLOW_INTERVAL);
             let status = Arc::clone(&node.consensus.status().borrow());
             disks = survey(node, &status, &disks).await;
             note_quorum(node, &disks, status.voters.len());
         }
-        if has_refused_pack {
-            make_way(node, &disks).await;
+        if packer.take_refusal() {
+            make_way(node).await;
         }
         sleep(if Instant::now() < next {
             disk_space::CHECK_INTERVAL
@@ -105,18 +105,32 @@ fn note_quorum(node: &Node, disks: &Disks, voters: usize) {
 }
 
 /// The lead only moves to clearly more free space, so it does not go back and forth.
-async fn make_way(node: &Node, disks: &Disks) {
+async fn make_way(node: &Node) {
     let log = Arc::clone(node.machine.log());
     let least = off_thread(move || Ok(log.look_at_space()?.available_bytes + working_room(&log)));
     let Ok(least) = least.await else { return };
+    let status = Arc::clone(&node.consensus.status().borrow());
+    let disks = survey(node, &status, &Disks::new()).await;
     let free = disks
         .iter()
         .filter_map(|(id, disk)| Some((disk.as_ref()?.free_bytes, *id)));
-    if let Some((_, voter)) = free.max().filter(|(bytes, _)| *bytes >= least) {
-        match node.consensus.transfer_leader(Some(voter)).await {
-            Ok(leader) => tracing::warn!(leader, "no room for packs; another node leads now"),
-            Err(error) => tracing::warn!(%error, "no room for packs; failed to hand over"),
+    let roomier = Vec::from_iter(free.filter(|(bytes, _)| *bytes >= least));
+    let Some(&(_, voter)) = roomier.iter().max() else {
+        return;
+    };
+    // As a follower that the quorum needs, this node would give up its copies, which must not be the last ones.
+    if 2 * roomier.len() <= status.voters.len() {
+        let start = node
+            .log_peers
+            .log_start(voter, Instant::now() + ANSWER_TIMEOUT)
+            .await;
+        if start.is_none_or(|start| start > node.machine.log().min_physical()) {
+            return;
         }
+    }
+    match node.consensus.transfer_leader(Some(voter)).await {
+        Ok(leader) => tracing::warn!(leader, "no room for packs; another node leads now"),
+        Err(error) => tracing::warn!(%error, "no room for packs; failed to hand over"),
     }
 }
 

@@ -109,6 +109,7 @@ impl Relocator {
         let is_last_resort =
             is_hopeless && pressure == Pressure::Forced && !self.node.has_room_for_message(0);
         let plan = dispensable.filter(|_| is_last_resort)?;
+        self.failures.note_given_up();
         self.note_loss(&self.left_behind(&plan));
         Some(plan.until)
     }
