@@ -125,16 +125,30 @@ fn a_full_member_that_is_cut_off_gives_up_nothing() {
 }
 
 #[test]
-fn a_full_leader_keeps_the_last_running_copy_until_a_missing_voter_is_back() {
-    let (mut cluster, leads, [short, away]) = group(4);
-    assert_eq!(purge_alone(&mut cluster, short), Ok(true));
-    cluster.nodes[away].kill(End::Killed);
-    fill_to(&cluster, leads, 100);
-    cluster.step_until(PATIENCE_MS, |_| false);
-    assert_eq!(leader(&cluster), Some(leads));
-    assert_eq!(send(&mut cluster, BUSY), Outcome::Refused);
-    cluster.restart_later(away);
-    cluster.step_until(2 * PATIENCE_MS, |_| false);
-    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
-    assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
+fn the_last_running_copy_stays_until_a_missing_voter_is_back() {
+    for hands_over in [false, true] {
+        let (mut cluster, holder, [short, away]) = group(4);
+        assert_eq!(purge_alone(&mut cluster, short), Ok(true));
+        cluster.nodes[away].kill(End::Killed);
+        if hands_over {
+            let to = Some(cluster.nodes[short].raft_id());
+            cluster.ask(holder, PATIENCE_MS, async move |admin| {
+                admin.transfer_leader(to).await
+            });
+        }
+        fill_to(&cluster, holder, 100);
+        cluster.step_until(PATIENCE_MS, |_| false);
+        assert_eq!(
+            leader(&cluster),
+            Some(if hands_over { short } else { holder })
+        );
+        let committed = with_client(&mut cluster, async |mut client, broker| {
+            client.commit(&broker, (0, BUSY), 219).await
+        });
+        assert_eq!(committed, Outcome::Done(()));
+        cluster.restart_later(away);
+        cluster.step_until(2 * PATIENCE_MS, |_| false);
+        assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+        assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
+    }
 }

@@ -7,6 +7,7 @@ mod early_copy;
 mod expiry;
 mod floors;
 mod headroom;
+mod last_copy;
 mod needs;
 mod obstacle;
 mod packing;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use raftmq_replica::disk_guard::room;
 use raftmq_state::limits::PACKS_MAX;
-use raftmq_telemetry::status::RaftStatus;
 use tokio::time::Instant;
 
 use super::packing::working_room;
@@ -22,7 +21,7 @@ const FAILING_AGAIN_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Whether this disk cannot take the packs, the messages are damaged, or the state takes no packs of them. Otherwise the group
-/// has no working leader, or other members lack the room or are away.
+/// has no working leader, or other members lack the room.
 pub(super) fn is_own_obstacle(node: &Node, error: &Error) -> bool {
     let (consensus, log) = (&node.consensus, node.machine.log());
     let leads = node.is_serving();
@@ -40,20 +39,10 @@ pub(super) fn is_own_obstacle(node: &Node, error: &Error) -> bool {
         _ if !is_led => false,
         Cause::Storage | Cause::Conflict | Cause::LimitReached => true,
         Cause::Consensus if has_most_packs() => true,
-        Cause::DiskFull if leads => !misses_voter(&consensus.status().borrow()),
-        Cause::DiskFull => room(log) < working_room(log),
+        Cause::DiskFull => leads || room(log) < working_room(log),
         // The quorum may be waiting for this follower, which cannot take the leader's next entries.
         _ => !leads && node.disk.room_for_messages(log, working_room(log)) == 0,
     }
-}
-
-/// A voter that returns may have the room, and would lose its own copy to a snapshot.
-fn misses_voter(status: &RaftStatus) -> bool {
-    let votes = |id| status.voters.iter().any(|voter| voter.id == id);
-    status
-        .peers
-        .iter()
-        .any(|peer| votes(peer.id) && !peer.answers)
 }
 
 /// The present series of failures for obstacles of this member.

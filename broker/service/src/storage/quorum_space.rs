@@ -13,7 +13,9 @@ use raftmq_telemetry::status::RaftStatus;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    disk_space, off_thread,
+    disk_space,
+    last_copy::has_whole_log,
+    off_thread,
     packing::{Packer, working_room},
 };
 use crate::node::{Node, members::ask_each, purged::DiskReport};
@@ -118,15 +120,9 @@ async fn make_way(node: &Node) {
     let Some(&(_, voter)) = roomier.iter().max() else {
         return;
     };
-    // As a follower that the quorum needs, this node would give up its copies, which must not be the last ones.
-    if 2 * roomier.len() <= status.voters.len() {
-        let start = node
-            .log_peers
-            .log_start(voter, Instant::now() + ANSWER_TIMEOUT)
-            .await;
-        if start.is_none_or(|start| start > node.machine.log().min_physical()) {
-            return;
-        }
+    // As a follower that the quorum needs, this node could make room only by giving up its copies.
+    if 2 * roomier.len() <= status.voters.len() && !has_whole_log(node, voter).await {
+        return;
     }
     match node.consensus.transfer_leader(Some(voter)).await {
         Ok(leader) => tracing::warn!(leader, "no room for packs; another node leads now"),
