@@ -283,7 +283,10 @@ def disk_is_lost(checks, group, voters):
 
     e2e.await_that("the node to know that it is refused", e2e.LEADER_TIMEOUT, is_refused)
     print("  " + lost.get("/readyz")[1].strip())
-    # The other intact node contacts it only in an election.
+    # The node learns it from the first hello of any member, before the leader has an answer to log.
+    leader = group.await_leader()
+    e2e.await_that("the leader to log the refusal", e2e.LEADER_TIMEOUT, lambda: warnings(leader))
+    # The other intact node contacts it in an election at the latest.
     other = next(broker for broker in good if broker is not leader)
     leader.end(signal.SIGKILL)
     e2e.await_that("an election", e2e.LEADER_TIMEOUT, lambda: refusals(other) > 0)
@@ -303,7 +306,7 @@ def disk_is_lost(checks, group, voters):
     checks.check(seen == ("LEARNER", 0, None, False), "the blank node has never voted", seen)
     checks.check(not status["ready"], "the blank node is not ready")
     for broker in good:
-        warned = [line for line in broker.lines(OTHER_DISK) if "refusing connections" in line]
+        warned = warnings(broker)
         checks.check(
             len([line for line in warned if "WARN" in line]) == 1,
             f"n{broker.number} says once why it refuses the node",
@@ -314,6 +317,11 @@ def disk_is_lost(checks, group, voters):
     group.await_ready(good)
     checks.check(True, "the two good nodes elect a leader")
     return lost, good
+
+
+def warnings(broker):
+    """Returns the log lines in which this node refuses a replaced disk."""
+    return [line for line in broker.lines(OTHER_DISK) if "refusing connections" in line]
 
 
 def refusals(broker):
