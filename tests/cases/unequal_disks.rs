@@ -62,14 +62,16 @@ fn fill_to(cluster: &Cluster, at: usize, percent: u64) {
     disk.set_quota(Some(disk.used_bytes() * 100 / percent));
 }
 
-/// Returns the first offset of a queue at each member.
+/// Returns the first offset of a queue at a member.
+fn beginning(cluster: &mut Cluster, at: usize, queue: u32) -> u64 {
+    let mut client = Client::new(Arc::clone(&cluster.clients_net));
+    let broker = cluster.nodes[at].client_address();
+    let asked = async move { client.begin_of_own(&broker, queue).await };
+    cluster.await_client(PATIENCE_MS, asked).flatten().unwrap()
+}
+
 fn beginnings(cluster: &mut Cluster, queue: u32) -> [u64; 3] {
-    std::array::from_fn(|at| {
-        let mut client = Client::new(Arc::clone(&cluster.clients_net));
-        let broker = cluster.nodes[at].client_address();
-        let asked = async move { client.begin_of_own(&broker, queue).await };
-        cluster.await_client(PATIENCE_MS, asked).flatten().unwrap()
-    })
+    std::array::from_fn(|at| beginning(cluster, at, queue))
 }
 
 #[test]
@@ -151,4 +153,24 @@ fn the_last_running_copy_stays_until_a_missing_voter_is_back() {
         assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
         assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
     }
+}
+
+#[test]
+fn a_full_follower_keeps_its_copy_because_the_leader_may_die_before_a_missing_voter_is_back() {
+    let (mut cluster, old, [full, away]) = group(5);
+    fill_to(&cluster, old, 10);
+    cluster.nodes[away].kill(End::Killed);
+    fill_to(&cluster, full, 100);
+    cluster.step_until(2 * PATIENCE_MS, |_| false);
+    assert_eq!(beginning(&mut cluster, full, UNREAD), 0);
+    cluster.nodes[old].kill(End::Killed);
+    cluster.restart_later(away);
+    cluster.step_until(2 * PATIENCE_MS, |_| false);
+    for at in [full, away] {
+        assert_eq!(beginning(&mut cluster, at, UNREAD), 0);
+    }
+    cluster.restart_later(old);
+    cluster.step_until(2 * PATIENCE_MS, |_| false);
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+    assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
 }

@@ -14,7 +14,7 @@ use super::{
     early_copy::EarlyCopy,
     expiry::Expiry,
     headroom::Headroom,
-    last_copy::{may_leave_to_leader, misses_voter},
+    last_copy::misses_voter,
     obstacle::{Failures, is_own_obstacle},
     off_thread,
     packing::Packer,
@@ -97,8 +97,7 @@ impl Relocator {
             Err(error) => error,
         };
         tracing::warn!(%error, "failed to move the needed messages out of the oldest segment");
-        let is_own = is_own_obstacle(&self.node, &error)
-            && !self.waits_for_voter(dispensable.as_ref()).await;
+        let is_own = is_own_obstacle(&self.node, &error) && !self.waits_for_voter().await;
         let term = self.node.consensus.role_now().term;
         let keeps_failing = self.failures.note(is_own, term);
         let is_stuck = keeps_failing && error.cause != Cause::DiskFull;
@@ -116,10 +115,8 @@ impl Relocator {
         Some(plan.until)
     }
 
-    /// While a voter is away, only a follower gives messages up, and only those that its leader has.
-    async fn waits_for_voter(&self, dispensable: Option<&Plan>) -> bool {
-        let moves = dispensable.map_or(&[][..], |plan| &plan.moves);
-        let waits = misses_voter(&self.node).await && !may_leave_to_leader(&self.node, moves).await;
+    async fn waits_for_voter(&self) -> bool {
+        let waits = misses_voter(&self.node).await;
         if waits {
             tracing::warn!(
                 "a voter is away, so the needed messages stay; bring it back, remove it, or free some space"
