@@ -57,7 +57,7 @@ E2E = [
     alone("transfer.py 3"),
     alone("topics.py"),
     alone("power_cut.py 2 --async"),
-    # Its eight brokers keep the cores busy.
+    # Its many brokers keep the cores busy.
     alone("retention_headroom.py"),
 ]
 

@@ -117,7 +117,7 @@ impl Node {
                 Arc::new(StoreTime(Arc::clone(&time))),
                 Arc::clone(&metrics),
             ),
-            disk: DiskGuard::new(&config),
+            disk: DiskGuard::of_segment(machine.log().config().segment_bytes),
             live_config: LiveConfig::new(config, Arc::clone(&clock)),
             store_host,
             machine,
