@@ -1,12 +1,17 @@
 """`raftmq bench` must count what the brokers have really stored."""
 
+import concurrent.futures
 import json
+import signal
 import subprocess
 
 import pytest
 
 import cluster as e2e
 import configured
+import names
+import remoting
+from delivery import SOON
 
 pytestmark = pytest.mark.e2e
 
@@ -62,7 +67,65 @@ def test_bodies_reach_every_topic(brokers, name_server, tmp_path, way):
 def test_a_consumer_with_a_lag_waits_until_its_messages_are_old(name_server):
     place = ["-n", name_server, "-t", "lag", "--queues", 1]
     bench("produce", *place, "-m", 5)
-    assert json.loads(bench("consume", *place, "--batch", 2, "--lag-ms", 600_000, "-s", 2).stdout)["messages"] == 2
+    done = bench("consume", *place, "--batch", 2, "--lag-ms", 600_000, "-s", 2, "--until-empty")
+    report = json.loads(done.stdout)
+    assert (report["messages"], report["reachedEnd"]) == (2, False)
+    assert report["seconds"] >= 2
+
+
+@pytest.fixture
+def two_names():
+    with names.running("a", "b") as cluster:
+        cluster.run("topic create T --queues 1")
+        e2e.await_that("the route", SOON, lambda: sorted(cluster.queues("T").split()) == ["a:1", "b:1"])
+        yield cluster
+
+
+def stored(cluster, name):
+    return remoting.queue_bounds(cluster[name].all_nodes["n1"]["address"], "T", 0)[1]
+
+
+def test_one_connection_is_enough_to_read_every_broker_name(two_names):
+    place = ["-n", two_names.name_server, "-t", "T"]
+    bench("produce", *place, "-c", 2, "-m", 20, "--timeout-ms", 60_000)
+    grpc = ["--grpc", two_names["a"].all_nodes["n1"]["grpcAddress"]]
+    two_names.run("group create old")
+    two_names.run("group reset old T --to earliest --yes")
+    for reader in (["consume"], ["pop"], ["pop", "-g", "old", *grpc]):
+        report = json.loads(bench(*reader, *place, "--until-empty", "-s", SOON).stdout)
+        assert (report["messages"], report["reachedEnd"], report["brokerNames"]) == (20, True, ["a", "b"]), reader
+
+
+def test_a_consumer_waits_for_its_broker_name(two_names):
+    place = ["-n", two_names.name_server, "-t", "T"]
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        popping = pool.submit(bench, "pop", *place, "-c", 2, "-m", 20, "-s", SOON)
+        e2e.await_that("the pops", SOON, lambda: two_names["a"].metric("n1", "raftmq_parked_pulls"))
+        two_names.kill("a")
+        two_names.start("a")
+        bench("produce", *place, "-c", 2, "-m", 20, "--timeout-ms", 60_000)
+        assert (stored(two_names, "a"), json.loads(popping.result().stdout)["messages"]) == (10, 20)
+
+
+@pytest.mark.parametrize("reader", ["consume", "pop"])
+def test_a_frozen_broker_name_is_not_taken_for_an_empty_one(two_names, reader):
+    two_names["b"].signal(["n1"], signal.SIGSTOP)
+    try:
+        done = bench(reader, "-n", two_names.name_server, "-t", "T", "--until-empty", "-s", 5)
+    finally:
+        two_names["b"].signal(["n1"], signal.SIGCONT)
+    assert (done.returncode, json.loads(done.stdout)["reachedEnd"]) == (1, False)
+
+
+def test_an_outage_at_the_end_of_a_run_counts_in_its_time_and_gap(two_names):
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        address = two_names["a"].all_nodes["n1"]["address"]
+        sending = pool.submit(bench, "produce", "-b", address, "-t", "T", "-s", 8)
+        # The second message follows the answer to the first.
+        e2e.await_that("a success", SOON, lambda: stored(two_names, "a") > 1)
+        two_names.kill("a")
+        report = json.loads(sending.result().stdout)
+    assert report["seconds"] > 4 and report["gapMaxMs"] > 1_000
 
 
 def test_topics_with_different_queues_are_refused(name_server):

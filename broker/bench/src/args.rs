@@ -88,7 +88,8 @@ pub struct CommonArgs {
     /// Queues that the topic is created with, per broker name.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub queues: u32,
-    /// Connections. One that sends or pops over remoting uses one broker name, so take a multiple of their number.
+    /// Connections. Each uses one broker name, unless it sends over gRPC, so take a multiple of their number. Consumers
+    /// open at least one for each.
     #[arg(short, long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=CONNECTIONS_MAX))]
     pub connections: u32,
     /// Stop after this many seconds [default: 10, unless --messages is given].

@@ -108,10 +108,7 @@ impl Consumer {
                         }
                     }
                 }
-                Err(error) => {
-                    self.run.note_error(&error);
-                    self.tally.borrow_mut().vain_attempts += 1;
-                }
+                Err(error) => (self.run).note_vain_attempt(&error, &mut self.tally.borrow_mut()),
             }
             attempt += 1;
             if !self.is_done(&pulling) {
@@ -340,7 +337,8 @@ impl Consumer {
             match connection.call(&request, CALL_TIMEOUT).await {
                 Ok(answered) if answered.code() == ResponseCode::SUCCESS => {}
                 Ok(answered) => self.fail(Failure::Code(answered.code().0)),
-                Err(_) => self.fail(Failure::Timeout),
+                // Each further queue would take as long.
+                Err(_) => return self.fail(Failure::Timeout),
             }
         }
     }
@@ -360,8 +358,7 @@ impl Consumer {
     }
 
     fn fail(&self, failure: Failure) {
-        self.run.live.fail();
-        self.tally.borrow_mut().fail(failure);
+        self.run.fail(failure, &mut self.tally.borrow_mut());
     }
 
     fn is_done(&self, pulling: &Pulling) -> bool {

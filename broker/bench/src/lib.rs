@@ -104,6 +104,9 @@ pub(crate) enum BenchError {
     /// No request succeeded: the brokers refused all of them, or none could be reached.
     #[error("no request succeeded ({0})")]
     Vain(String),
+    /// `--until-empty` has met failures, and has not reached the end.
+    #[error("some queues were not read to their end ({0})")]
+    Unfinished(String),
     /// The credentials, the rights or the TLS settings do not fit.
     #[error("{0}")]
     Denied(String),
@@ -135,9 +138,7 @@ async fn run_command(command: &BenchCommand) -> Result<(), BenchError> {
         OutputFormat::Json => writeln!(io::stdout(), "{}", serde_json::to_string(&report)?),
     }
     .map_err(BenchError::Output)?;
-    report
-        .failure()
-        .map_or(Ok(()), |why| Err(BenchError::Vain(why)))
+    report.failure().map_or(Ok(()), Err)
 }
 
 async fn produce(args: &ProduceArgs) -> Result<Report, BenchError> {
@@ -167,7 +168,7 @@ async fn produce(args: &ProduceArgs) -> Result<Report, BenchError> {
     load.topics = load.topics.at(&places);
     let ack_log = MessageLog::open(args.ack_log.as_deref())?;
     let wakers: Vec<Arc<Notify>> = (0..connections).map(|_| Arc::default()).collect();
-    let run = Arc::new(Run::start(connector, common));
+    let run = Arc::new(Run::start(connector, common, &places));
     if let Some(schedule) = load.schedule {
         run.start_pacer(schedule, wakers.clone())?;
     }
@@ -219,7 +220,7 @@ async fn consume(args: &ConsumeArgs) -> Result<Report, BenchError> {
     };
     let shares = shares(&places, reading.topics.all().len(), common.connections);
     let message_log = MessageLog::open(args.message_log.as_deref())?;
-    let run = Arc::new(Run::start(connector, common));
+    let run = Arc::new(Run::start(connector, common, &places));
     let mut threads = Vec::new();
     for thread in 0..common.threads {
         let connections = u32::try_from(shares.len()).unwrap_or(u32::MAX);
@@ -245,7 +246,7 @@ async fn consume(args: &ConsumeArgs) -> Result<Report, BenchError> {
     if let Some(log) = &message_log {
         log.finish()?;
     }
-    let consumed = Consumed::of(&measured.tally);
+    let consumed = Consumed::of(&measured, args.until_empty);
     let mut report = report("consume", common, &run, measured);
     report.in_flight = shares
         .iter()
@@ -259,8 +260,8 @@ async fn consume(args: &ConsumeArgs) -> Result<Report, BenchError> {
 async fn pop(args: &PopArgs) -> Result<Report, BenchError> {
     let common = &args.common;
     let (places, router, connector) = prepare(common, Access::Read).await?;
-    let (topics, connections) = (common.topics().at(&places), common.connections);
-    topics.check_readers(connections, true)?;
+    let topics = common.topics().at(&places);
+    let connections = topics.readers(common.connections, true)?;
     let message_log = MessageLog::open(args.message_log.as_deref())?;
     let popping = Popping {
         message_log: message_log.clone(),
@@ -270,10 +271,10 @@ async fn pop(args: &PopArgs) -> Result<Report, BenchError> {
         until_empty: args.until_empty,
         messages: common.messages,
     };
-    let run = Arc::new(Run::start(connector, common));
+    let run = Arc::new(Run::start(connector, common, &places));
     let mut threads = Vec::new();
     for thread in 0..common.threads {
-        let own = connections_of(thread, common.threads, common.connections);
+        let own = connections_of(thread, common.threads, connections);
         let (run, popping, router) = (run.clone(), popping.clone(), router.clone());
         let topics = topics.clone();
         let popper = move |index: usize, tally: &Rc<RefCell<Tally>>| Popper {
@@ -294,7 +295,7 @@ async fn pop(args: &PopArgs) -> Result<Report, BenchError> {
     if let Some(log) = &message_log {
         log.finish()?;
     }
-    let consumed = Consumed::of(&measured.tally);
+    let consumed = Consumed::of(&measured, args.until_empty);
     let mut report = report("pop", common, &run, measured);
     report.in_flight = 1;
     report.consumed = Some(consumed);
@@ -320,10 +321,13 @@ fn report(command: &'static str, common: &CommonArgs, run: &Run, measured: Measu
         tally,
         seconds,
         processes,
+        ..
     } = measured;
+    let names = run.broker_names.iter().filter(|name| !name.is_empty());
     Report {
         command,
         topic: common.topic.clone(),
+        broker_names: names.cloned().collect(),
         connections: common.connections,
         in_flight: 0,
         size_bytes: tally.bytes.checked_div(tally.messages).unwrap_or(0),
@@ -336,7 +340,7 @@ fn report(command: &'static str, common: &CommonArgs, run: &Run, measured: Measu
         megabytes_per_second: ratio(tally.bytes as f64 / 1e6, seconds),
         latency_ms: Percentiles::of(&tally.latency),
         end_to_end: EndToEnd::of(&tally),
-        gap_max_ms: millis(run.live.gap_max_ns()),
+        gap_max_ms: millis(run.live.gap_max_ns(tally.last_failure_ns)),
         failed: tally.failed(),
         failures: failures_by_name(&tally),
         weak: weak_by_name(&tally),

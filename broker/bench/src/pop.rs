@@ -87,9 +87,10 @@ impl Popper {
         };
         let mut attempt = 0;
         while !self.is_done(&progress) {
-            let place = (self.index, attempt);
+            let own = self.run.broker_name(self.index);
+            let found = self.router.place_of(own, attempt).await;
             attempt += 1;
-            let reached = self.run.reach(&self.router, place, &self.tally).await;
+            let reached = self.run.reach(found, &self.tally).await;
             let Some((place, mut connection)) = reached else {
                 continue;
             };
@@ -316,8 +317,7 @@ impl Popper {
     }
 
     fn fail(&self, failure: Failure) {
-        self.run.live.fail();
-        self.tally.borrow_mut().fail(failure);
+        self.run.fail(failure, &mut self.tally.borrow_mut());
     }
 
     /// Whether this connection is done: every popped message is acknowledged first, but a pop that the broker still

@@ -30,6 +30,9 @@ const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// The same for batches, of which a few must fit: encoding resumes only with the next answer.
 const BATCH_OUTPUT_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
 
+/// How long a connection waits for its broker name before it takes another. Longer than an election.
+const MOVE_AFTER: Duration = Duration::from_secs(5);
+
 /// The producer group of the generator.
 pub(crate) const PRODUCER_GROUP: &str = "raftmq_bench_producer";
 
@@ -133,6 +136,8 @@ struct Sending {
     paused_until: Option<Instant>,
     /// Whether an answer has said that another broker leads now.
     misplaced: bool,
+    /// Since when the route lacks the connection's broker name.
+    missed_since: Option<Instant>,
 }
 
 impl Producer {
@@ -144,12 +149,13 @@ impl Producer {
             sent: 0,
             paused_until: None,
             misplaced: false,
+            missed_since: None,
         };
         let mut attempt = 0;
         while !self.is_done(&sending, self.run.now_ns()) {
-            let place = (self.index, attempt);
+            let found = self.place(&mut sending, attempt).await;
             attempt += 1;
-            let reached = self.run.reach(&self.router, place, &self.tally).await;
+            let reached = self.run.reach(found, &self.tally).await;
             let Some((place, mut connection)) = reached else {
                 continue;
             };
@@ -169,6 +175,18 @@ impl Producer {
             self.tally.borrow_mut().unsent +=
                 due.saturating_sub(sending.sent) * u64::from(self.load.batch);
         }
+    }
+
+    /// Finds the leader of the connection's broker name, or of another once that stays away.
+    async fn place(&self, sending: &mut Sending, attempt: usize) -> Result<Place, ClientError> {
+        let own = self.run.broker_name(self.index);
+        let found = self.router.place_of(own, attempt).await;
+        let since = sending.missed_since.unwrap_or_else(Instant::now);
+        sending.missed_since = found.is_err().then_some(since);
+        if found.is_err() && since.elapsed() >= MOVE_AFTER {
+            return self.router.place(self.index, attempt).await;
+        }
+        found
     }
 
     /// Sends until the connection fails, another broker turns out to lead, or the run ends.
@@ -191,7 +209,7 @@ impl Producer {
             self.take_answers(sending, connection, now_ns)?;
             // Requests in flight may still be answered here; reconnect when none is left.
             if sending.misplaced && sending.window.is_empty() {
-                let now = self.router.place(self.index, next_attempt).await;
+                let now = self.place(sending, next_attempt).await;
                 if now.is_ok_and(|now| now.address != place.address) {
                     return Ok(());
                 }
@@ -392,8 +410,7 @@ impl Producer {
     }
 
     fn fail(&self, failure: Failure) {
-        self.run.live.fail();
-        self.tally.borrow_mut().fail(failure);
+        self.run.fail(failure, &mut self.tally.borrow_mut());
     }
 
     fn is_done(&self, sending: &Sending, now_ns: u64) -> bool {

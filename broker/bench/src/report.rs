@@ -8,8 +8,10 @@ use raftmq_proto::v2;
 use raftmq_remoting::ResponseCode;
 use serde::Serialize;
 
+use super::BenchError;
 use super::bodies::Bodies;
 use super::process::Usage;
+use super::run::Measured;
 use super::stats::{Failure, Tally};
 
 /// Processor share at which a generator thread is considered the bottleneck.
@@ -22,6 +24,9 @@ pub(crate) struct Report {
     /// `produce`, `consume` or `pop`.
     pub command: &'static str,
     pub topic: String,
+    /// Those that had the topic and a leader at the start.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub broker_names: Vec<String>,
     pub connections: u32,
     /// Maximum requests in flight per connection.
     pub in_flight: u32,
@@ -75,6 +80,9 @@ pub(crate) struct Consumed {
     pub messages_per_pull: f64,
     pub offsets_missing: u64,
     pub offsets_repeated: u64,
+    /// With `--until-empty`, unless `--messages` has ended the run: whether every queue was read to its end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reached_end: Option<bool>,
 }
 
 /// The time from the stamp of a message to its arrival.
@@ -181,6 +189,7 @@ pub(crate) fn failures_by_name(tally: &Tally) -> BTreeMap<String, u64> {
         }
         Failure::GrpcStatus(status) => format!("gRPC status {status}"),
         Failure::BadAnswer => "bad answer".to_owned(),
+        Failure::NoLeader => "no leader".to_owned(),
         Failure::Timeout => "timeout".to_owned(),
         Failure::ConnectionLost => "connection lost".to_owned(),
     };
@@ -222,6 +231,9 @@ impl Display for Report {
             (Some(rate), _) => writeln!(out, ", open loop at {rate}/s")?,
             (None, None) => writeln!(out, ", closed loop")?,
             (None, Some(_)) => writeln!(out)?,
+        }
+        if !self.broker_names.is_empty() {
+            writeln!(out, "  brokers    {}", self.broker_names.join(", "))?;
         }
         let rate = self.messages_per_second;
         write!(
@@ -271,13 +283,22 @@ impl Report {
         }
     }
 
-    /// Why the whole run failed; `None` if something succeeded or nothing failed. Reading an empty queue is a success.
-    pub(crate) fn failure(&self) -> Option<String> {
+    /// Why the whole run failed: nothing succeeded, or the end was not reached. `None` if no request or attempt failed.
+    /// Reading an empty queue is a success.
+    pub(crate) fn failure(&self) -> Option<BenchError> {
         let consumed = self.consumed.as_ref();
         let has_read = consumed.is_some_and(|consumed| consumed.empty_pulls > 0);
-        if self.has_succeeded || has_read || self.failed + self.vain_attempts == 0 {
-            return None;
+        if self.failed + self.vain_attempts == 0 {
+            None
+        } else if !self.has_succeeded && !has_read {
+            Some(BenchError::Vain(self.causes()))
+        } else {
+            let is_unfinished = consumed?.reached_end == Some(false);
+            is_unfinished.then(|| BenchError::Unfinished(self.causes()))
         }
+    }
+
+    fn causes(&self) -> String {
         let failures = self.failures.iter();
         let mut causes: Vec<String> = failures
             .map(|(name, count)| format!("{name}: {count}"))
@@ -288,7 +309,7 @@ impl Report {
                 self.vain_attempts
             ));
         }
-        Some(causes.join(", "))
+        causes.join(", ")
     }
 
     fn write_processes(&self, out: &mut Formatter<'_>) -> fmt::Result {
@@ -326,8 +347,10 @@ impl Percentiles {
 }
 
 impl Consumed {
-    pub(crate) fn of(tally: &Tally) -> Self {
+    pub(crate) fn of(measured: &Measured, until_empty: bool) -> Self {
+        let tally = &measured.tally;
         Self {
+            reached_end: measured.is_complete.filter(|_| until_empty),
             pulls: tally.succeeded,
             empty_pulls: tally.empty,
             messages_per_pull: ratio(tally.messages as f64, tally.succeeded as f64),
@@ -340,6 +363,9 @@ impl Consumed {
         write!(out, "  pulls      {} with messages", self.pulls)?;
         write!(out, " ({:.1} each)", self.messages_per_pull)?;
         writeln!(out, ", {} empty", self.empty_pulls)?;
+        if self.reached_end == Some(false) {
+            writeln!(out, "  the run ended before every queue was empty")?;
+        }
         if !has_offsets {
             return Ok(());
         }
@@ -365,6 +391,7 @@ mod tests {
         Report {
             command: "produce",
             topic: "T".to_owned(),
+            broker_names: Vec::new(),
             connections: 2,
             in_flight: 1,
             size_bytes: 128,
@@ -405,21 +432,49 @@ mod tests {
         assert!(text.contains("failed     1  [timeout: 1]"));
     }
 
+    fn failure(report: &Report) -> Option<String> {
+        report.failure().map(|error| error.to_string())
+    }
+
+    fn after_an_empty_pull(is_complete: Option<bool>, until_empty: bool) -> Option<Consumed> {
+        let mut measured = Measured {
+            tally: Tally::new(),
+            seconds: 1.0,
+            is_complete,
+            processes: Vec::new(),
+        };
+        measured.tally.empty = 1;
+        Some(Consumed::of(&measured, until_empty))
+    }
+
     #[test]
     fn a_run_in_which_nothing_succeeded_says_why() {
         let mut report = report();
-        assert_eq!(report.failure(), None, "some messages were sent");
+        assert_eq!(failure(&report), None, "some messages were sent");
         report.has_succeeded = false;
         report.vain_attempts = 2;
-        let why = "timeout: 1, attempts that reached no leader: 2";
-        assert_eq!(report.failure().as_deref(), Some(why));
-        let mut tally = Tally::new();
-        tally.empty = 1;
-        report.consumed = Some(Consumed::of(&tally));
-        assert_eq!(report.failure(), None, "the queue was empty");
+        let why = "no request succeeded (timeout: 1, attempts that reached no leader: 2)";
+        assert_eq!(failure(&report).as_deref(), Some(why));
+        report.consumed = after_an_empty_pull(Some(false), false);
+        assert_eq!(failure(&report), None, "the queue was empty");
         report.consumed = None;
         (report.failed, report.vain_attempts) = (0, 0);
-        assert_eq!(report.failure(), None, "ended before the first answer");
+        assert_eq!(failure(&report), None, "ended before the first answer");
+    }
+
+    #[test]
+    fn a_run_until_empty_fails_if_it_has_met_failures_and_not_its_end() {
+        let mut report = report();
+        for is_complete in [None, Some(true)] {
+            report.consumed = after_an_empty_pull(is_complete, true);
+            assert_eq!(failure(&report), None);
+        }
+        report.consumed = after_an_empty_pull(Some(false), true);
+        let why = "some queues were not read to their end (timeout: 1)";
+        assert_eq!(failure(&report).as_deref(), Some(why));
+        report.failed = 0;
+        assert_eq!(failure(&report), None, "only its time was up");
+        assert!(report.to_string().contains("before every queue was empty"));
     }
 
     #[test]

@@ -18,9 +18,9 @@ use super::process::Usage;
 use super::report::ProcessUse;
 use super::schedule::{Schedule, nanos};
 use super::stamp;
-use super::stats::{Live, Tally};
+use super::stats::{Failure, Live, Tally};
 use raftmq_cli::refusal_advice;
-use raftmq_client::{ClientError, Connection, Connector, Place, Router};
+use raftmq_client::{ClientError, Connection, Connector, Place};
 use raftmq_host::clock::SystemClock;
 use raftmq_host::terminal;
 use raftmq_remoting::{RemotingCommand, ResponseCode};
@@ -49,6 +49,8 @@ pub(crate) struct Run {
     pub measured_from_ns: u64,
     /// Pause of a connection before it retries after a failure.
     pub retry_pause: Duration,
+    /// Those that had a leader at the start. A broker that was named by its address has an empty name.
+    pub broker_names: Vec<String>,
     /// Why the brokers did not let the run begin.
     denial: OnceLock<String>,
     started: Instant,
@@ -60,9 +62,10 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(crate) fn start(connector: Connector, common: &CommonArgs) -> Self {
+    pub(crate) fn start(connector: Connector, common: &CommonArgs, places: &[Place]) -> Self {
         Self {
             connector,
+            broker_names: Vec::from_iter(places.iter().map(|place| place.broker_name.clone())),
             denial: OnceLock::new(),
             clock: SystemClock,
             live: Live::default(),
@@ -143,24 +146,40 @@ impl Run {
             .map_or(Ok(()), |why| Err(BenchError::Denied(why.clone())))
     }
 
-    /// Connects to the leader that connection `index` uses at its `attempt`. Without a leader, counts the failed
-    /// attempt and pauses before returning.
+    /// Counts a request that has failed.
+    pub(crate) fn fail(&self, failure: Failure, tally: &mut Tally) {
+        self.live.fail();
+        tally.fail(failure);
+        tally.last_failure_ns = self.now_ns().min(self.end_ns);
+    }
+
+    /// Counts an attempt to connect that has failed.
+    pub(crate) fn note_vain_attempt(&self, error: &ClientError, tally: &mut Tally) {
+        self.note_error(error);
+        tally.vain_attempts += 1;
+        tally.last_failure_ns = self.now_ns().min(self.end_ns);
+    }
+
+    /// Returns the broker name of a connection. It does not depend on which names have a leader now.
+    pub(crate) fn broker_name(&self, connection: usize) -> &str {
+        &self.broker_names[connection % self.broker_names.len()]
+    }
+
+    /// Connects to the leader that was found. Without one, counts the failed attempt and pauses before returning.
     pub(crate) async fn reach(
         &self,
-        router: &Router,
-        (index, attempt): (usize, usize),
+        found: Result<Place, ClientError>,
         tally: &RefCell<Tally>,
     ) -> Option<(Place, Connection)> {
         let reached = async {
-            let place = router.place(index, attempt).await?;
+            let place = found?;
             let connection = self.connector.open(&place.address).await?;
             Ok::<_, ClientError>((place, connection))
         };
         match reached.await {
             Ok(reached) => return Some(reached),
-            Err(error) => self.note_error(&error),
+            Err(error) => self.note_vain_attempt(&error, &mut tally.borrow_mut()),
         }
-        tally.borrow_mut().vain_attempts += 1;
         tokio::time::sleep(self.retry_pause).await;
         None
     }
@@ -224,8 +243,10 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), BenchEr
 #[derive(Debug)]
 pub(crate) struct Measured {
     pub tally: Tally,
-    /// From the end of the warm-up to the last success. Unit: seconds.
+    /// From the end of the warm-up to the last success or failure. Unit: seconds.
     pub seconds: f64,
+    /// Whether every connection was done before the time was up or Ctrl-C; `None` if `--messages` has ended the run.
+    pub is_complete: Option<bool>,
     pub processes: Vec<ProcessUse>,
 }
 
@@ -274,6 +295,8 @@ pub(crate) async fn observe(
             }
         }
     };
+    let has_enough = (common.messages).is_some_and(|wanted| run.live.counts().0 >= wanted);
+    let is_complete = (!has_enough).then(|| !run.is_over(run.now_ns()));
     run.stop();
     let after = sample();
     let from_ns = run.measured_from_ns;
@@ -284,8 +307,10 @@ pub(crate) async fn observe(
             ProcessUse::between(&process.name, process.pid, before, after, used_seconds)
         })
         .collect();
+    let until_ns = tally.last_success_ns.max(tally.last_failure_ns);
     Ok(Measured {
-        seconds: tally.last_success_ns.saturating_sub(from_ns) as f64 / 1e9,
+        seconds: until_ns.saturating_sub(from_ns) as f64 / 1e9,
+        is_complete,
         tally,
         processes,
     })

@@ -31,6 +31,8 @@ pub(crate) enum Failure {
     GrpcStatus(i32),
     /// The answer was malformed or incomplete.
     BadAnswer,
+    /// A gRPC route lacks the leader of the broker name.
+    NoLeader,
     /// No answer within the timeout; the outcome is unknown.
     Timeout,
     /// The connection was lost before the answer; the outcome is unknown.
@@ -68,6 +70,8 @@ pub(crate) struct Tally {
     pub ages_by_minute: Vec<Histogram<u64>>,
     /// Time of the last success on the clock of the run. Unit: ns.
     pub last_success_ns: u64,
+    /// The same for the last failure or vain attempt.
+    pub last_failure_ns: u64,
 }
 
 impl Tally {
@@ -87,6 +91,7 @@ impl Tally {
             ages: histogram(LATENCY_DIGITS),
             ages_by_minute: Vec::new(),
             last_success_ns: 0,
+            last_failure_ns: 0,
         }
     }
 
@@ -138,6 +143,7 @@ impl Tally {
             *self.minute(number) += ages;
         }
         self.last_success_ns = self.last_success_ns.max(other.last_success_ns);
+        self.last_failure_ns = self.last_failure_ns.max(other.last_failure_ns);
     }
 }
 
@@ -172,9 +178,13 @@ impl Live {
         (messages, self.failures.load(Ordering::Relaxed))
     }
 
-    /// Returns the longest time between two successes, over all connections. Unit: ns.
-    pub(crate) fn gap_max_ns(&self) -> u64 {
-        self.gap_max_ns.load(Ordering::Relaxed)
+    /// Returns the longest time from a success to the next one or to the last failure, over all connections. Unit: ns.
+    pub(crate) fn gap_max_ns(&self, last_failure_ns: u64) -> u64 {
+        let open = match self.last_success_ns.load(Ordering::Relaxed) {
+            0 => 0,
+            since_ns => last_failure_ns.saturating_sub(since_ns),
+        };
+        self.gap_max_ns.load(Ordering::Relaxed).max(open)
     }
 }
 
@@ -212,7 +222,8 @@ mod tests {
         for now_ns in [500, 510, 700, 690, 720] {
             live.succeed(1, now_ns);
         }
-        assert_eq!(live.gap_max_ns(), 190);
+        assert_eq!(live.gap_max_ns(600), 190);
+        assert_eq!(live.gap_max_ns(1_000), 280);
         assert_eq!(live.counts(), (5, 0));
     }
 }

@@ -36,17 +36,13 @@ impl Topics {
         Self { brokers, ..self }
     }
 
-    /// Fails if so few connections would leave some of several topics unread. One connection reads from one broker name,
-    /// and `is_each_alone` if only one topic.
-    pub(crate) fn check_readers(
-        &self,
-        connections: u32,
-        is_each_alone: bool,
-    ) -> Result<(), BenchError> {
+    /// Returns how many connections read: at least one for each broker name. Fails if so few would leave some of several
+    /// topics unread. One connection reads from one broker name, and `is_each_alone` if only one topic.
+    pub(crate) fn readers(&self, connections: u32, is_each_alone: bool) -> Result<u32, BenchError> {
         let least = self.brokers * if is_each_alone { self.all.len() } else { 1 };
         match self.all.len() > 1 && least > connections as usize {
             true => Err(BenchError::TooFewConnections(least)),
-            false => Ok(()),
+            false => Ok(connections.max(self.brokers as u32)),
         }
     }
 

@@ -139,8 +139,7 @@ impl Client {
 
     /// Counts a failure, and pauses.
     pub(super) async fn fail(&self, failure: Failure) {
-        self.run.live.fail();
-        self.tally.borrow_mut().fail(failure);
+        self.run.fail(failure, &mut self.tally.borrow_mut());
         sleep(self.run.retry_pause).await;
     }
 }

@@ -44,7 +44,7 @@ pub(crate) async fn pop(args: &PopArgs) -> Result<Report, BenchError> {
     }
     Ok(Report {
         in_flight: 1,
-        consumed: Some(Consumed::of(&measured.tally)),
+        consumed: Some(Consumed::of(&measured, args.until_empty)),
         ..report("pop", &args.common, &run, measured)
     })
 }
@@ -58,19 +58,20 @@ async fn measure<F: Future<Output = ()> + 'static>(
 ) -> Result<(Arc<Run>, Measured), BenchError> {
     // gRPC has no call that creates a topic.
     let (places, _, connector) = prepare(common, access).await?;
-    let (topics, connections) = (common.topics().at(&places), common.connections);
-    if access == Access::Read {
-        topics.check_readers(connections, false)?;
-    }
+    let topics = common.topics().at(&places);
+    let connections = match access {
+        Access::Read => topics.readers(common.connections, false)?,
+        Access::Write => common.connections,
+    };
     // A wrong address is an error, not a run of failures.
     let attempts = endpoints
         .iter()
         .map(|endpoint| Box::pin(connector.open(endpoint.as_str())));
     futures::future::select_ok(attempts).await?;
-    let run = Arc::new(Run::start(connector, common));
+    let run = Arc::new(Run::start(connector, common, &places));
     let mut threads = Vec::new();
     for thread in 0..common.threads {
-        let own = connections_of(thread, common.threads, common.connections);
+        let own = connections_of(thread, common.threads, connections);
         let (run, endpoints, task) = (run.clone(), endpoints.to_vec(), task.clone());
         let topics = topics.clone();
         threads.push(on_thread(move |tally| {

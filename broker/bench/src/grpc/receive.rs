@@ -111,7 +111,7 @@ impl Receiver {
         }
     }
 
-    /// Chooses a broker name for this connection, and returns what stands for all its queues.
+    /// Returns what stands for all queues of the connection's broker name.
     async fn queue(
         &self,
         client: &Client,
@@ -134,11 +134,15 @@ impl Receiver {
         client.check(route.status)?;
         let mut queues = route.message_queues;
         queues.retain(|queue| queue.broker.as_ref().is_some_and(|broker| broker.id == 0));
+        let name = client.run.broker_name(client.index);
+        if !name.is_empty() {
+            queues.retain(|queue| queue.broker.as_ref().is_some_and(|own| own.name == name));
+        }
         queues.dedup_by(|one, other| one.broker == other.broker);
         let own = client.index.checked_rem(queues.len());
         Ok(v2::MessageQueue {
             id: -1,
-            ..queues.swap_remove(own.ok_or(Failure::BadAnswer)?)
+            ..queues.swap_remove(own.ok_or(Failure::NoLeader)?)
         })
     }
 
