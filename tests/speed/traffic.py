@@ -109,6 +109,9 @@ class Traffic:
 
     def _all_wait(self) -> bool:
         """At the end of its queues, the gRPC group waits for each topic, and the others for each queue."""
+        for name in (*LIVE, LAGGING):
+            if (code := self.processes[name].poll()) is not None:
+                raise e2e.Broken(f"the consumer {name} has ended with {code}: {self._log(name).read_text()}")
         brokers = self.group.brokers
         parked: float = sum(brokers.metric(name, "raftmq_parked_pulls") for name in brokers.all_nodes)
         return parked >= TOPICS + 2 * TOPICS * QUEUES
