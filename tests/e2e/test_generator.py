@@ -73,6 +73,13 @@ def test_a_consumer_with_a_lag_waits_until_its_messages_are_old(name_server):
     assert report["seconds"] >= 2
 
 
+def test_a_refused_receive_among_many_is_counted_and_repeated():
+    with configured.running_brokers({"maxPopPollingSize": 35}, configured.share_name_server, count=1) as broker:
+        grpc = ["--grpc", broker.all_nodes["n1"]["grpcAddress"]]
+        report = json.loads(bench("pop", "-n", broker.name_server(), "--topics", 40, *grpc, "-s", 5).stdout)
+    assert report["failures"]["42900 TOO_MANY_REQUESTS"] > 5
+
+
 @pytest.fixture
 def two_names():
     with names.running("a", "b") as cluster:

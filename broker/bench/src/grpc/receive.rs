@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use futures::future::{join, join_all, try_join_all};
+use futures::future::{join, join_all};
+use futures::{TryStreamExt as _, stream::FuturesUnordered};
 use raftmq_proto::v2::{self, receive_message_response::Content, settings::PubSub};
 
 use super::channel::Channel;
@@ -18,6 +19,7 @@ use crate::topics::Topics;
 const ROUTE: &str = "/apache.rocketmq.v2.MessagingService/QueryRoute";
 const RECEIVE: &str = "/apache.rocketmq.v2.MessagingService/ReceiveMessage";
 const ACK: &str = "/apache.rocketmq.v2.MessagingService/AckMessage";
+const BUSY: Failure = Failure::MessagingCode(v2::Code::TooManyRequests as i32);
 
 /// What the connections of a run receive.
 #[derive(Clone)]
@@ -77,7 +79,8 @@ impl Receiver {
         let work = async |channel: &Channel| {
             let topics = client.topics.iter();
             let lanes = topics.map(|topic| self.consume(&client, channel, &topic.name));
-            try_join_all(lanes).await.map(drop)
+            // `try_join_all` of many lanes reports an error only after all earlier lanes have ended.
+            FuturesUnordered::from_iter(lanes).try_collect().await
         };
         client.drive(role, work).await;
     }
@@ -104,10 +107,17 @@ impl Receiver {
                     received = self.receive(client, channel, &request) => received,
                 }
             };
-            held = join(acks, next).await.1?;
-            if held.is_empty() && (self.until_empty || client.is_over()) {
-                return Ok(());
-            }
+            held = match join(acks, next).await.1 {
+                Ok(none) if none.is_empty() && (self.until_empty || client.is_over()) => {
+                    return Ok(());
+                }
+                // A new session would leave the messages of the other lanes unacknowledged.
+                Err(BUSY) => {
+                    client.fail(BUSY).await;
+                    Vec::new()
+                }
+                received => received?,
+            };
         }
     }
 
