@@ -239,7 +239,7 @@ async fn start_and_serve(
         membership: opened.membership,
         checkpoint_physical: opened.checkpoint_physical,
         forwards: Arc::clone(&forwards) as _,
-        room: RoomLimits::of_segment(machine.log().config().segment_bytes),
+        room: RoomLimits::of_segment(config.log.segment_bytes),
         metrics: Arc::clone(&metrics),
     });
     report("applying the log and looking for the group");

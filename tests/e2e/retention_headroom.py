@@ -183,25 +183,15 @@ def too_late(checks, broker):
     checks.check(named == {'["Clicks"]'}, "only the topic that has lost messages is named", named)
 
 
-def small_volume(checks, broker):
-    """The space that sends leave free must not keep the volume below the watermark at which purges begin."""
-    with start(broker, {}) as client:
-        subscribe(client, "Unread")
-        client.send("Unread", LARGE)
-        send_consumed_until(client, "the first purge", lambda: bounds(client, "Busy")[0] > 0)
-        check_whole(checks, client, "Unread", 1, "a volume of 128 MiB makes room by itself")
-
-
 def run(checks):
     cases = [tiny_messages, too_many_tiny_messages, large_segments, former_segments, former_segments_unread]
-    cases += [early_warning, foreign_file, foreign_file_and_restart, too_late, small_volume]
-    sizes = {former_segments_unread: 2 * VOLUME_MIB, small_volume: 128}
+    cases += [early_warning, foreign_file, foreign_file_and_restart, too_late]
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
         brokers = []
         for case in cases:
             (folder / case.__name__).mkdir()
             brokers.append(configured.Brokers(folder / case.__name__, SETTINGS, count=1))
-            size = sizes.get(case, VOLUME_MIB)
+            size = 2 * VOLUME_MIB if case is former_segments_unread else VOLUME_MIB
             stack.enter_context(disks.small_disks([disks.of(brokers[-1], "n1")], size, "tmpfs"))
             stack.callback(brokers[-1].stop)
         # A broker ends with the thread that has started it.

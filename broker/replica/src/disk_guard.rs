@@ -82,17 +82,11 @@ pub struct DiskGuard {
 }
 
 impl DiskGuard {
-    /// Creates a guard for segments of the configured size. On a small volume, a log's are smaller.
+    /// Creates the guard of a broker with this configuration.
     #[must_use]
     pub fn new(config: &BrokerConfig) -> Self {
-        Self::of_segment(config.log.segment_bytes)
-    }
-
-    /// Creates the guard of a log with segments of this size.
-    #[must_use]
-    pub fn of_segment(segment_bytes: u64) -> Self {
         Self {
-            limits: RoomLimits::of_segment(segment_bytes),
+            limits: RoomLimits::of_segment(config.log.segment_bytes),
             used_percent: AtomicU8::new(0),
             above: AtomicBool::new(false),
         }

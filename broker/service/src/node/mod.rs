@@ -117,7 +117,7 @@ impl Node {
                 Arc::new(StoreTime(Arc::clone(&time))),
                 Arc::clone(&metrics),
             ),
-            disk: DiskGuard::of_segment(machine.log().config().segment_bytes),
+            disk: DiskGuard::new(&config),
             live_config: LiveConfig::new(config, Arc::clone(&clock)),
             store_host,
             machine,
