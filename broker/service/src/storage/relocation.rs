@@ -119,7 +119,7 @@ impl Relocator {
         let waits = misses_voter(&self.node).await;
         if waits {
             tracing::warn!(
-                "a voter is away, so the needed messages stay; bring it back, remove it, or free some space"
+                "a voter is away, so the needed messages stay; bring it back, or free some space"
             );
         }
         waits
