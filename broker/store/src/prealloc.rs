@@ -151,7 +151,15 @@ impl Preallocator {
             if allocation.sealed || from >= target || self.log.is_closed() {
                 break limit;
             }
-            let step = extend(file.as_ref(), from - segment.base, target - from).map_err(io)?;
+            let step = match extend(file.as_ref(), from - segment.base, target - from).map_err(io) {
+                // The spare is of no use before this file is full, so it must not hold the last space.
+                Err(error) if error.is_out_of_space() && self.log.prealloc.spare_bytes() > 0 => {
+                    drop(allocation);
+                    self.log.prealloc.instead_of_spare(&self.log, || Ok(()))?;
+                    continue;
+                }
+                step => step?,
+            };
             self.log.space().note_taken(step.bytes);
             segment.set_initialised(from + step.bytes);
             drop(allocation);

@@ -180,6 +180,20 @@ mod tests {
     }
 
     #[test]
+    fn the_spare_file_gives_its_space_to_the_segment_before_it() {
+        let disk = MemoryDisk::default();
+        let (log, _flusher, mut preallocator, _) = open(&disk, None).unwrap();
+        append_flushed(&log, 1, 2, 1448 - HEADER as usize);
+        preallocator.run_ready();
+        log.truncate_after(Some(0)).unwrap();
+        append(&log, 50).unwrap();
+        disk.set_available(0);
+        assert_eq!(log.space().preallocated_bytes(), 0);
+        preallocator.run_ready();
+        assert_eq!(log.space().preallocated_bytes(), 4096 - log.max_physical());
+    }
+
+    #[test]
     fn a_purged_segment_is_closed_although_no_preallocator_runs() {
         let disk = MemoryDisk::default();
         let (log, _flusher, _preallocator, _) = open(&disk, None).unwrap();
