@@ -9,7 +9,7 @@ import cluster as e2e
 import pages
 
 # Any of these tests may be the one that compiles the release.
-MARKS = [pytest.mark.packages, pytest.mark.alone, pytest.mark.timeout(3600)]
+MARKS = [pytest.mark.packages, pytest.mark.alone, pytest.mark.timeout(7200)]
 
 
 def documented(heading: str) -> str:
