@@ -22,8 +22,10 @@ DISK_MIB = 256
 # Size of a file on each disk that does not belong to the broker; deleting it frees space.
 BALLAST_MIB = 128
 SETTINGS = {
-    # RocketMQ's default.
+    # RocketMQ's defaults.
     "diskMaxUsedSpaceRatio": 75,
+    "diskSpaceCleanForciblyRatio": 85,
+    "diskSpaceWarningLevelRatio": 90,
     "mappedFileSizeCommitLog": 8 << 20,
     # Nothing may be deleted: all acknowledged messages are compared at the end.
     "cleanFileForciblyEnable": "false",
