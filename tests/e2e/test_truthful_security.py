@@ -29,7 +29,7 @@ def findings(brokers):
 
 def test_the_doctor_finds_what_is_open_or_about_to_end(tmp_path):
     authority, keys = Authority(tmp_path), tmp_path / "archive.keys"
-    pair = authority.issue("server", ["IP:127.0.0.1"], days=2)
+    pair = authority.issue("server", ["IP:127.0.0.1"], days=1.5)
     keys.write_text("A" * 43 + "=\n")
     settings = {"authAuditOnly": "true", "raftBindAddress": "0.0.0.0", "archiveEncryptionKeyPath": keys}
     settings |= {"tls.server.certPath": pair.cert, "tls.server.keyPath": pair.key}
