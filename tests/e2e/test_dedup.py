@@ -4,6 +4,7 @@ most of the failovers."""
 import concurrent.futures
 import itertools
 import re
+import signal
 import struct
 import subprocess
 import time
@@ -266,6 +267,27 @@ def test_grpc_batches_at_a_follower_are_stored_once_and_whole_although_the_leade
             assert topic.count() == sent
             group.restart(leader)
             group.await_ready()
+
+
+def test_a_grpc_batch_at_a_follower_is_stored_once_and_whole_although_commits_stall():
+    """The leader gives up after 2.9 s. By then it has written the beginning of the batch, and not its end."""
+    with configured.running_brokers({}, configured.share_name_server, count=5) as group:
+        topic, leader = Topic(group), group.await_leader()
+        topic.create(window=0)
+        entry, *stalled = (name for name in group.all_nodes if name != leader)
+        batch = [messaging.message(topic.name, bytes(4096)) for _ in range(500)]
+        with messaging.Client(group.all_nodes[entry]["grpcAddress"]) as client:
+            e2e.await_that("a route", 30, lambda: client.route(topic.name).message_queues)
+            with concurrent.futures.ThreadPoolExecutor(1) as pool:
+                group.signal(stalled, signal.SIGSTOP)
+                try:
+                    sending = pool.submit(client.send, *batch)
+                    time.sleep(4)
+                finally:
+                    group.signal(stalled, signal.SIGCONT)
+                entries = messaging.ok(sending.result()).entries
+        assert [one.offset for one in entries] == list(range(len(batch)))
+        assert topic.count() == len(batch)
 
 
 def test_keys_outlast_a_restart_and_their_number_is_capped():

@@ -191,7 +191,7 @@ impl Dedup {
         attempt: Attempt,
         deadline: Instant,
     ) -> Result<Option<Vec<MessageRecord>>, Error> {
-        if self.node.serving_term() != Some(attempt.term) {
+        if !attempt.is_current(&self.node) {
             return Err(SubmitError::NotLeader.into());
         }
         let Some(unanswered_term) = attempt.unanswered_term else {
