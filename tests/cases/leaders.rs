@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftmq::status::RaftRole;
-use raftmq_remoting::{RemotingCommand, RequestCode};
+use raftmq_client::{Queue, Start};
+use raftmq_remoting::{RemotingCommand, RequestCode, SerializeType};
 use raftmq_state::level::LEVEL_MAX;
 use raftmq_tests::sim::client::{Client, TOPIC, group_name};
 use raftmq_tests::sim::cluster::Cluster;
@@ -181,20 +182,29 @@ fn a_transaction_whose_half_message_the_leader_has_purged_can_be_committed() {
 
 #[test]
 fn a_search_and_a_reset_by_time_find_what_the_leader_has_purged() {
-    for code in [
-        RequestCode::SEARCH_OFFSET_BY_TIMESTAMP,
-        RequestCode::INVOKE_BROKER_TO_RESET_OFFSET,
+    let by_time = |code| {
+        RemotingCommand::request(code)
+            .with_ext("topic", TOPIC)
+            .with_ext("group", group_name(0))
+            .with_ext("queueId", 0)
+            .with_ext("timestamp", 1)
+    };
+    let queue = Queue {
+        group: &group_name(0),
+        topic: TOPIC,
+        queue_id: 0,
+        serialize: SerializeType::Json,
+    };
+    for request in [
+        by_time(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP),
+        by_time(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET),
+        queue.bound_request(Start::First),
     ] {
-        let mut cluster = group(7);
+        let (mut cluster, code) = (group(7), request.code);
         with_client(&mut cluster, async |mut client, broker| {
             client.pull(&broker, (0, 0), 0, false).await
         });
         let_short_log_lead(&mut cluster);
-        let request = RemotingCommand::request(code)
-            .with_ext("topic", TOPIC)
-            .with_ext("group", group_name(0))
-            .with_ext("queueId", 0)
-            .with_ext("timestamp", 1);
         let offset = with_client(&mut cluster, async move |mut client, broker| {
             let answer = loop {
                 match client.call(&broker, request.clone()).await {

@@ -62,7 +62,7 @@ const MESSAGES: u64 = 5;
 fn answer(request: &RemotingCommand, leads: &AtomicBool) -> RemotingCommand {
     let success = RemotingCommand::response_to(request, ResponseCode::SUCCESS);
     match RequestCode(request.code) {
-        RequestCode::GET_MIN_OFFSET => success.with_ext("offset", 0),
+        RequestCode::SEARCH_OFFSET_BY_TIMESTAMP => success.with_ext("offset", 0),
         RequestCode::GET_MAX_OFFSET => success.with_ext("offset", MESSAGES),
         _ if !leads.load(Ordering::Relaxed) => {
             RemotingCommand::response_to(request, ResponseCode::SERVICE_NOT_AVAILABLE)

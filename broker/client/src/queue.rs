@@ -99,7 +99,9 @@ impl Queue<'_> {
     #[must_use]
     pub fn bound_request(&self, start: Start) -> RemotingCommand {
         match start {
-            Start::First | Start::Offset(_) => self.request(RequestCode::GET_MIN_OFFSET),
+            Start::Offset(_) => self.request(RequestCode::GET_MIN_OFFSET),
+            // A search also finds the messages that only other members still have.
+            Start::First => self.bound_request(Start::Time(0)),
             Start::Last => self.request(RequestCode::GET_MAX_OFFSET),
             Start::Time(time_ms) => self
                 .request(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP)
