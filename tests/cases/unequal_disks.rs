@@ -174,3 +174,49 @@ fn a_full_follower_keeps_its_copy_because_the_leader_may_die_before_a_missing_vo
     assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
     assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
 }
+
+/// Returns a group whose followers have long been unable to copy the backlog, its leader and those followers.
+fn group_with_full_followers(seed: u64) -> (Cluster, usize, [usize; 2]) {
+    let (mut cluster, leads, followers) = group(seed);
+    fill_to(&cluster, leads, 10);
+    for at in followers {
+        fill_to(&cluster, at, 100);
+    }
+    cluster.step_until(2 * PATIENCE_MS, |_| false);
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+    assert_eq!(send(&mut cluster, BUSY), Outcome::Refused);
+    (cluster, leads, followers)
+}
+
+#[test]
+fn two_full_followers_keep_their_copies_because_the_leader_may_die() {
+    let (mut cluster, old, followers) = group_with_full_followers(6);
+    cluster.nodes[old].kill(End::Killed);
+    for at in followers {
+        fill_to(&cluster, at, 70);
+    }
+    cluster.step_until(PATIENCE_MS, |_| false);
+    for _ in 0..400 {
+        assert_ne!(send(&mut cluster, BUSY), Outcome::Unknown);
+        cluster.step_until(400, |_| false);
+    }
+    cluster.restart_later(old);
+    cluster.step_until(PATIENCE_MS, |_| false);
+    // A snapshot has replaced the old leader's log.
+    let busy = beginnings(&mut cluster, BUSY);
+    assert!(busy.iter().all(|first| *first > 220), "{busy:?}");
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+}
+
+#[test]
+fn consumers_that_catch_up_free_two_full_followers() {
+    let (mut cluster, ..) = group_with_full_followers(7);
+    for next in 1..=14 {
+        let committed = with_client(&mut cluster, async move |mut client, broker| {
+            client.commit(&broker, (0, UNREAD), next).await
+        });
+        assert_eq!(committed, Outcome::Done(()));
+    }
+    cluster.step_until(PATIENCE_MS, |_| false);
+    assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
+}

@@ -6,7 +6,7 @@ use raftmq_replica::raft::ForwardError;
 use raftmq_service::{
     access::Caller,
     error::{Cause, Error},
-    node::purged::{self, DiskReport, LogPeers, QueueStart, StorePack},
+    node::purged::{self, DiskReport, LogPeers, QueueStart, RoomReport, StorePack},
 };
 use tokio::time::Instant;
 
@@ -35,6 +35,18 @@ impl LogPeers for PeerClient {
         Box::pin(async move {
             let report = self.brief_report(member, deadline).await?;
             Some(DiskReport::new(report.is_disk_full, report.disk_free_bytes))
+        })
+    }
+
+    fn room(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<RoomReport>> {
+        Box::pin(async move {
+            let request = RemotingCommand::request(LOG_START);
+            let answer = self.ask(member, &request, deadline).await.ok()??;
+            Some(RoomReport::new(
+                number(&answer, "address")?,
+                number(&answer, "room")?,
+                answer.ext_fields.get("full")?.parse().ok()?,
+            ))
         })
     }
 
@@ -81,8 +93,11 @@ impl LogPeers for PeerClient {
 }
 
 pub(crate) fn answer_start(broker: &Broker, command: &RemotingCommand) -> RemotingCommand {
-    let response = RemotingCommand::response_to(command, ResponseCode::SUCCESS);
-    response.with_ext("address", broker.node.log_extent().min_physical)
+    let own = RoomReport::of(&broker.node);
+    RemotingCommand::response_to(command, ResponseCode::SUCCESS)
+        .with_ext("address", own.log_start)
+        .with_ext("room", own.room_bytes)
+        .with_ext("full", own.is_full)
 }
 
 pub(crate) async fn answer_pack(

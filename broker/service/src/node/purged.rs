@@ -8,7 +8,7 @@ use std::{fmt::Debug, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use raftmq_replica::raft::ForwardError;
+use raftmq_replica::{disk_guard::room, raft::ForwardError};
 use raftmq_telemetry::status::RaftStatus;
 use tokio::time::{Instant, sleep};
 
@@ -45,6 +45,11 @@ pub trait LogPeers: Debug + Send + Sync {
         Box::pin(async { None })
     }
 
+    /// Returns what a member's log can still take, if it tells.
+    fn room(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<RoomReport>> {
+        Box::pin(async { None })
+    }
+
     /// Has the leader store a pack. Returns how many entries must be applied to have it.
     fn store_pack<'a>(
         &'a self,
@@ -71,6 +76,34 @@ impl DiskReport {
             is_full,
             free_bytes,
         }
+    }
+}
+
+/// What a member tells about its log when packs are made.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct RoomReport {
+    /// The address at which it begins.
+    pub log_start: u64,
+    /// By how much it can grow, preallocated space included.
+    pub room_bytes: u64,
+    /// Whether the member would refuse messages as the leader.
+    pub is_full: bool,
+}
+
+impl RoomReport {
+    pub fn new(log_start: u64, room_bytes: u64, is_full: bool) -> Self {
+        Self {
+            log_start,
+            room_bytes,
+            is_full,
+        }
+    }
+
+    /// Returns this node's report. It does not wait for the disk.
+    pub fn of(node: &Node) -> Self {
+        let log = node.machine.log();
+        Self::new(log.min_physical(), room(log), !node.has_room_for_message(0))
     }
 }
 

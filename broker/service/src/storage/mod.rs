@@ -10,6 +10,7 @@ mod headroom;
 mod last_copy;
 mod needs;
 mod obstacle;
+mod pack_room;
 mod packing;
 mod plan;
 mod quorum_space;

@@ -40,7 +40,7 @@ pub(super) fn is_own_obstacle(node: &Node, error: &Error) -> bool {
         Cause::Storage | Cause::Conflict | Cause::LimitReached => true,
         Cause::Consensus if has_most_packs() => true,
         Cause::DiskFull => leads || room(log) < working_room(log),
-        // The quorum may be waiting for this follower, which cannot take the leader's next entries.
+        // This follower may be one of those without which no quorum has room.
         _ => !leads && node.disk.room_for_messages(log, working_room(log)) == 0,
     }
 }

@@ -23,7 +23,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::last_copy::misses_voter;
+use super::pack_room::{self, Shortage};
 use crate::{
     error::{Cause, Error},
     node::{Node, purged::StorePack},
@@ -108,7 +108,6 @@ impl Packer {
         let mut applied = 0;
         moves.reverse();
         while !moves.is_empty() {
-            self.leave_room_for_offsets().await?;
             let machine = Arc::clone(&self.node.machine);
             let (began, is_paced) = (Instant::now(), !is_urgent && self.has_room());
             let mut step_bytes = FULL_PACKS_AT_A_TIME * limits.0;
@@ -130,25 +129,6 @@ impl Packer {
             }
         }
         Ok(applied)
-    }
-
-    /// While a voter is away, the group needs this member for each commit, and may stay full until its consumers catch up.
-    async fn leave_room_for_offsets(&self) -> Result<(), Error> {
-        let (node, log) = (&*self.node, self.node.machine.log());
-        let is_tight = room(log) < working_room(log) + FULL_PACKS_AT_A_TIME * full_pack_bytes(log);
-        // The packs of a member that lags may be stored already.
-        let is_current = node.consensus.status().borrow().ready;
-        if !is_tight || !is_current || !misses_voter(node).await {
-            return Ok(());
-        }
-        let leads = node.is_serving();
-        self.has_refused.fetch_or(leads, Ordering::Relaxed);
-        let cause = if leads {
-            Cause::DiskFull
-        } else {
-            Cause::NoRoomForMessages
-        };
-        Err(Error::new(cause, "the disk has no room for their copies"))
     }
 
     /// Whether the disk is below every usage at which retention hurries.
@@ -201,12 +181,17 @@ impl Packer {
         if unpacked.is_empty() {
             return Ok(applied);
         }
-        // Packs may pass the watermark: they are what makes room.
         let spare = full_pack_bytes(node.machine.log()) * FULL_PACKS_AT_A_TIME;
-        let wanted = (node.proposer.waiting_bytes() + pack.command.len()) as u64 + spare;
-        if room(node.machine.log()) < wanted {
-            self.has_refused.store(true, Ordering::Relaxed);
-            return Err(Error::disk_full());
+        match pack_room::check(node, pack.command.len() as u64, spare).await {
+            Ok(()) => {}
+            Err(Shortage::Leader) => {
+                self.has_refused.store(true, Ordering::Relaxed);
+                return Err(Error::disk_full());
+            }
+            Err(Shortage::Quorum) => {
+                let text = "too few voters have room for their copies";
+                return Err(Error::new(Cause::NoRoomForMessages, text));
+            }
         }
         let stored = node.proposer.propose_entry(command.encode()).await?;
         match stored.reply {

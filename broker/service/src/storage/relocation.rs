@@ -14,7 +14,7 @@ use super::{
     early_copy::EarlyCopy,
     expiry::Expiry,
     headroom::Headroom,
-    last_copy::misses_voter,
+    last_copy::reason_to_keep,
     obstacle::{Failures, is_own_obstacle},
     off_thread,
     packing::Packer,
@@ -97,7 +97,7 @@ impl Relocator {
             Err(error) => error,
         };
         tracing::warn!(%error, "failed to move the needed messages out of the oldest segment");
-        let is_own = is_own_obstacle(&self.node, &error) && !self.waits_for_voter().await;
+        let is_own = is_own_obstacle(&self.node, &error) && !self.must_keep().await;
         let term = self.node.consensus.role_now().term;
         let keeps_failing = self.failures.note(is_own, term);
         let is_stuck = keeps_failing && error.cause != Cause::DiskFull;
@@ -115,14 +115,12 @@ impl Relocator {
         Some(plan.until)
     }
 
-    async fn waits_for_voter(&self) -> bool {
-        let waits = misses_voter(&self.node).await;
-        if waits {
-            tracing::warn!(
-                "a voter is away, so the needed messages stay; bring it back, or free some space"
-            );
+    async fn must_keep(&self) -> bool {
+        let reason = reason_to_keep(&self.node).await;
+        if let Some(reason) = reason {
+            tracing::warn!("{reason}");
         }
-        waits
+        reason.is_some()
     }
 
     /// Returns the topics that lose messages if a plan is cut short now.
