@@ -231,14 +231,14 @@ def test_a_grpc_batch_stores_what_is_new_in_its_order(topic):
 
     with messaging.Client(topic.node(leads=False)["grpcAddress"]) as client:
         e2e.await_that("a route", 30, lambda: client.route(topic.name).message_queues)
-        part, whole = send("ab"), send("abcd")
+        part, whole = send("ab"), send("abccd")
     assert whole[:2] == part
-    assert [offset for _, offset in whole] == [0, 1, 2, 3]
+    assert [offset for _, offset in whole] == [0, 1, 2, 2, 3]
     assert topic.count() == 4
 
 
 def test_grpc_batches_at_a_follower_are_stored_once_and_whole_although_the_leader_dies_among_them():
-    """Each message of a batch is a command, and 200 of this size take several entries."""
+    """Each message of a batch is a command, and 200 of this size are more than a usual entry."""
     with configured.running_brokers({}, configured.share_name_server) as group:
         topic, sent = Topic(group), 0
         topic.create(window=0)
@@ -269,25 +269,28 @@ def test_grpc_batches_at_a_follower_are_stored_once_and_whole_although_the_leade
             group.await_ready()
 
 
-def test_a_grpc_batch_at_a_follower_is_stored_once_and_whole_although_commits_stall():
-    """The leader gives up after 2.9 s. By then it has written the beginning of the batch, and not its end."""
+def test_grpc_batches_at_a_follower_are_stored_once_and_whole_although_commits_stall():
+    """Raft takes the first batch, whose outcome is unknown after 2.9 s. It refuses the later ones until it has a quorum."""
     with configured.running_brokers({}, configured.share_name_server, count=5) as group:
         topic, leader = Topic(group), group.await_leader()
         topic.create(window=0)
         entry, *stalled = (name for name in group.all_nodes if name != leader)
-        batch = [messaging.message(topic.name, bytes(4096)) for _ in range(500)]
+        batches = [[messaging.message(topic.name, bytes(4096)) for _ in range(500)] for _ in range(4)]
         with messaging.Client(group.all_nodes[entry]["grpcAddress"]) as client:
             e2e.await_that("a route", 30, lambda: client.route(topic.name).message_queues)
-            with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            with concurrent.futures.ThreadPoolExecutor(len(batches)) as pool:
                 group.signal(stalled, signal.SIGSTOP)
                 try:
-                    sending = pool.submit(client.send, *batch)
-                    time.sleep(4)
+                    sending = []
+                    for batch in batches:
+                        sending.append(pool.submit(client.send, *batch))
+                        time.sleep(1)
                 finally:
                     group.signal(stalled, signal.SIGCONT)
-                entries = messaging.ok(sending.result()).entries
-        assert [one.offset for one in entries] == list(range(len(batch)))
-        assert topic.count() == len(batch)
+                for answer in sending:
+                    offsets = [one.offset for one in messaging.ok(answer.result()).entries]
+                    assert offsets == list(range(offsets[0], offsets[0] + 500))
+        assert topic.count() == 4 * 500
 
 
 def test_keys_outlast_a_restart_and_their_number_is_capped():

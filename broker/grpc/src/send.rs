@@ -45,8 +45,6 @@ const BATCH_MAX: usize = 4_096;
 const RESIZING: Code = Code::PreconditionFailed;
 /// Interval at which the entry tries again then.
 const RESIZE_POLL: Duration = Duration::from_millis(25);
-/// Pause before the unwritten rest of a call is proposed again. A broker that stops refuses it at once.
-const REST_PAUSE: Duration = Duration::from_millis(25);
 
 fn refusal(error: Error) -> Failure {
     match error.cause {
@@ -261,11 +259,14 @@ impl LeaderCall for Store {
         gateway: &Arc<Gateway>,
         call: &Call,
     ) -> Result<SendMessageResponse, Failure> {
-        let mut results = self.store_from(0, gateway, call).await?;
-        while let Some(first) = unwritten_rest(&results, gateway, call) {
-            sleep(REST_PAUSE).await;
-            let rest = self.store_from(first, gateway, call).await;
-            results.splice(first.., rest.map_err(|_| Failure::leader_gone())?);
+        let mut results = Vec::with_capacity(self.messages.len());
+        for result in self.submit(gateway, call).await? {
+            results.push(
+                result
+                    .await
+                    .map_err(|_| Failure::leader_gone())?
+                    .map_err(refusal),
+            );
         }
         if let Some(Err(failure)) = results.first()
             && results
@@ -300,44 +301,9 @@ impl LeaderCall for Store {
 
 type Submitted = oneshot::Receiver<Result<Sent, Error>>;
 
-/// Returns the position from which the messages have waited behind the others for too long, and were not written. Only this
-/// call knows that for certain, so a repeat in the same term could not store them.
-fn unwritten_rest(
-    results: &[Result<Sent, Failure>],
-    gateway: &Gateway,
-    call: &Call,
-) -> Option<usize> {
-    let is_written = |result: &Result<Sent, Failure>| !matches!(result, Err(failure) if failure.outcome == Outcome::NoLeader);
-    let first = results.iter().rposition(is_written)? + 1;
-    let goes_on = first < results.len()
-        && call.attempt?.is_current(&gateway.broker.node)
-        && Instant::now() < call.deadline;
-    goes_on.then_some(first)
-}
-
 impl Store {
-    /// Returns the outcome of each message from a position on.
-    async fn store_from(
-        &self,
-        first: usize,
-        gateway: &Gateway,
-        call: &Call,
-    ) -> Result<Vec<Result<Sent, Failure>>, Failure> {
-        let mut results = Vec::with_capacity(self.messages.len() - first);
-        for result in self.submit(first, gateway, call).await? {
-            let result = result.await.map_err(|_| Failure::leader_gone())?;
-            results.push(result.map_err(refusal));
-        }
-        Ok(results)
-    }
-
-    /// Hands all messages from a position on to the proposer, or none.
-    async fn submit(
-        &self,
-        first: usize,
-        gateway: &Gateway,
-        call: &Call,
-    ) -> Result<Vec<Submitted>, Failure> {
+    /// Hands all messages to the proposer, or none.
+    async fn submit(&self, gateway: &Gateway, call: &Call) -> Result<Vec<Submitted>, Failure> {
         let (broker, started) = (&gateway.broker, Instant::now());
         let found = broker.node.topic(&self.topic, |config| {
             (accepted_types(config), config.write_queue_nums)
@@ -346,7 +312,7 @@ impl Store {
             .queue_id
             .or_else(|| (random_number() as u32).checked_rem(found?.1));
         let mut prepared = Vec::with_capacity(self.messages.len());
-        for message in &self.messages[first..] {
+        for message in &self.messages {
             let request = call.caller.authorize(SendMessage {
                 topic: &self.topic,
                 queue_id,
@@ -380,16 +346,13 @@ impl Store {
                 }
             }
         }
-        let mut submitted = Vec::with_capacity(prepared.len());
-        for (position, ready) in (first..).zip(prepared) {
+        let (mut messages, mut submitted) = (Vec::new(), Vec::new());
+        for ready in prepared {
             let (done, result) = oneshot::channel();
-            let attempt = call.attempt.map(|attempt| attempt.of_part(position));
-            ProduceService::submit_attempt(broker, ready, attempt, started, move |_, result| {
-                drop(done.send(result))
-            })
-            .await;
+            messages.push((ready, move |_: &Arc<_>, result| drop(done.send(result))));
             submitted.push(result);
         }
+        ProduceService::submit_together(broker, messages, call.attempt, started).await;
         Ok(submitted)
     }
 }

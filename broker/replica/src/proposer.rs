@@ -78,6 +78,42 @@ impl From<ProposeError> for SubmitError {
 /// Runs once with the outcome. Must not block, since it runs on a runtime thread.
 type Done = Box<dyn FnOnce(Outcome) + Send>;
 
+/// A command with its callback, for [`Proposer::submit_together`].
+pub struct Proposal {
+    command: EncodedCommand,
+    term: Option<u64>,
+    done: Done,
+}
+
+impl Proposal {
+    /// The arguments are those of [`Proposer::submit_in_term`].
+    pub fn new(
+        command: EncodedCommand,
+        term: Option<u64>,
+        done: impl FnOnce(Outcome) + Send + 'static,
+    ) -> Self {
+        let done = Box::new(done);
+        Self {
+            command,
+            term,
+            done,
+        }
+    }
+
+    /// Queues it by itself.
+    pub fn submit(self, proposer: &Proposer) {
+        proposer.submit_in(self.term, 1, self.command, self.done);
+    }
+}
+
+impl std::fmt::Debug for Proposal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Proposal")
+            .field("term", &self.term)
+            .finish_non_exhaustive()
+    }
+}
+
 /// Handle to the proposer task. Owns the lock of the queue, under which no payload is copied and no callback runs.
 pub struct Proposer {
     queue: Mutex<Queue>,
@@ -134,12 +170,18 @@ impl Proposer {
         self.submit_in(term, 1, command, Box::new(done));
     }
 
+    /// Queues commands for one entry, so that all of them are applied or none. Raft may refuse an entry and accept the next.
+    pub fn submit_together(&self, proposals: Vec<Proposal>) {
+        fail(self.change(|queue, since| queue.push_together(proposals, since)));
+    }
+
     fn submit_in(&self, term: Option<u64>, requests: usize, command: EncodedCommand, done: Done) {
         let pushed = self.change(|queue, since| {
             queue.push(Waiting {
                 command,
                 term,
                 requests,
+                joins_previous: false,
                 done,
                 since,
             })

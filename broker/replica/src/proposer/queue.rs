@@ -7,11 +7,11 @@ use raftmq_store::PAYLOAD_BYTES_MAX;
 use tokio::time::Instant;
 
 use super::{
-    Done, ENTRY_BYTES, SubmitError,
+    Done, ENTRY_BYTES, Proposal, SubmitError,
     linger::{COMMANDS_LARGE, Linger},
 };
 
-/// Maximum number of commands in one entry; bounds how long one apply holds the state lock.
+/// Number of commands at which an entry is closed; bounds how long one apply holds the state lock.
 const ENTRY_COMMANDS_MAX: usize = 4096;
 /// Number of entries in flight from which only full ones may follow.
 const IN_FLIGHT_MAX: usize = 4;
@@ -29,6 +29,8 @@ pub(super) struct Waiting {
     pub term: Option<u64>,
     /// Requests of clients that it answers, at least 1. [`Linger`] counts each as a command.
     pub requests: usize,
+    /// Whether it must be in the same entry as the command before it.
+    pub joins_previous: bool,
     pub done: Done,
     pub since: Instant,
 }
@@ -101,6 +103,33 @@ impl Queue {
         Ok(())
     }
 
+    /// Adds commands that share an entry, or returns all their callbacks with the reason why not.
+    pub(super) fn push_together(
+        &mut self,
+        proposals: Vec<Proposal>,
+        since: Instant,
+    ) -> Vec<(Done, SubmitError)> {
+        let bytes: usize = proposals.iter().map(|one| one.command.len()).sum();
+        if self.bytes + bytes > BYTES_MAX {
+            let busy = |one: Proposal| (one.done, SubmitError::Busy);
+            return proposals.into_iter().map(busy).collect();
+        }
+        // If they name two terms, the older is over, and Raft refuses the entry.
+        let term = proposals.iter().filter_map(|one| one.term).min();
+        let push = |(position, one): (usize, Proposal)| {
+            let waiting = Waiting {
+                command: one.command,
+                term,
+                requests: 1,
+                joins_previous: position > 0,
+                done: one.done,
+                since,
+            };
+            self.push(waiting).err()
+        };
+        proposals.into_iter().enumerate().filter_map(push).collect()
+    }
+
     /// Returns the task's next step.
     pub(super) fn plan(&mut self, now: Instant) -> Step {
         self.planned = self.step(now);
@@ -154,9 +183,10 @@ impl Queue {
     pub(super) fn take(&mut self, now: Instant) -> Option<Batch> {
         let since = self.waiting.front()?.since;
         let (mut count, mut bytes, mut term) = (0, 0, None::<u64>);
-        for next in self.waiting.iter().take(ENTRY_COMMANDS_MAX) {
-            let fits =
-                count == 0 || PAYLOAD_HEADER_BYTES + bytes + next.command.len() <= ENTRY_BYTES;
+        for next in &self.waiting {
+            let is_open = count < ENTRY_COMMANDS_MAX
+                && PAYLOAD_HEADER_BYTES + bytes + next.command.len() <= ENTRY_BYTES;
+            let fits = count == 0 || next.joins_previous || is_open;
             if !fits || (term.is_some() && next.term.is_some() && term != next.term) {
                 break;
             }
@@ -283,6 +313,7 @@ mod tests {
             command: command.encode(),
             term,
             requests: 1,
+            joins_previous: false,
             done: Box::new(|_| {}),
             since,
         };
@@ -312,6 +343,7 @@ mod tests {
             command: Command::RaiseLevel { level: 2 }.encode(),
             term: None,
             requests: 32,
+            joins_previous: false,
             done: Box::new(|_| {}),
             since: now,
         };
@@ -333,6 +365,30 @@ mod tests {
             .map(|batch| (batch.commands.len(), batch.term))
             .collect();
         assert_eq!(batches, [(3, Some(3)), (1, Some(4))]);
+    }
+
+    #[test]
+    fn commands_that_belong_together_get_one_entry_or_are_all_refused() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        let together = |terms: &[Option<u64>], bytes| {
+            let command = Command::PutKv {
+                namespace: "n".into(),
+                key: "k".into(),
+                value: "v".repeat(bytes),
+            };
+            let proposal = |term: &Option<u64>| Proposal::new(command.encode(), *term, |_| {});
+            Vec::from_iter(terms.iter().map(proposal))
+        };
+        push(&mut queue, 1, Some(4), now);
+        let large = together(&[None, Some(4), Some(3)], ENTRY_BYTES / 2);
+        assert!(queue.push_together(large, now).is_empty());
+        push(&mut queue, 1, None, now);
+        let too_large = together(&[None; 4], BYTES_MAX / 4);
+        let refused = errors(queue.push_together(too_large, now));
+        assert_eq!(refused, [const { SubmitError::Busy }; 4]);
+        let batches = std::iter::from_fn(|| queue.take(now));
+        let batches = Vec::from_iter(batches.map(|batch| (batch.commands.len(), batch.term)));
+        assert_eq!(batches, [(1, Some(4)), (3, Some(3)), (1, None)]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::{
 };
 
 use raftmq_remoting::{body::TopicConfig, message::MessageRecord};
-use raftmq_replica::proposer::{Outcome, SubmitError};
+use raftmq_replica::proposer::{Outcome, Proposal, SubmitError};
 use raftmq_state::EncodedCommand;
 use tokio::{
     sync::{Notify, oneshot, watch},
@@ -67,28 +67,27 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
-    /// Proposes the command, and calls `done` as the proposer does.
-    pub(crate) fn submit(
+    /// Returns the proposal of the command. The proposer calls `done`.
+    pub(crate) fn proposal(
         mut self,
-        node: &Node,
         command: EncodedCommand,
         done: impl FnOnce(Outcome) + Send + 'static,
-    ) {
-        node.proposer
-            .submit_in_term(command, self.term, move |outcome| {
-                // A command that is or may be in the log keeps its claim, until the indexer has seen it or the term ends.
-                if matches!(outcome, Ok(_) | Err(SubmitError::Unknown)) {
-                    self.claim = None;
-                }
-                drop(self);
-                done(outcome);
-            });
+    ) -> Proposal {
+        Proposal::new(command, self.term, move |outcome| {
+            // A command that is or may be in the log keeps its claim, until the indexer has seen it or the term ends.
+            if matches!(outcome, Ok(_) | Err(SubmitError::Unknown)) {
+                self.claim = None;
+            }
+            drop(self);
+            done(outcome);
+        })
     }
 
     pub(crate) async fn propose(self, node: &Node, command: EncodedCommand) -> Outcome {
         let (sender, receiver) = oneshot::channel();
         // The caller may have given up; the command is applied all the same.
-        self.submit(node, command, |outcome| drop(sender.send(outcome)));
+        self.proposal(command, |outcome| drop(sender.send(outcome)))
+            .submit(&node.proposer);
         receiver.await.unwrap_or(Err(SubmitError::Unknown))
     }
 }
@@ -149,13 +148,15 @@ impl Dedup {
         }
     }
 
-    /// Decides about a command that has arrived at `started`, and gives it the token of its attempt.
+    /// Decides about a command that has arrived at `started`, and gives it the token of its attempt. `on_pending` is called
+    /// before it waits for the outcome of another command with one of its keys.
     pub(crate) async fn decide(
         self: &Arc<Self>,
         command: &mut EncodedCommand,
         keys: Option<Box<Keys>>,
         attempt: Option<Attempt>,
         started: Instant,
+        on_pending: impl FnMut(),
     ) -> Result<Verdict, Error> {
         let deadline = started + DECISION_TIMEOUT;
         if let Some(attempt) = attempt {
@@ -172,7 +173,10 @@ impl Dedup {
                     let text = "outcome unknown: a message with this DEDUP_KEY may or may not be stored; send it again";
                     Error::new(Cause::OutcomeUnknown, text)
                 };
-                let decided = Box::pin(timeout_at(deadline, self.by_keys(command, keys)));
+                let decided = Box::pin(timeout_at(
+                    deadline,
+                    self.by_keys(command, keys, on_pending),
+                ));
                 decided.await.map_err(late)??
             }
         };
@@ -191,7 +195,7 @@ impl Dedup {
         attempt: Attempt,
         deadline: Instant,
     ) -> Result<Option<Vec<MessageRecord>>, Error> {
-        if !attempt.is_current(&self.node) {
+        if self.node.serving_term() != Some(attempt.term) {
             return Err(SubmitError::NotLeader.into());
         }
         let Some(unanswered_term) = attempt.unanswered_term else {
@@ -218,6 +222,7 @@ impl Dedup {
         self: &Arc<Self>,
         command: &EncodedCommand,
         keys: Box<Keys>,
+        mut on_pending: impl FnMut(),
     ) -> Result<Verdict, Error> {
         loop {
             let term = self.node.serving_term().ok_or(SubmitError::NotLeader)?;
@@ -262,6 +267,7 @@ impl Dedup {
                     Likeness::Other => {}
                 }
             }
+            on_pending();
             sleep(PENDING_PAUSE).await;
         }
     }

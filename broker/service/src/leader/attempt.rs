@@ -47,12 +47,7 @@ impl Attempt {
         }
     }
 
-    /// Whether this node may still propose it.
-    pub fn is_current(self, node: &Node) -> bool {
-        node.serving_term() == Some(self.term)
-    }
-
-    /// Returns the attempt of one command, for a send that has several. A leader can die after a part of them.
+    /// Returns the attempt of one command, for a send that has several.
     #[must_use]
     pub fn of_part(self, position: usize) -> Self {
         Self {

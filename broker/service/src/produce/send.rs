@@ -4,7 +4,7 @@
 //! [`ProduceService::send`] does all of that in the caller's task. [`ProduceService::prepare`] and
 //! [`ProduceService::submit`] do it without a task, if the topic exists.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use raftmq_remoting::{
     batch::items,
@@ -12,7 +12,7 @@ use raftmq_remoting::{
     name,
     properties::{PROPERTY_REAL_QUEUE_ID, PROPERTY_REAL_TOPIC, PROPERTY_UNIQ_KEY},
 };
-use raftmq_replica::proposer::{Outcome, SubmitError};
+use raftmq_replica::proposer::{Outcome, Proposal, SubmitError};
 use raftmq_state::{Reject, Reply};
 use tokio::time::Instant;
 
@@ -34,6 +34,9 @@ use crate::{
     replication::Wanted,
     timers::recall::recall_handle,
 };
+
+/// The messages of a call get another entry from this size on, since an entry has at most 16 MiB. Unit: bytes.
+const TOGETHER_BYTES: usize = 8 << 20;
 
 /// Whether a quota cannot refuse a send, because its client would not notice. Consumers send to a retry topic what they
 /// could not process, with the number of their attempts.
@@ -61,7 +64,7 @@ impl ProduceService {
         } = self.prepare_with_topics(&request, request.caller()).await?;
         let ticket = match self
             .dedup
-            .decide(&mut command, keys, attempt, started)
+            .decide(&mut command, keys, attempt, started, || {})
             .await?
         {
             Verdict::New(ticket) => ticket,
@@ -97,51 +100,69 @@ impl ProduceService {
     ) {
         let service = O::as_ref(owner);
         match service.dedup.admit_new(prepared.keys.take()) {
-            Ok(ticket) => Self::submit_new(owner, prepared, ticket, started, done),
+            Ok(ticket) => Self::proposal(owner, prepared, ticket, started, done)
+                .submit(&service.node.proposer),
             Err(keys) => {
                 prepared.keys = Some(keys);
                 let owner = Arc::clone(owner);
                 let task = async move {
-                    Self::submit_attempt(&owner, prepared, None, started, done).await
+                    Self::submit_together(&owner, [(prepared, done)], None, started).await
                 };
                 service.node.proposer.answering().spawn(task);
             }
         }
     }
 
-    /// Like [`Self::submit`], for a send that a member may repeat. It returns once the message has its place in the order
-    /// of the log, or is known to be a repeat. `done` is dropped if the future is dropped before.
-    pub async fn submit_attempt<O: AsRef<Self> + Send + Sync + 'static>(
+    /// Like [`Self::submit`], for the messages of one call, which a member may repeat. They share an entry, so all are stored or
+    /// none. It returns once each has its place in the order of the log, or is known to be a repeat. If the future is dropped
+    /// before, so are the callbacks of the messages that have no place.
+    pub async fn submit_together<O: AsRef<Self> + Send + Sync + 'static>(
         owner: &Arc<O>,
-        mut prepared: Prepared,
+        messages: impl IntoIterator<
+            Item = (
+                Prepared,
+                impl FnOnce(&Arc<O>, Result<Sent, Error>) + Send + 'static,
+            ),
+        >,
         attempt: Option<Attempt>,
         started: Instant,
-        done: impl FnOnce(&Arc<O>, Result<Sent, Error>) + Send + 'static,
     ) {
-        let (service, keys) = (O::as_ref(owner), prepared.keys.take());
-        match service
-            .dedup
-            .decide(&mut prepared.command, keys, attempt, started)
-            .await
-        {
-            Ok(Verdict::New(ticket)) => Self::submit_new(owner, prepared, ticket, started, done),
-            Ok(Verdict::Repeat(originals)) => {
-                done(
-                    owner,
-                    Box::pin(service.repeated(prepared.summary, originals, started)).await,
-                );
+        let service = O::as_ref(owner);
+        let (proposer, mut entry, mut bytes) = (&service.node.proposer, Vec::new(), 0);
+        for (position, (mut prepared, done)) in messages.into_iter().enumerate() {
+            if bytes >= TOGETHER_BYTES {
+                proposer.submit_together(mem::take(&mut entry));
+                bytes = 0;
             }
-            Err(error) => done(owner, Err(error)),
+            let (command, keys) = (&mut prepared.command, prepared.keys.take());
+            let attempt = attempt.map(|attempt| attempt.of_part(position));
+            // The pending key may be that of an earlier message here, or of a call that waits for one of those.
+            let on_pending = || proposer.submit_together(mem::take(&mut entry));
+            let verdict = service
+                .dedup
+                .decide(command, keys, attempt, started, on_pending);
+            match verdict.await {
+                Ok(Verdict::New(ticket)) => {
+                    bytes += prepared.command.len();
+                    entry.push(Self::proposal(owner, prepared, ticket, started, done));
+                }
+                Ok(Verdict::Repeat(originals)) => {
+                    let repeated = service.repeated(prepared.summary, originals, started);
+                    done(owner, Box::pin(repeated).await);
+                }
+                Err(error) => done(owner, Err(error)),
+            }
         }
+        proposer.submit_together(entry);
     }
 
-    fn submit_new<O: AsRef<Self> + Send + Sync + 'static>(
+    fn proposal<O: AsRef<Self> + Send + Sync + 'static>(
         owner: &Arc<O>,
         prepared: Prepared,
         ticket: Ticket,
         started: Instant,
         done: impl FnOnce(&Arc<O>, Result<Sent, Error>) + Send + 'static,
-    ) {
+    ) -> Proposal {
         let Prepared {
             command, summary, ..
         } = prepared;
@@ -149,9 +170,8 @@ impl ProduceService {
             O::as_ref(owner).observe(&result, started);
             done(owner, result);
         };
-        let node = &O::as_ref(owner).node;
         let owner = Arc::clone(owner);
-        ticket.submit(node, command, move |outcome| {
+        ticket.proposal(command, move |outcome| {
             let service = O::as_ref(&owner);
             let wanted = Wanted::of(summary.replicas, &outcome, started);
             match (service.complete(summary, outcome), wanted) {
@@ -165,7 +185,7 @@ impl ProduceService {
                 }
                 (result, _) => finish(&owner, result),
             }
-        });
+        })
     }
 
     /// Returns the result of the send that has stored these messages, once enough slaves have them.

@@ -98,7 +98,7 @@ impl TransactionService {
         let mut prepared = self.check_and_encode(&end, half)?;
         let decided = self
             .dedup
-            .decide(&mut prepared.command, prepared.keys, None, started);
+            .decide(&mut prepared.command, prepared.keys, None, started, || {});
         let verdict = decided.await;
         let without_message = match verdict {
             Ok(Verdict::Repeat(_)) => "again",
