@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftmq::status::RaftRole;
 use raftmq_client::{Queue, Start};
-use raftmq_remoting::{RemotingCommand, RequestCode, SerializeType};
+use raftmq_remoting::{RemotingCommand, RequestCode, SerializeType, request};
 use raftmq_state::level::LEVEL_MAX;
 use raftmq_tests::sim::client::{Client, TOPIC, group_name};
 use raftmq_tests::sim::cluster::Cluster;
@@ -219,4 +219,15 @@ fn a_search_and_a_reset_by_time_find_what_the_leader_has_purged() {
         });
         assert_eq!(offset, Ok(Some(0)), "{code:?}");
     }
+}
+
+#[test]
+fn a_purge_counts_the_messages_that_only_other_members_have() {
+    let mut cluster = group(8);
+    let_short_log_lead(&mut cluster);
+    with_client(&mut cluster, async |mut client, broker| {
+        let preview = request::purge_topic(TOPIC, None, true);
+        let answer = client.call(&broker, preview).await.unwrap();
+        assert_eq!(answer.ext_fields.text("messages"), "31");
+    });
 }

@@ -85,22 +85,25 @@ impl StorageService {
             )
         })?;
         let find = move || {
-            let (index, mut floors, mut counts) = (node.machine.index(), Floors::new(), Vec::new());
+            let (index, mut floors, mut firsts) = (node.machine.index(), Floors::new(), Vec::new());
             for queue in &subject.queues {
                 let (first, end) = index.bounds(queue.number);
                 let floor = before_ms.map_or(Ok(end), |time_ms| {
                     index.offset_by_time(queue.number, time_ms)
                 })?;
-                counts.push((queue, floor.saturating_sub(first)));
                 // Other members may have older messages than this one. Without a time, those go too.
-                floors.extend(
-                    (floor > first || before_ms.is_none() && floor > 0)
-                        .then(|| (queue.clone(), floor)),
-                );
+                if floor > first || before_ms.is_none() && floor > 0 {
+                    floors.push((queue.clone(), floor));
+                    firsts.push(first);
+                }
             }
-            Ok::<_, StoreError>((floors, subject.total(counts)))
+            Ok::<_, StoreError>((subject, floors, firsts))
         };
-        let (floors, messages) = self.node.cold_reads.run(find).await??;
+        let (subject, floors, firsts) = self.node.cold_reads.run(find).await??;
+        let firsts = firsts_in_group(&self.node, &floors, firsts).await;
+        let counts = floors.iter().zip(firsts);
+        let counts = counts.map(|((queue, floor), first)| (queue, floor.saturating_sub(first)));
+        let messages = subject.total(counts);
         if !is_dry_run {
             self.node.confirm_leader().await?;
             raise(&self.node, floors).await?;
@@ -108,6 +111,22 @@ impl StorageService {
         }
         Ok(messages)
     }
+}
+
+/// Lowers the first offsets of these queues to those of the members with longer logs, as far as they answer.
+async fn firsts_in_group(node: &Node, floors: &Floors, mut firsts: Vec<u64>) -> Vec<u64> {
+    let (own, peers) = (node.machine.log().min_physical(), &node.log_peers);
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
+    let starts = ask_each(&node.other_members(), |id| peers.log_start(id, deadline)).await;
+    for (member, _) in starts.heard.into_iter().filter(|(_, start)| *start < own) {
+        for ((queue, _), first) in floors.iter().zip(&mut firsts) {
+            let deadline = Instant::now() + ANSWER_TIMEOUT;
+            let asked = peers.min_offset(member, &queue.topic, queue.queue_id, deadline);
+            let Ok(Some(offset)) = asked.await else { break };
+            *first = offset.min(*first);
+        }
+    }
+    firsts
 }
 
 async fn raise(node: &Node, floors: Floors) -> Result<(), Error> {
