@@ -1,8 +1,9 @@
 //! A small backlog stays at every member, whichever disks of the group are short of space.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use raftmq_remoting::{body::SubscriptionGroupConfig, request};
+use raftmq_store::Disk as _;
 use raftmq_tests::sim::client::{Client, group_name};
 use raftmq_tests::sim::cluster::Cluster;
 use raftmq_tests::sim::history::Outcome;
@@ -219,4 +220,47 @@ fn consumers_that_catch_up_free_two_full_followers() {
     }
     cluster.step_until(PATIENCE_MS, |_| false);
     assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
+}
+
+#[test]
+fn a_backlog_stays_at_two_followers_whose_logs_another_program_has_crowded_out() {
+    let (mut cluster, leads, followers) = group(8);
+    fill_to(&cluster, leads, 10);
+    for at in followers {
+        cluster.nodes[at].disk().set_quota(Some(64 << 20));
+    }
+    for _ in 0..100 {
+        assert_eq!(send(&mut cluster, UNREAD), Outcome::Done(()));
+    }
+    for at in followers {
+        let disk = cluster.nodes[at].disk();
+        let filler = disk.create(Path::new("/filler")).unwrap();
+        let end = (59 << 20) - disk.used_bytes();
+        filler.write_all_at(&[1], end).unwrap();
+    }
+    cluster.step_until(3 * PATIENCE_MS, |_| false);
+    let busy = beginnings(&mut cluster, BUSY);
+    assert!(followers.iter().all(|at| busy[*at] > 210), "{busy:?}");
+    assert_eq!(send(&mut cluster, BUSY), Outcome::Refused);
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+    cluster.nodes[leads].kill(End::Killed);
+    cluster.step_until(PATIENCE_MS, |_| false);
+    for at in followers {
+        assert_eq!(beginning(&mut cluster, at, UNREAD), 0);
+    }
+}
+
+#[test]
+fn one_larger_disk_does_not_stop_a_group_at_a_backlog_that_fills_the_others() {
+    let (mut cluster, leads, followers) = group(9);
+    fill_to(&cluster, leads, 10);
+    let mut stored = 0;
+    for _ in 0..1_000 {
+        stored += usize::from(send(&mut cluster, UNREAD) == Outcome::Done(()));
+        cluster.step_until(400, |_| false);
+    }
+    // Twice what a follower can hold.
+    assert!(stored > 800, "{stored}");
+    let unread = beginnings(&mut cluster, UNREAD);
+    assert!(followers.iter().all(|at| unread[*at] > 0), "{unread:?}");
 }

@@ -45,6 +45,7 @@ impl LogPeers for PeerClient {
             Some(RoomReport::new(
                 number(&answer, "address")?,
                 number(&answer, "room")?,
+                answer.ext_fields.get("used")?.parse().ok()?,
                 answer.ext_fields.get("full")?.parse().ok()?,
             ))
         })
@@ -97,6 +98,7 @@ pub(crate) fn answer_start(broker: &Broker, command: &RemotingCommand) -> Remoti
     RemotingCommand::response_to(command, ResponseCode::SUCCESS)
         .with_ext("address", own.log_start)
         .with_ext("room", own.room_bytes)
+        .with_ext("used", own.used_percent)
         .with_ext("full", own.is_full)
 }
 

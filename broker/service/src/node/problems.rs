@@ -86,7 +86,7 @@ impl Node {
             (
                 self.unread_at_risk.load(Ordering::Relaxed),
                 Reason::UnreadAtRisk,
-                "the disk is filling up with unread messages, so the oldest of the largest backlogs will be deleted; let \
+                "the disk is filling up with unread messages, so the oldest of the largest backlogs may be deleted; let \
                  the consumers catch up, or enlarge the disk. `raftmq topic usage` shows who holds a topic",
             ),
             (

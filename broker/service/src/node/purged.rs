@@ -87,23 +87,31 @@ pub struct RoomReport {
     pub log_start: u64,
     /// By how much it can grow, preallocated space included.
     pub room_bytes: u64,
+    /// How full the member's disk is.
+    pub used_percent: u8,
     /// Whether the member would refuse messages as the leader.
     pub is_full: bool,
 }
 
 impl RoomReport {
-    pub fn new(log_start: u64, room_bytes: u64, is_full: bool) -> Self {
+    pub fn new(log_start: u64, room_bytes: u64, used_percent: u8, is_full: bool) -> Self {
         Self {
             log_start,
             room_bytes,
+            used_percent,
             is_full,
         }
     }
 
     /// Returns this node's report. It does not wait for the disk.
     pub fn of(node: &Node) -> Self {
-        let log = node.machine.log();
-        Self::new(log.min_physical(), room(log), !node.has_room_for_message(0))
+        let (log, is_full) = (node.machine.log(), !node.has_room_for_message(0));
+        Self::new(
+            log.min_physical(),
+            room(log),
+            node.disk.used_percent(),
+            is_full,
+        )
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
     early_copy::EarlyCopy,
     expiry::Expiry,
     headroom::Headroom,
-    last_copy::reason_to_keep,
+    last_copy::{keeps_backlog, keeps_uncopied},
     obstacle::{Failures, is_own_obstacle},
     off_thread,
     packing::Packer,
@@ -97,7 +97,7 @@ impl Relocator {
             Err(error) => error,
         };
         tracing::warn!(%error, "failed to move the needed messages out of the oldest segment");
-        let is_own = is_own_obstacle(&self.node, &error) && !self.must_keep().await;
+        let is_own = is_own_obstacle(&self.node, &error) && !keeps_uncopied(&self.node).await;
         let term = self.node.consensus.role_now().term;
         let keeps_failing = self.failures.note(is_own, term);
         let is_stuck = keeps_failing && error.cause != Cause::DiskFull;
@@ -113,14 +113,6 @@ impl Relocator {
         self.failures.note_given_up();
         self.note_loss(&self.left_behind(&plan));
         Some(plan.until)
-    }
-
-    async fn must_keep(&self) -> bool {
-        let reason = reason_to_keep(&self.node).await;
-        if let Some(reason) = reason {
-            tracing::warn!("{reason}");
-        }
-        reason.is_some()
     }
 
     /// Returns the topics that lose messages if a plan is cut short now.
@@ -150,6 +142,9 @@ impl Relocator {
             else {
                 return Ok(None);
             };
+            if !plan.losers.is_empty() && keeps_backlog(&self.node).await? {
+                return Ok(None);
+            }
             if !plan.moves.is_empty() {
                 *dispensable = (!plan.has_promised).then(|| plan.clone());
                 let applied = self
