@@ -237,6 +237,15 @@ def test_a_grpc_batch_stores_what_is_new_in_its_order(topic):
     assert topic.count() == 4
 
 
+def test_a_grpc_batch_may_wait_for_many_of_its_own_keys(topic):
+    """Each second message waits for 5 ms or more, which adds up to more than the time for one verdict."""
+    batch = [messaging.message(topic.name, properties={"DEDUP_KEY": f"k{at // 2}"}) for at in range(1040)]
+    with messaging.Client(topic.node(leads=False)["grpcAddress"]) as client:
+        e2e.await_that("a route", 30, lambda: client.route(topic.name).message_queues)
+        entries = messaging.ok(client.call("SendMessage", timeout=120, messages=batch)).entries
+    assert [one.offset for one in entries] == [at // 2 for at in range(len(batch))]
+
+
 def test_grpc_batches_at_a_follower_are_stored_once_and_whole_although_the_leader_dies_among_them():
     """Each message of a batch is a command, and 200 of this size are more than a usual entry."""
     with configured.running_brokers({}, configured.share_name_server) as group:
@@ -270,7 +279,7 @@ def test_grpc_batches_at_a_follower_are_stored_once_and_whole_although_the_leade
 
 
 def test_grpc_batches_at_a_follower_are_stored_once_and_whole_although_commits_stall():
-    """Raft takes the first batch, whose outcome is unknown after 2.9 s. It refuses the later ones until it has a quorum."""
+    """The outcome of the first batch is unknown after 2.9 s. Raft refuses the later ones until it has a quorum."""
     with configured.running_brokers({}, configured.share_name_server, count=5) as group:
         topic, leader = Topic(group), group.await_leader()
         topic.create(window=0)

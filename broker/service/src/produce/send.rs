@@ -129,6 +129,8 @@ impl ProduceService {
     ) {
         let service = O::as_ref(owner);
         let (proposer, mut entry, mut bytes) = (&service.node.proposer, Vec::new(), 0);
+        // Each message has the whole time for its verdict, until one gets none.
+        let mut decided = started;
         for (position, (mut prepared, done)) in messages.into_iter().enumerate() {
             if bytes >= TOGETHER_BYTES {
                 proposer.submit_together(mem::take(&mut entry));
@@ -140,8 +142,12 @@ impl ProduceService {
             let on_pending = || proposer.submit_together(mem::take(&mut entry));
             let verdict = service
                 .dedup
-                .decide(command, keys, attempt, started, on_pending);
-            match verdict.await {
+                .decide(command, keys, attempt, decided, on_pending)
+                .await;
+            if verdict.is_ok() {
+                decided = Instant::now();
+            }
+            match verdict {
                 Ok(Verdict::New(ticket)) => {
                     bytes += prepared.command.len();
                     entry.push(Self::proposal(owner, prepared, ticket, started, done));
