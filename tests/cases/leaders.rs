@@ -231,3 +231,27 @@ fn a_purge_counts_the_messages_that_only_other_members_have() {
         assert_eq!(answer.ext_fields.text("messages"), "31");
     });
 }
+
+#[test]
+fn a_purge_by_time_finds_what_the_leader_has_purged() {
+    let mut cluster = group(9);
+    cluster.step_until(SOON_MS, |_| false);
+    let before_ms = with_client(&mut cluster, async |mut client, broker| {
+        let earliest = RemotingCommand::request(RequestCode::GET_EARLIEST_MSG_STORETIME)
+            .with_ext("topic", TOPIC)
+            .with_ext("queueId", 0);
+        let answer = client.call(&broker, earliest).await.unwrap();
+        answer.ext_fields.text("timestamp").parse::<u64>().unwrap() + 1
+    });
+    let_short_log_lead(&mut cluster);
+    let deleted = with_client(&mut cluster, async move |mut client, broker| {
+        loop {
+            let purge = request::purge_topic(TOPIC, Some(before_ms), false);
+            match client.call(&broker, purge).await {
+                Ok(answer) if answer.code == 0 => break answer,
+                _ => sleep(PAUSE).await,
+            }
+        }
+    });
+    assert_eq!(deleted.ext_fields.text("messages"), "1");
+}

@@ -210,6 +210,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 28] = [
             "raftmq",
             "raftmq-api",
             "raftmq-archive",
+            "raftmq-client",
             "raftmq-host",
             "raftmq-operator",
             "raftmq-remoting",

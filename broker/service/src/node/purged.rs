@@ -178,6 +178,20 @@ pub async fn cuts_search_short(node: &Arc<Node>, topic: &str, queue_id: u32, fou
         && !consumer_may_skip(node, topic, queue_id).await
 }
 
+/// Refuses the result of a search by time while a voter with older messages takes over.
+pub(crate) async fn check_complete(
+    node: &Arc<Node>,
+    topic: &str,
+    queue_id: u32,
+    found: u64,
+) -> Result<(), Error> {
+    if cuts_search_short(node, topic, queue_id, found).await {
+        let text = "another broker has older messages, and takes over; try again";
+        return Err(Error::new(Cause::HandingOver, text));
+    }
+    Ok(())
+}
+
 /// Returns whether this leader may give up the messages of a queue that it has purged below the offset `below`.
 /// Otherwise the caller tries again later; a voter that has some of them is asked to take over.
 pub async fn may_skip(node: &Arc<Node>, topic: &str, queue_id: u32, below: u64) -> bool {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::OffsetService;
 use crate::{
     access::{Action, Authorized, Operation, Permission},
-    error::{Cause, Error},
+    error::Error,
     lookup,
     node::purged,
 };
@@ -82,8 +82,13 @@ impl OffsetService {
         let (timestamp_ms, is_upper) = (request.timestamp_ms, request.boundary == Boundary::Upper);
         let search = move || lookup::offset_at(&node, queue, timestamp_ms, is_upper);
         let offset = self.node.cold_reads.run(search).await??;
-        self.check_complete(request.topic, request.queue_id.unsigned_abs(), offset)
-            .await?;
+        purged::check_complete(
+            &self.node,
+            request.topic,
+            request.queue_id.unsigned_abs(),
+            offset,
+        )
+        .await?;
         Ok(offset)
     }
 
@@ -114,19 +119,5 @@ impl OffsetService {
             Some(queue) => lookup::bounds_of(&self.node, queue).await,
             None => Ok((0, 0)),
         }
-    }
-
-    /// Refuses the result of a search by time while a voter with older messages takes over.
-    pub(super) async fn check_complete(
-        &self,
-        topic: &str,
-        queue_id: u32,
-        found: u64,
-    ) -> Result<(), Error> {
-        if purged::cuts_search_short(&self.node, topic, queue_id, found).await {
-            let text = "another broker has older messages, and takes over; try again";
-            return Err(Error::new(Cause::HandingOver, text));
-        }
-        Ok(())
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     channel::{Notification, OffsetsReset, QueueOffsets},
     error::{Cause, Error},
     lookup,
-    node::Node,
+    node::{Node, purged},
 };
 
 /// Timeout for telling the other members.
@@ -195,7 +195,7 @@ impl OffsetService {
         let mut commits = Vec::new();
         for (queue_id, offset) in self.node.cold_reads.run(read).await?? {
             if reset.offset.is_none() && reset.timestamp_ms.is_some() {
-                self.check_complete(reset.topic, queue_id, offset).await?;
+                purged::check_complete(&self.node, reset.topic, queue_id, offset).await?;
             }
             commits.push(OffsetCommit {
                 group: reset.group.to_owned(),

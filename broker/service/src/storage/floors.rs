@@ -22,7 +22,7 @@ use super::{
 use crate::{
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
-    node::{Node, members::ask_each},
+    node::{Node, members::ask_each, purged},
 };
 
 /// Interval between two checks of ages and sizes.
@@ -86,6 +86,7 @@ impl StorageService {
         })?;
         let find = move || {
             let (index, mut floors, mut firsts) = (node.machine.index(), Floors::new(), Vec::new());
+            let mut untouched = Floors::new();
             for queue in &subject.queues {
                 let (first, end) = index.bounds(queue.number);
                 let floor = before_ms.map_or(Ok(end), |time_ms| {
@@ -95,11 +96,16 @@ impl StorageService {
                 if floor > first || before_ms.is_none() && floor > 0 {
                     floors.push((queue.clone(), floor));
                     firsts.push(first);
+                } else {
+                    untouched.push((queue.clone(), floor));
                 }
             }
-            Ok::<_, StoreError>((subject, floors, firsts))
+            Ok::<_, StoreError>((subject, floors, firsts, untouched))
         };
-        let (subject, floors, firsts) = self.node.cold_reads.run(find).await??;
+        let (subject, floors, firsts, untouched) = self.node.cold_reads.run(find).await??;
+        for (queue, found) in untouched {
+            purged::check_complete(&self.node, &queue.topic, queue.queue_id, found).await?;
+        }
         let firsts = firsts_in_group(&self.node, &floors, firsts).await;
         let counts = floors.iter().zip(firsts);
         let counts = counts.map(|((queue, floor), first)| (queue, floor.saturating_sub(first)));
