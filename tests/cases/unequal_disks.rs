@@ -18,6 +18,8 @@ const UNREAD: u32 = 0;
 const BUSY: u32 = 1;
 /// Far longer than a member tries to copy before it gives up. Unit: ms.
 const PATIENCE_MS: u64 = 45_000;
+/// The file of another program.
+const FILLER: &str = "/filler";
 
 fn send(cluster: &mut Cluster, queue: u32) -> Outcome<()> {
     let id = cluster.now_ms;
@@ -222,32 +224,59 @@ fn consumers_that_catch_up_free_two_full_followers() {
     assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
 }
 
-#[test]
-fn a_backlog_stays_at_two_followers_whose_logs_another_program_has_crowded_out() {
-    let (mut cluster, leads, followers) = group(8);
-    fill_to(&cluster, leads, 10);
-    for at in followers {
-        cluster.nodes[at].disk().set_quota(Some(64 << 20));
+/// Fills a disk of 64 MiB to 92 %.
+fn crowd_out(cluster: &Cluster, at: usize) {
+    let disk = cluster.nodes[at].disk();
+    let filler = disk.create(Path::new(FILLER)).unwrap();
+    let end = (59 << 20) - disk.used_bytes();
+    filler.write_all_at(&[1], end).unwrap();
+}
+
+/// Returns a group with a backlog that takes nearly all of the log of this many followers, its leader and those followers.
+fn crowded_group(count: usize) -> (Cluster, usize, Vec<usize>) {
+    let (mut cluster, leads, _) = group(8);
+    for node in &cluster.nodes {
+        node.disk().set_quota(Some(64 << 20));
     }
     for _ in 0..100 {
         assert_eq!(send(&mut cluster, UNREAD), Outcome::Done(()));
     }
-    for at in followers {
-        let disk = cluster.nodes[at].disk();
-        let filler = disk.create(Path::new("/filler")).unwrap();
-        let end = (59 << 20) - disk.used_bytes();
-        filler.write_all_at(&[1], end).unwrap();
+    let crowded = Vec::from_iter((1..=count).map(|step| (leads + step) % 3));
+    for at in &crowded {
+        crowd_out(&cluster, *at);
     }
     cluster.step_until(3 * PATIENCE_MS, |_| false);
     let busy = beginnings(&mut cluster, BUSY);
-    assert!(followers.iter().all(|at| busy[*at] > 210), "{busy:?}");
-    assert_eq!(send(&mut cluster, BUSY), Outcome::Refused);
-    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
-    cluster.nodes[leads].kill(End::Killed);
-    cluster.step_until(PATIENCE_MS, |_| false);
-    for at in followers {
-        assert_eq!(beginning(&mut cluster, at, UNREAD), 0);
+    assert!(crowded.iter().all(|at| busy[*at] > 210), "{busy:?}");
+    (cluster, leads, crowded)
+}
+
+#[test]
+fn a_backlog_stays_at_followers_whose_logs_another_program_has_crowded_out() {
+    for (count, sent) in [(1, Outcome::Done(())), (2, Outcome::Refused)] {
+        let (mut cluster, leads, crowded) = crowded_group(count);
+        assert_eq!(send(&mut cluster, BUSY), sent);
+        assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+        cluster.nodes[leads].kill(End::Killed);
+        cluster.step_until(PATIENCE_MS, |_| false);
+        for at in crowded {
+            assert_eq!(beginning(&mut cluster, at, UNREAD), 0);
+        }
     }
+}
+
+#[test]
+fn a_backlog_stays_whenever_the_other_program_frees_the_space() {
+    let (mut cluster, _, crowded) = crowded_group(1);
+    // Retention looks once a second, at a measurement that is up to 100 ms old.
+    for _ in 0..40 {
+        let disk = cluster.nodes[crowded[0]].disk();
+        disk.remove(Path::new(FILLER)).unwrap();
+        cluster.step_until(1_000, |_| false);
+        crowd_out(&cluster, crowded[0]);
+        cluster.step_until(2_025, |_| false);
+    }
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
 }
 
 #[test]

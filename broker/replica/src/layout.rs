@@ -13,3 +13,15 @@ pub fn checkpoint_folder(root: &Path) -> PathBuf {
 pub fn index_folder(root: &Path) -> PathBuf {
     root.join("consumequeue")
 }
+
+/// Returns the folder of the key index.
+#[must_use]
+pub fn key_folder(root: &Path) -> PathBuf {
+    root.join("keys")
+}
+
+/// Returns the folder of the timer index.
+#[must_use]
+pub fn timer_folder(root: &Path) -> PathBuf {
+    root.join("timer")
+}

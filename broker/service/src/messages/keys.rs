@@ -16,6 +16,7 @@ use raftmq_remoting::{
     message::MessageView,
     properties::{PROPERTY_KEYS, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, iter_properties},
 };
+use raftmq_replica::layout::key_folder;
 use raftmq_state::{DecodeError, consumption, store_timestamp_of, visit_records};
 use raftmq_store::{
     CommitLog, Disk, EntryKind, StoreError, StoredEntry,
@@ -29,8 +30,6 @@ use tokio::{
 use super::trace::history;
 use crate::node::Node;
 
-/// Folder of the index below the store's.
-const FOLDER: &str = "keys";
 /// Pauses between checks for new entries, which are still in memory then, and indexed together. They grow while there
 /// are none. After the last one a step runs anyway, to handle purged and damaged entries. Unit: ms.
 const CHECK_PAUSES: [u64; 3] = [100, 400, 500];
@@ -117,7 +116,7 @@ impl Keys {
         config: Arc<BrokerConfig>,
         disk: Arc<dyn Disk>,
     ) {
-        let dir = config.store_root.join(FOLDER);
+        let dir = key_folder(&config.store_root);
         let index = loop {
             let (reader, dir, disk) = (Arc::clone(&node), dir.clone(), Arc::clone(&disk));
             match blocking(move || open(&reader, &dir, disk)).await {

@@ -1,12 +1,17 @@
 //! Keeps a member without room from deleting needed messages that the group can still save.
 //!
-//! One copy is too few. If its member is down while the log turns over, a snapshot replaces it.
+//! The copies of the others are not enough. This member may come to lead, and its snapshot then replaces the log of each member
+//! that was down for long.
 
 use std::{sync::Arc, time::Duration};
 
+use raftmq_store::Disk;
 use tokio::time::Instant;
 
-use super::off_thread;
+use super::{
+    off_thread,
+    volume::{Filling, filling},
+};
 use crate::{
     error::Error,
     node::{
@@ -22,42 +27,33 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// A voter has clearly more room if its disk is this far below the watermark. Equal disks differ by a segment or two. Unit: percent.
 const MARGIN_PERCENT: u8 = 10;
 
-/// Up to which usage the copy of another voter counts, unless that voter refuses messages. Unit: percent.
-#[derive(Clone, Copy, Debug)]
-struct Limits {
-    /// It is not giving up that copy at this moment.
-    safe: u8,
-    /// It can keep it for a good while.
-    lasting: u8,
-}
-
 /// Whether a member that has failed to copy the needed messages has to keep its oldest segment.
 pub(super) async fn keeps_uncopied(node: &Node) -> bool {
-    let (safe, lasting) = (100, 100);
-    keeps(node, Limits { safe, lasting }).await
+    keeps(node, 100).await
 }
 
 /// Whether a member has to keep a backlog that takes most of its log.
 ///
 /// A backlog that fills the volume goes, or a group with one larger disk would stop at an abandoned topic. But other programs
 /// can leave so little for the log that any backlog takes most of it.
-pub(super) async fn keeps_backlog(node: &Node) -> Result<bool, Error> {
-    let log = Arc::clone(node.machine.log());
-    let own_bytes =
-        log.max_physical().saturating_sub(log.min_physical()) + log.space().preallocated_bytes();
-    let used_bytes = off_thread(move || log.look_at_space()).await?.used_bytes;
-    let safe = node.config().retention.clean_forcibly_ratio;
-    let lasting = safe.saturating_sub(MARGIN_PERCENT);
-    Ok(own_bytes < used_bytes / 3 * 2 && keeps(node, Limits { safe, lasting }).await)
+pub(super) async fn keeps_backlog(node: &Arc<Node>, disk: &Arc<dyn Disk>) -> Result<bool, Error> {
+    let watermark = node.config().retention.clean_forcibly_ratio;
+    let (measured, disk) = (Arc::clone(node), Arc::clone(disk));
+    let found = off_thread(move || filling(&measured, &*disk)).await?;
+    Ok(match found {
+        None => true,
+        Some(Filling::Own) => false,
+        Some(Filling::Foreign) => keeps(node, watermark.saturating_sub(MARGIN_PERCENT)).await,
+    })
 }
 
-async fn keeps(node: &Node, limits: Limits) -> bool {
+/// Another voter has room if it takes messages, and uses at most this much of its disk.
+async fn keeps(node: &Node, percent_max: u8) -> bool {
     let (own, (voters, _)) = (node.config().raft.self_id, node.consensus.members());
     let others = Vec::from_iter(voters.iter().map(|voter| voter.id).filter(|id| *id != own));
     let deadline = Instant::now() + ANSWER_TIMEOUT;
     let answers = ask_each(&others, |id| node.log_peers.room(id, deadline)).await;
-    let log_start = node.machine.log().min_physical();
-    let reason = reason_to_keep(&answers, voters.len(), log_start, limits);
+    let reason = reason_to_keep(&answers, node.machine.log().min_physical(), percent_max);
     if let Some(reason) = reason {
         tracing::warn!("{reason}");
     }
@@ -66,9 +62,8 @@ async fn keeps(node: &Node, limits: Limits) -> bool {
 
 fn reason_to_keep(
     others: &Answers<RoomReport>,
-    voters: usize,
     log_start: u64,
-    limits: Limits,
+    percent_max: u8,
 ) -> Option<&'static str> {
     if !others.silent.is_empty() {
         // It may return with room for the packs.
@@ -76,14 +71,11 @@ fn reason_to_keep(
             "a voter is away, so the needed messages stay; bring it back, or free some space",
         );
     }
-    let copies = |limit| {
-        let counts = |(_, other): &&(u64, RoomReport)| {
-            other.log_start <= log_start && !other.is_full && other.used_percent <= limit
-        };
-        others.heard.iter().filter(counts).count()
+    let can_save = |(_, other): &(u64, RoomReport)| {
+        other.log_start <= log_start && !other.is_full && other.used_percent <= percent_max
     };
-    (copies(limits.lasting) > 0 && 2 * copies(limits.safe) <= voters).then_some(
-        "too few voters have room for the needed messages, so they stay here too; free some space",
+    others.heard.iter().any(can_save).then_some(
+        "another voter has room for the needed messages, so they stay here too; free some space",
     )
 }
 
@@ -101,32 +93,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_go_only_if_a_quorum_keeps_them_or_no_voter_can() {
-        let (safe, lasting) = (85, 75);
-        let [roomy, near, purging, full] =
-            [75, 85, 86, 91].map(|used| RoomReport::new(10, 0, used, used > 90));
+    fn messages_go_only_if_no_voter_can_save_them() {
+        let [roomy, near] = [75, 76].map(|used| RoomReport::new(10, 0, used, false));
+        let full = RoomReport::new(10, 0, 10, true);
         let shorter = RoomReport::new(11, 0, 10, false);
-        let rows: [(&[_], &[u64], _); 12] = [
-            (&[near, purging], &[], false),
-            (&[roomy, near], &[], false),
-            (&[roomy, purging], &[], true),
+        let rows: [(&[_], &[u64], _); 6] = [
             (&[], &[], false),
-            (&[full, full], &[], false),
+            (&[near, full], &[], false),
             (&[shorter, full], &[], false),
-            (&[roomy, roomy], &[], false),
-            (&[roomy, full], &[], true),
-            (&[roomy, shorter], &[], true),
-            (&[roomy], &[], true),
+            (&[roomy, roomy], &[], true),
+            (&[full, roomy], &[], true),
             (&[full], &[9], true),
-            (&[roomy, roomy, full, full], &[], true),
         ];
         for (heard, silent, stays) in rows {
             let others = Answers {
                 heard: (2..).zip(heard.iter().copied()).collect(),
                 silent: silent.to_vec(),
             };
-            let voters = 1 + heard.len() + silent.len();
-            let reason = reason_to_keep(&others, voters, 10, Limits { safe, lasting });
+            let reason = reason_to_keep(&others, 10, 75);
             assert_eq!(reason.is_some(), stays, "{others:?}");
         }
     }

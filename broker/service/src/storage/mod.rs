@@ -20,6 +20,7 @@ mod scatter;
 mod scrub;
 mod triage;
 mod usage;
+mod volume;
 
 use std::sync::Arc;
 
@@ -92,13 +93,14 @@ impl StorageService {
                 (node(), Arc::clone(&self.packer), Arc::clone(&headroom));
             let root = node.config().store_root.clone();
             async move {
-                let early_copy = EarlyCopy::recall(disk, &root).await;
+                let early_copy = EarlyCopy::recall(Arc::clone(&disk), &root).await;
                 let relocator = Relocator::new(
                     Arc::clone(&node),
                     Arc::clone(&timers),
                     packer,
                     headroom,
                     early_copy,
+                    disk,
                 );
                 retention::run(node, archive, membership, (timers, relocator), asked).await;
             }

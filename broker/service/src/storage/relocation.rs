@@ -8,6 +8,7 @@ use std::{
 
 use raftmq_replica::checkpoint::RollPoint;
 use raftmq_state::level::LEVEL_RETENTION;
+use raftmq_store::Disk;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -43,6 +44,7 @@ pub(super) struct Relocator {
     failures: Failures,
     is_early: bool,
     early_copy: EarlyCopy,
+    disk: Arc<dyn Disk>,
 }
 
 impl Relocator {
@@ -52,6 +54,7 @@ impl Relocator {
         packer: Arc<Packer>,
         headroom: Arc<Headroom>,
         early_copy: EarlyCopy,
+        disk: Arc<dyn Disk>,
     ) -> Self {
         Self {
             node,
@@ -61,6 +64,7 @@ impl Relocator {
             failures: Failures::default(),
             is_early: false,
             early_copy,
+            disk,
         }
     }
 
@@ -142,7 +146,7 @@ impl Relocator {
             else {
                 return Ok(None);
             };
-            if !plan.losers.is_empty() && keeps_backlog(&self.node).await? {
+            if !plan.losers.is_empty() && keeps_backlog(&self.node, &self.disk).await? {
                 return Ok(None);
             }
             if !plan.moves.is_empty() {

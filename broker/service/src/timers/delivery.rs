@@ -26,6 +26,7 @@ use raftmq_remoting::{
     },
     tags::tags_code,
 };
+use raftmq_replica::layout::timer_folder;
 use raftmq_state::{Command, Reject, Reply, State, TimerPlace, Waiting as WaitingCommand};
 use raftmq_store::{
     Disk, StoreError,
@@ -43,8 +44,6 @@ use super::{
 };
 use crate::node::{Node, purged};
 
-/// Folder of the due index below the store's.
-const FOLDER: &str = "timer";
 /// Messages and bytes delivered in one command.
 const DELIVER_MESSAGES_MAX: usize = 256;
 const DELIVER_BYTES_MAX: usize = 1 << 20;
@@ -131,7 +130,7 @@ struct Waiting {
 
 /// Delivers timer messages for as long as the process runs. A node that does not lead only keeps its index.
 pub(super) async fn run(node: Arc<Node>, upcoming: &Upcoming, disk: Arc<dyn Disk>) {
-    let dir = node.config().store_root.join(FOLDER);
+    let dir = timer_folder(&node.config().store_root);
     let due = Arc::new(Mutex::new(Due {
         index: None,
         queue: None,
