@@ -224,11 +224,11 @@ fn consumers_that_catch_up_free_two_full_followers() {
     assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
 }
 
-/// Fills a disk of 64 MiB to 92 %.
-fn crowd_out(cluster: &Cluster, at: usize) {
+/// Lets another program fill a disk up to this usage.
+fn add_filler(cluster: &Cluster, at: usize, mebibytes: u64) {
     let disk = cluster.nodes[at].disk();
     let filler = disk.create(Path::new(FILLER)).unwrap();
-    let end = (59 << 20) - disk.used_bytes();
+    let end = (mebibytes << 20) - disk.used_bytes();
     filler.write_all_at(&[1], end).unwrap();
 }
 
@@ -242,8 +242,9 @@ fn crowded_group(count: usize) -> (Cluster, usize, Vec<usize>) {
         assert_eq!(send(&mut cluster, UNREAD), Outcome::Done(()));
     }
     let crowded = Vec::from_iter((1..=count).map(|step| (leads + step) % 3));
-    for at in &crowded {
-        crowd_out(&cluster, *at);
+    // The others are near the watermark too, as in any busy group.
+    for at in 0..3 {
+        add_filler(&cluster, at, if crowded.contains(&at) { 59 } else { 52 });
     }
     cluster.step_until(3 * PATIENCE_MS, |_| false);
     let busy = beginnings(&mut cluster, BUSY);
@@ -273,7 +274,7 @@ fn a_backlog_stays_whenever_the_other_program_frees_the_space() {
         let disk = cluster.nodes[crowded[0]].disk();
         disk.remove(Path::new(FILLER)).unwrap();
         cluster.step_until(1_000, |_| false);
-        crowd_out(&cluster, crowded[0]);
+        add_filler(&cluster, crowded[0], 59);
         cluster.step_until(2_025, |_| false);
     }
     assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);

@@ -44,8 +44,8 @@ impl LogPeers for PeerClient {
             let answer = self.ask(member, &request, deadline).await.ok()??;
             Some(RoomReport::new(
                 number(&answer, "address")?,
+                number(&answer, "capacity")?,
                 number(&answer, "room")?,
-                answer.ext_fields.get("used")?.parse().ok()?,
                 answer.ext_fields.get("full")?.parse().ok()?,
             ))
         })
@@ -97,8 +97,8 @@ pub(crate) fn answer_start(broker: &Broker, command: &RemotingCommand) -> Remoti
     let own = RoomReport::of(&broker.node);
     RemotingCommand::response_to(command, ResponseCode::SUCCESS)
         .with_ext("address", own.log_start)
+        .with_ext("capacity", own.capacity_bytes)
         .with_ext("room", own.room_bytes)
-        .with_ext("used", own.used_percent)
         .with_ext("full", own.is_full)
 }
 

@@ -2,6 +2,7 @@
 //! below. It knows nothing of clients. Every service is built on it.
 
 mod branch;
+pub(crate) mod capacity;
 pub mod disk_queue;
 pub mod live_config;
 pub(crate) mod members;
@@ -86,6 +87,7 @@ pub struct Node {
     pub(crate) unread_at_risk: AtomicBool,
     /// Whether this node leads, and has no quorum without voters whose disks take no messages.
     pub(crate) quorum_is_full: AtomicBool,
+    peak_capacity: capacity::PeakCapacity,
     pub(crate) sizes: sizes::Sizes,
     pub(crate) startup: startup::Startup,
     pub(crate) opened: opened::Opened,
@@ -128,6 +130,7 @@ impl Node {
             name_is_taken: AtomicBool::default(),
             unread_at_risk: AtomicBool::default(),
             quorum_is_full: AtomicBool::default(),
+            peak_capacity: capacity::PeakCapacity::default(),
             sizes: sizes::Sizes::default(),
             startup: startup::Startup::default(),
             opened: opened::Opened::default(),
@@ -313,6 +316,12 @@ impl Node {
         let waiting = self.proposer.waiting_bytes();
         self.disk
             .accepts_message(self.machine.log(), waiting, bytes)
+    }
+
+    /// Records how long the log can get now, and returns the recent peak of that. Unit: bytes.
+    pub(crate) fn note_capacity(&self) -> u64 {
+        let bytes = capacity::capacity(self.machine.log());
+        self.peak_capacity.note(bytes, self.uptime_ms())
     }
 
     /// Whether the disk has room for offsets and metadata, which are accepted for longer than messages.

@@ -85,20 +85,20 @@ impl DiskReport {
 pub struct RoomReport {
     /// The address at which it begins.
     pub log_start: u64,
+    /// How long it could get at most, in the last 30 to 60 s.
+    pub capacity_bytes: u64,
     /// By how much it can grow, preallocated space included.
     pub room_bytes: u64,
-    /// How full the member's disk is.
-    pub used_percent: u8,
     /// Whether the member would refuse messages as the leader.
     pub is_full: bool,
 }
 
 impl RoomReport {
-    pub fn new(log_start: u64, room_bytes: u64, used_percent: u8, is_full: bool) -> Self {
+    pub fn new(log_start: u64, capacity_bytes: u64, room_bytes: u64, is_full: bool) -> Self {
         Self {
             log_start,
+            capacity_bytes,
             room_bytes,
-            used_percent,
             is_full,
         }
     }
@@ -106,12 +106,7 @@ impl RoomReport {
     /// Returns this node's report. It does not wait for the disk.
     pub fn of(node: &Node) -> Self {
         let (log, is_full) = (node.machine.log(), !node.has_room_for_message(0));
-        Self::new(
-            log.min_physical(),
-            room(log),
-            node.disk.used_percent(),
-            is_full,
-        )
+        Self::new(log.min_physical(), node.note_capacity(), room(log), is_full)
     }
 }
 

@@ -37,6 +37,7 @@ pub fn look(node: &Node) {
             Err(error) => tracing::warn!(%error, "failed to read free disk space"),
         }
     }
+    node.note_capacity();
     if let Some(percent) = used {
         node.disk.note_used(percent, &node.config());
     }

@@ -16,6 +16,7 @@ use crate::{
     error::Error,
     node::{
         Node,
+        capacity::capacity,
         members::{Answers, ask_each},
         purged::RoomReport,
     },
@@ -24,12 +25,12 @@ use crate::{
 /// Longest wait for a member. A healthy one answers within milliseconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A voter has clearly more room if its disk is this far below the watermark. Equal disks differ by a segment or two. Unit: percent.
-const MARGIN_PERCENT: u8 = 10;
-
 /// Whether a member that has failed to copy the needed messages has to keep its oldest segment.
 pub(super) async fn keeps_uncopied(node: &Node) -> bool {
-    keeps(node, 100).await
+    keeps(node, |other, own| {
+        holds_more(other, own) || can_wait(other, own)
+    })
+    .await
 }
 
 /// Whether a member has to keep a backlog that takes most of its log.
@@ -37,46 +38,46 @@ pub(super) async fn keeps_uncopied(node: &Node) -> bool {
 /// A backlog that fills the volume goes, or a group with one larger disk would stop at an abandoned topic. But other programs
 /// can leave so little for the log that any backlog takes most of it.
 pub(super) async fn keeps_backlog(node: &Arc<Node>, disk: &Arc<dyn Disk>) -> Result<bool, Error> {
-    let watermark = node.config().retention.clean_forcibly_ratio;
     let (measured, disk) = (Arc::clone(node), Arc::clone(disk));
     let found = off_thread(move || filling(&measured, &*disk)).await?;
     Ok(match found {
         None => true,
         Some(Filling::Own) => false,
-        Some(Filling::Foreign) => keeps(node, watermark.saturating_sub(MARGIN_PERCENT)).await,
+        Some(Filling::Foreign) => keeps(node, holds_more).await,
     })
 }
 
-/// Another voter has room if it takes messages, and uses at most this much of its disk.
-async fn keeps(node: &Node, percent_max: u8) -> bool {
-    let (own, (voters, _)) = (node.config().raft.self_id, node.consensus.members());
-    let others = Vec::from_iter(voters.iter().map(|voter| voter.id).filter(|id| *id != own));
-    let deadline = Instant::now() + ANSWER_TIMEOUT;
-    let answers = ask_each(&others, |id| node.log_peers.room(id, deadline)).await;
-    let reason = reason_to_keep(&answers, node.machine.log().min_physical(), percent_max);
-    if let Some(reason) = reason {
-        tracing::warn!("{reason}");
-    }
-    reason.is_some()
+/// Whether another log can get a quarter longer. How full its disk is does not tell: consumed messages stay up to the watermark.
+fn holds_more(other: &RoomReport, own: &RoomReport) -> bool {
+    other.capacity_bytes > own.capacity_bytes.saturating_add(own.capacity_bytes / 4)
 }
 
-fn reason_to_keep(
-    others: &Answers<RoomReport>,
-    log_start: u64,
-    percent_max: u8,
-) -> Option<&'static str> {
-    if !others.silent.is_empty() {
+/// Whether another member has this one's oldest segment, and no need to give it up.
+fn can_wait(other: &RoomReport, own: &RoomReport) -> bool {
+    other.log_start <= own.log_start && !other.is_full
+}
+
+/// Whether another voter is away, or can save the messages.
+async fn keeps(node: &Node, can_save: impl Fn(&RoomReport, &RoomReport) -> bool) -> bool {
+    let (own, (voters, _)) = (node.config().raft.self_id, node.consensus.members());
+    let others = Vec::from_iter(voters.iter().map(|voter| voter.id).filter(|id| *id != own));
+    let (mut own, deadline) = (RoomReport::of(node), Instant::now() + ANSWER_TIMEOUT);
+    own.capacity_bytes = capacity(node.machine.log());
+    let Answers { heard, silent } = ask_each(&others, |id| node.log_peers.room(id, deadline)).await;
+    if !silent.is_empty() {
         // It may return with room for the packs.
-        return Some(
-            "a voter is away, so the needed messages stay; bring it back, or free some space",
+        tracing::warn!(
+            "a voter is away, so the needed messages stay; bring it back, or free some space"
+        );
+        return true;
+    }
+    let has_saver = heard.iter().any(|(_, other)| can_save(other, &own));
+    if has_saver {
+        tracing::warn!(
+            "another voter has room for the needed messages, so they stay here too; free some space"
         );
     }
-    let can_save = |(_, other): &(u64, RoomReport)| {
-        other.log_start <= log_start && !other.is_full && other.used_percent <= percent_max
-    };
-    others.heard.iter().any(can_save).then_some(
-        "another voter has room for the needed messages, so they stay here too; free some space",
-    )
+    has_saver
 }
 
 /// Whether a member is known to have purged no more than this one.
@@ -93,25 +94,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_go_only_if_no_voter_can_save_them() {
-        let [roomy, near] = [75, 76].map(|used| RoomReport::new(10, 0, used, false));
-        let full = RoomReport::new(10, 0, 10, true);
-        let shorter = RoomReport::new(11, 0, 10, false);
-        let rows: [(&[_], &[u64], _); 6] = [
-            (&[], &[], false),
-            (&[near, full], &[], false),
-            (&[shorter, full], &[], false),
-            (&[roomy, roomy], &[], true),
-            (&[full, roomy], &[], true),
-            (&[full], &[9], true),
+    fn a_voter_is_better_off_with_a_larger_capacity_or_without_a_need_to_purge() {
+        let own = RoomReport::new(10, 100, 0, true);
+        let rows = [
+            (RoomReport::new(10, 125, 0, true), false, false),
+            (RoomReport::new(10, 126, 0, true), true, false),
+            (RoomReport::new(50, 400, 0, true), true, false),
+            (RoomReport::new(10, 100, 50, false), false, true),
+            (RoomReport::new(11, 100, 50, false), false, false),
         ];
-        for (heard, silent, stays) in rows {
-            let others = Answers {
-                heard: (2..).zip(heard.iter().copied()).collect(),
-                silent: silent.to_vec(),
-            };
-            let reason = reason_to_keep(&others, 10, 75);
-            assert_eq!(reason.is_some(), stays, "{others:?}");
+        for (other, is_larger, waits) in rows {
+            let found = (holds_more(&other, &own), can_wait(&other, &own));
+            assert_eq!(found, (is_larger, waits), "{other:?}");
         }
     }
 }

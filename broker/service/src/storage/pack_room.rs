@@ -64,8 +64,8 @@ mod tests {
 
     #[test]
     fn a_pack_needs_room_at_the_leader_and_at_a_quorum() {
-        let roomy = RoomReport::new(0, 1_000, 10, false);
-        let [empty, tight, enough] = [0, 15, 25].map(|bytes| RoomReport::new(0, bytes, 99, true));
+        let roomy = RoomReport::new(0, 0, 1_000, false);
+        let [empty, tight, enough] = [0, 15, 25].map(|bytes| RoomReport::new(0, 0, bytes, true));
         let rows: [(_, &[_], &[u64], _, _); 10] = [
             (tight, &[], &[], 1, Ok(())),
             (empty, &[], &[], 1, Err(Leader)),
