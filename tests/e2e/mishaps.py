@@ -5,6 +5,7 @@ import contextlib
 import http.client
 import json
 import os
+import shutil
 import signal
 import sys
 import time
@@ -63,13 +64,14 @@ def short_leader(checks, prepare=None, **other):
 
 
 def purge_and_lead(group, short):
-    """Fills the disk of one node until it deletes unexpired messages, and makes it the leader."""
-    filler = group.data / short / "filler"
-    ratios = b"diskMaxUsedSpaceRatio=50\ndiskSpaceCleanForciblyRatio=50\n"
+    """Shrinks the volume of one node until it deletes unexpired messages, and makes it the leader."""
+    volume = str(group.data / short)
+    size, used, _ = shutil.disk_usage(volume)
+    ratios = b"diskMaxUsedSpaceRatio=40\ndiskSpaceCleanForciblyRatio=40\n"
     remoting.ask(address(group, short), UPDATE_CONFIG, {}, ratios)
-    filler.write_bytes(bytes(40 << 20))
+    disks.mount("-o", f"remount,size={used * 3 // 2}", volume)
     e2e.await_that("a purge", 30, lambda: remoting.queue_bounds(address(group, short), "T", 0)[0] > 0)
-    filler.unlink()
+    disks.mount("-o", f"remount,size={size}", volume)
     lead(group, short)
 
 
