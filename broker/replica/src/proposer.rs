@@ -86,7 +86,7 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// The arguments are those of [`Proposer::submit_in_term`].
+    /// With a `term`, it is proposed only while this node leads in that. `done` runs as for [`Proposer::submit`].
     pub fn new(
         command: EncodedCommand,
         term: Option<u64>,
@@ -158,16 +158,6 @@ impl Proposer {
     /// method returns (when the command is refused).
     pub fn submit(&self, command: EncodedCommand, done: impl FnOnce(Outcome) + Send + 'static) {
         self.submit_in(None, 1, command, Box::new(done));
-    }
-
-    /// Like [`submit`](Self::submit), but proposes only while this node leads in `term`, if there is one.
-    pub fn submit_in_term(
-        &self,
-        command: EncodedCommand,
-        term: Option<u64>,
-        done: impl FnOnce(Outcome) + Send + 'static,
-    ) {
-        self.submit_in(term, 1, command, Box::new(done));
     }
 
     /// Queues commands for one entry, so that all of them are applied or none. Raft may refuse an entry and accept the next.

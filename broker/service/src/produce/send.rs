@@ -113,9 +113,9 @@ impl ProduceService {
         }
     }
 
-    /// Like [`Self::submit`], for the messages of one call, which a member may repeat. They share an entry, so all are stored or
-    /// none. It returns once each has its place in the order of the log, or is known to be a repeat. If the future is dropped
-    /// before, so are the callbacks of the messages that have no place.
+    /// Like [`Self::submit`], for the messages of one call, which a member may repeat. They share an entry, except beyond
+    /// 8 MiB or where one waits for a pending key. It returns once each has its place in the order of the log, or is known to
+    /// be a repeat. If the future is dropped before, so are the callbacks of the messages that have no place.
     pub async fn submit_together<O: AsRef<Self> + Send + Sync + 'static>(
         owner: &Arc<O>,
         messages: impl IntoIterator<

@@ -39,7 +39,7 @@ pub(super) fn filling(node: &Node, disk: &dyn Disk) -> Result<Option<Filling>, S
     }))
 }
 
-/// Files come and go meanwhile. One that cannot be measured counts as another program's, which deletes nothing.
+/// Files come and go meanwhile. One that cannot be measured counts as another program's, so that the voters are asked.
 fn bytes_in(disk: &dyn Disk, folder: &Path) -> io::Result<u64> {
     let names = disk.list(folder)?.into_iter();
     let sizes = names.map(|name| disk.open(&folder.join(name))?.len());
