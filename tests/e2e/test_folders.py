@@ -158,6 +158,22 @@ def test_a_start_before_the_volume_of_the_log_is_mounted_changes_nothing(group):
     group.assert_whole()
 
 
+def test_a_missing_log_is_noticed_before_the_broker_has_learned_where_that_log_began(tmp_path):
+    group = Group(tmp_path / "unformed", "formed")
+    try:
+        group.restart("n1")
+        incarnation = e2e.await_that("the broker", 30, lambda: group.status("n1"))["incarnation"]
+        group.kill("n1")
+        log = group.data / "n1/store/commitlog"
+        log.rename(group.data / "unmounted")
+        assert "mount that volume" in group.refusal("n1")
+        (group.data / "unmounted").rename(log)
+        group.restart("n1")
+        assert e2e.await_that("the broker", 30, lambda: group.status("n1"))["incarnation"] == incarnation
+    finally:
+        group.stop()
+
+
 def test_a_folder_in_use_is_refused_to_a_second_process(group, copy):
     assert "in use" in raftmq("broker", "-c", group.folder / "n2.conf").stderr
     for name in ("n1", "n2"):

@@ -35,7 +35,8 @@ use raftmq_service::membership::{
     },
 };
 use raftmq_store::{
-    Disk, Identity, SavedRole, StoreError, discard_log, is_setting_aside, read_formation, set_aside,
+    Disk, Identity, SavedRole, StoreError, discard_log, expects_log, is_setting_aside,
+    read_formation, set_aside,
 };
 use tokio::{
     task::JoinSet,
@@ -139,7 +140,7 @@ async fn check_mounted(config: &BrokerConfig, disk: &Arc<dyn Disk>) -> Result<()
         return Ok(());
     }
     on_disk(config, disk, |disk, root, log| {
-        let had_log = read_formation(disk, &root)?.is_some() && !is_setting_aside(disk, &root)?;
+        let had_log = expects_log(disk, &root)? && !is_setting_aside(disk, &root)?;
         if !had_log || raftmq_store::has_log(disk, &log)? {
             return Ok(());
         }

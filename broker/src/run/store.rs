@@ -6,8 +6,8 @@ use raftmq_replica::layout::{checkpoint_folder, index_folder};
 use raftmq_state::State;
 use raftmq_store::{
     CommitLog, Disk, FORMAT_VERSION, FlushPolicy, Flusher, Identity, LogConfig, LogId, LogPosition,
-    Preallocator, StoreError, check_recovered, forget_formation, index::QueueIndex, read_formation,
-    write_formation,
+    Preallocator, StoreError, check_recovered, forget_formation, index::QueueIndex, note_log,
+    read_formation, write_formation,
 };
 
 use super::RunError;
@@ -176,6 +176,7 @@ fn open_folders(
     let (log, flusher, preallocator, report) =
         CommitLog::open(Arc::clone(&disk), log_config, position.as_ref())?;
     tracing::info!(?report, "opened the log");
+    note_log(&*disk, root)?;
     let (index, restored) = open_index(&disk, root, &log, (&checkpoints, restored))?;
     if let Some(position) = &position {
         verify_replayed(&log, restored.as_ref(), position)?;

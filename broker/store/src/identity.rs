@@ -1,5 +1,5 @@
 //! The lock of a data folder, and two small files in it: `identity`, which ties the folder to one broker, and
-//! `formation`, which tells where its log began.
+//! `formation`, which tells that it has a log, and where that began. It is empty until that is known.
 
 use std::io;
 use std::path::Path;
@@ -171,7 +171,21 @@ fn refuse_rocketmq(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
 /// applied.
 pub fn read_formation(disk: &dyn Disk, dir: &Path) -> Result<Option<String>, StoreError> {
     let bytes = read_small_file(disk, dir, FORMATION_NAME)?;
-    Ok(bytes.and_then(|bytes| String::from_utf8(bytes).ok()))
+    let formation = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+    Ok(formation.filter(|formation| !formation.is_empty()))
+}
+
+/// Whether a log belongs to the folder, wherever that log is now.
+pub fn expects_log(disk: &dyn Disk, dir: &Path) -> Result<bool, StoreError> {
+    Ok(read_small_file(disk, dir, FORMATION_NAME)?.is_some())
+}
+
+/// Records that a log belongs to the folder; durable on return. The log must exist, and takes entries only afterwards.
+pub fn note_log(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
+    if expects_log(disk, dir)? {
+        return Ok(());
+    }
+    write_formation(disk, dir, "")
 }
 
 /// Records where the log of the folder began; durable on return.
@@ -309,9 +323,13 @@ mod tests {
     #[test]
     fn a_folder_remembers_where_its_log_began() {
         let dir = tempfile::tempdir().unwrap();
+        assert!(!expects_log(&RealDisk, dir.path()).unwrap());
+        note_log(&RealDisk, dir.path()).unwrap();
+        assert!(expects_log(&RealDisk, dir.path()).unwrap());
         assert_eq!(read_formation(&RealDisk, dir.path()).unwrap(), None);
         for formation in ["first", "second"] {
             write_formation(&RealDisk, dir.path(), formation).unwrap();
+            note_log(&RealDisk, dir.path()).unwrap();
             let read = read_formation(&RealDisk, dir.path()).unwrap();
             assert_eq!(read.as_deref(), Some(formation));
         }
