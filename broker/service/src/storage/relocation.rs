@@ -110,9 +110,8 @@ impl Relocator {
             self.is_early = false;
             self.early_copy.set_unfinished(false).await;
         }
-        let is_hopeless = error.cause == Cause::LimitReached || keeps_failing;
         let is_last_resort =
-            is_hopeless && pressure == Pressure::Forced && !self.node.has_room_for_message(0);
+            keeps_failing && pressure == Pressure::Forced && !self.node.has_room_for_message(0);
         let plan = dispensable.filter(|_| is_last_resort)?;
         self.failures.note_given_up();
         self.note_loss(&self.left_behind(&plan));
