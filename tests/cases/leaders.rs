@@ -224,12 +224,17 @@ fn a_search_and_a_reset_by_time_find_what_the_leader_has_purged() {
 #[test]
 fn a_purge_counts_the_messages_that_only_other_members_have() {
     let mut cluster = group(8);
-    let_short_log_lead(&mut cluster);
-    with_client(&mut cluster, async |mut client, broker| {
-        let preview = request::purge_topic(TOPIC, None, true);
-        let answer = client.call(&broker, preview).await.unwrap();
-        assert_eq!(answer.ext_fields.text("messages"), "31");
-    });
+    let short = let_short_log_lead(&mut cluster);
+    let preview = |cluster: &mut Cluster| {
+        let answer = with_client(cluster, async |mut client, broker| {
+            let preview = request::purge_topic(TOPIC, None, true);
+            client.call(&broker, preview).await.unwrap()
+        });
+        ["messages", "silentMembers"].map(|field| answer.ext_fields.text(field).to_owned())
+    };
+    assert_eq!(preview(&mut cluster), ["31", "0"]);
+    cluster.nodes[(short + 1) % 3].kill(End::Killed);
+    assert_eq!(preview(&mut cluster), ["31", "1"]);
 }
 
 #[test]

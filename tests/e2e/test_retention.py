@@ -179,15 +179,27 @@ def test_a_purge_empties_a_topic_only_with_consent_and_consumers_go_on(broker, c
     time_ms = int(time.time() * 1000)
     client.send("Orders", *ORDERS[8:])
     turn_over(broker)
-    assert result(broker, "topic purge Orders")[0] == {"broker": "E2eBroker", "messages": 20, "deleted": False}
+    whole = {"broker": "E2eBroker", "silentMembers": 0}
+    assert result(broker, "topic purge Orders")[0] == whole | {"messages": 20, "deleted": False}
     assert result(broker, f"topic purge Orders --before {time_ms} --yes")[0]["messages"] == 8
     assert bounds(client, "Orders") == (8, 20)
-    assert result(broker, "topic purge Orders --yes")[0] == {"broker": "E2eBroker", "messages": 12, "deleted": True}
+    assert result(broker, "topic purge Orders --yes")[0] == whole | {"messages": 12, "deleted": True}
     client.send("Orders", b"later")
     assert result(broker, "group lag stopped")["lag"] == 1
     client.group("G")
     assert bodies(gather(1, lambda: client.pop("G", "Orders", initMode=0))) == [b"later"]
     assert "of the broker itself" in run(broker, "topic purge SCHEDULE_TOPIC_XXXX --yes", 1).stderr
+
+
+def test_a_purge_says_when_its_count_lacks_the_answer_of_a_member():
+    with configured.running_brokers(SETTINGS) as brokers, Client(brokers) as client:
+        client.topic("Orders")
+        client.await_route("Orders")
+        client.send("Orders", *ORDERS)
+        assert "Not every member" not in run(brokers, "topic purge Orders").stderr
+        brokers.kill("n2" if brokers.leader() == "n3" else "n3")
+        assert "Not every member of E2eBroker answered" in run(brokers, "topic purge Orders").stderr
+        assert result(brokers, "topic purge Orders --yes")[0]["silentMembers"] == 1
 
 
 def test_a_retention_that_deletes_says_how_many_first_and_contradictions_are_refused(broker, client):

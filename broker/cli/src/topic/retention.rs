@@ -86,6 +86,8 @@ pub(crate) struct Purge {
     messages: u64,
     /// False for a dry run, without `--yes`.
     deleted: bool,
+    /// Members that did not answer, and may have messages that the count leaves out.
+    silent_members: u64,
 }
 
 impl Report for Vec<Purge> {
@@ -182,6 +184,11 @@ pub(super) async fn purge(args: &PurgeArgs) -> Result<(), CliError> {
         }
         note("Delayed messages and open transactions still arrive. Backups keep what they have.");
     }
+    for Purge { broker, .. } in purges.iter().filter(|purge| purge.silent_members > 0) {
+        note(&format!(
+            "Not every member of {broker} answered. The count leaves out older messages that only such a member has; a purge deletes them too."
+        ));
+    }
     context.print(&purges)
 }
 
@@ -198,11 +205,11 @@ impl PurgeArgs {
             .ask_leader(&broker, &asked)
             .await?
             .success()?;
-        let messages = answered.number("messages")?;
         Ok(Purge {
             broker,
-            messages,
+            messages: answered.number("messages")?,
             deleted,
+            silent_members: answered.number("silentMembers")?,
         })
     }
 }

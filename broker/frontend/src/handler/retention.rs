@@ -41,6 +41,8 @@ pub(super) async fn purge(broker: &Broker, request: &Request) -> Handled {
         before_ms,
         is_dry_run,
     ))?;
-    let messages = broker.services.storage.purge_topic(asked).await?;
-    Ok(success(request).with_ext("messages", messages))
+    let purged = broker.services.storage.purge_topic(asked).await?;
+    Ok(success(request)
+        .with_ext("messages", purged.messages)
+        .with_ext("silentMembers", purged.silent_members))
 }

@@ -59,9 +59,21 @@ impl Operation for PurgeTopic<'_> {
     }
 }
 
+/// What a purge deletes.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Purged {
+    pub messages: u64,
+    /// Members that did not answer. Messages that only they have are deleted too, but not counted.
+    pub silent_members: usize,
+}
+
 impl StorageService {
-    /// Returns how many messages are deleted.
-    pub async fn purge_topic(&self, request: Authorized<'_, PurgeTopic<'_>>) -> Result<u64, Error> {
+    /// Deletes the messages, or only counts them.
+    pub async fn purge_topic(
+        &self,
+        request: Authorized<'_, PurgeTopic<'_>>,
+    ) -> Result<Purged, Error> {
         let (
             node,
             PurgeTopic {
@@ -102,11 +114,11 @@ impl StorageService {
             }
             Ok::<_, StoreError>((subject, floors, firsts, untouched))
         };
-        let (subject, floors, firsts, untouched) = self.node.cold_reads.run(find).await??;
+        let (subject, floors, mut firsts, untouched) = self.node.cold_reads.run(find).await??;
         for (queue, found) in untouched {
             purged::check_complete(&self.node, &queue.topic, queue.queue_id, found).await?;
         }
-        let firsts = firsts_in_group(&self.node, &floors, firsts).await;
+        let silent_members = lower_firsts(&self.node, &floors, &mut firsts).await;
         let counts = floors.iter().zip(firsts);
         let counts = counts.map(|((queue, floor), first)| (queue, floor.saturating_sub(first)));
         let messages = subject.total(counts);
@@ -115,24 +127,31 @@ impl StorageService {
             raise(&self.node, floors).await?;
             tracing::info!(topic, messages, "topic purged");
         }
-        Ok(messages)
+        Ok(Purged {
+            messages,
+            silent_members,
+        })
     }
 }
 
-/// Lowers the first offsets of these queues to those of the members with longer logs, as far as they answer.
-async fn firsts_in_group(node: &Node, floors: &Floors, mut firsts: Vec<u64>) -> Vec<u64> {
+/// Lowers the first offsets of these queues to those of the members with longer logs. Returns how many do not answer.
+async fn lower_firsts(node: &Node, floors: &Floors, firsts: &mut [u64]) -> usize {
     let (own, peers) = (node.machine.log().min_physical(), &node.log_peers);
     let deadline = Instant::now() + ANSWER_TIMEOUT;
     let starts = ask_each(&node.other_members(), |id| peers.log_start(id, deadline)).await;
+    let mut silent = starts.silent.len();
     for (member, _) in starts.heard.into_iter().filter(|(_, start)| *start < own) {
-        for ((queue, _), first) in floors.iter().zip(&mut firsts) {
+        for ((queue, _), first) in floors.iter().zip(&mut *firsts) {
             let deadline = Instant::now() + ANSWER_TIMEOUT;
             let asked = peers.min_offset(member, &queue.topic, queue.queue_id, deadline);
-            let Ok(Some(offset)) = asked.await else { break };
+            let Ok(Some(offset)) = asked.await else {
+                silent += 1;
+                break;
+            };
             *first = offset.min(*first);
         }
     }
-    firsts
+    silent
 }
 
 async fn raise(node: &Node, floors: Floors) -> Result<(), Error> {

@@ -31,7 +31,10 @@ use tokio::sync::Notify;
 
 pub(crate) use self::usage::{is_stricter, would_delete};
 use self::{early_copy::EarlyCopy, headroom::Headroom, packing::Packer, relocation::Relocator};
-pub use self::{floors::PurgeTopic, usage::GetUsage};
+pub use self::{
+    floors::{PurgeTopic, Purged},
+    usage::GetUsage,
+};
 use crate::{
     access::Authorized,
     archive::ArchiveService,
