@@ -135,6 +135,14 @@ def reserve(port):
     return True
 
 
+@contextlib.contextmanager
+def no_other_start():
+    """Keeps other scripts from starting `raftmq local`, which takes the first ports that it finds free."""
+    with open(pathlib.Path(tempfile.gettempdir(), f"raftmq-test-start-{os.getuid()}"), "wb") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
 def end_with_parent():
     """Runs in a child process: requests SIGTERM when the parent dies, for whatever reason."""
     ctypes.CDLL(None).prctl(1, signal.SIGTERM)
@@ -176,9 +184,7 @@ class Cluster:
 
     def start(self):
         """Starts the cluster and waits until every node is ready."""
-        # One at a time: two that start in the same moment find the same ports free.
-        with open(pathlib.Path(tempfile.gettempdir(), f"raftmq-test-start-{os.getuid()}"), "wb") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
+        with no_other_start():
             self.start_alone()
 
     def start_alone(self):

@@ -12,9 +12,9 @@ import subprocess
 import cluster as e2e
 from remoting import tls_context
 
-# Ports below the ephemeral range, so that no outgoing connection holds one. No two differ by two, because a broker also
-# listens two below its port.
-PORTS = range(15000, 32000, 4)
+# Ports below the ephemeral range, so that no outgoing connection holds one, and below those of `raftmq local`, which
+# reserves none. No two differ by two, because a broker also listens two below its port.
+PORTS = range(15000, 30900, 4)
 # Ports that one broker needs: remoting, Raft, HTTP, name server.
 PORTS_PER_BROKER = 4
 

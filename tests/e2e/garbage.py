@@ -335,10 +335,11 @@ def run(checks):
     with e2e.running_cluster() as cluster:
         prober = attacks(checks, cluster)
         same_folder(checks, cluster)
-        cluster.stop()
-        foreign_folder(checks, cluster)
-        cluster.output.write_text("")
-        cluster.start()
+        with e2e.no_other_start():
+            cluster.stop()
+            foreign_folder(checks, cluster)
+            cluster.output.write_text("")
+            cluster.start_alone()
         cluster.await_leader()
         cluster.await_all_equal()
         e2e.check_topic(checks, cluster, "probe", 4, prober.acks, True)
