@@ -22,9 +22,9 @@ import remoting
 # Timeout for a server to close a connection that sent garbage. Unit: seconds.
 CLOSE_TIMEOUT = 15
 
-# Maximum memory growth of a process because of all hostile connections together. It covers 256 KiB of read-ahead per
-# half-open connection and 32 MiB of unread answers.
-MEMORY_GROWTH_MAX = 192 << 20
+# Maximum memory growth of a process because of all hostile connections together. Most of it goes to the 8,192 waiting
+# requests of the one that never reads, at about 6 KiB each.
+MEMORY_GROWTH_MAX = 112 << 20
 
 # Longest time that a well-behaved client may wait for an acknowledgement. Unit: seconds.
 GAP_MAX = 2.0

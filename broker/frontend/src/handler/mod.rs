@@ -194,6 +194,7 @@ async fn route(broker: &Arc<Broker>, request: &Request) -> Handled {
         | RequestCode::RAFTMQ_LIST_MESSAGES
         | RequestCode::RAFTMQ_LIST_GROUP_TOTALS
         | RequestCode::RAFTMQ_REDRIVE => apart(trace::handle(broker, request)).await,
+        RequestCode::GET_BROKER_RUNTIME_INFO => apart(runtime::runtime_info(broker, request)).await,
         RequestCode::QUERY_MESSAGE => apart(query::query(broker, request)).await,
         RequestCode::VIEW_MESSAGE_BY_ID => apart(message::view(broker, request)).await,
         RequestCode::QUERY_CONSUME_QUEUE => {
@@ -254,7 +255,6 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
         RequestCode::VIEW_BROKER_STATS_DATA => stats::view(broker, request),
         RequestCode::GET_BROKER_CONFIG => settings::config(broker, request),
         RequestCode::UPDATE_BROKER_CONFIG => settings::update_config(broker, request).await,
-        RequestCode::GET_BROKER_RUNTIME_INFO => apart(runtime::runtime_info(broker, request)).await,
         RequestCode::GET_ALL_DELAY_OFFSET => runtime::delay_offsets(broker, request),
         RequestCode::GET_CONSUMER_RUNNING_INFO => client::running_info(broker, request).await,
         RequestCode::CONSUME_MESSAGE_DIRECTLY => client::consume_directly(broker, request).await,

@@ -14,19 +14,30 @@ use raftmq_service::{
 };
 use serde::Serialize;
 
-use super::{Handled, Request, success};
+use super::{Handled, Request, apart, success};
 use crate::broker::Broker;
 
 type Rows = BTreeMap<String, String>;
 
+/// Memory reserved for the table of 28, which has about 3 KB. It fits into the share of a connection. Unit: bytes.
+const TABLE_BYTES: usize = 8 << 10;
+
 /// 28: the table shown by `mqadmin`, the dashboard and the exporter. The exporter drops a broker if
 /// any key is missing, so every key is present, even where nothing corresponds to it.
 pub(super) async fn runtime_info(broker: &Broker, request: &Request) -> Handled {
+    // Building the table takes far more memory and time than its request pays for, so only a few may do that at once.
+    request
+        .context
+        .reserve(&broker.metrics, TABLE_BYTES)
+        .await?;
+    apart(table(broker, request)).await
+}
+
+async fn table(broker: &Broker, request: &Request) -> Handled {
     let (monitoring, view) = (&broker.services.monitoring, || {
         request.authorize(ViewCluster)
     });
     let info = monitoring.runtime_info(view()?).await?;
-    // Before the rows are built: thousands of requests can wait here, and no budget counts what they hold.
     let lag = monitoring.timer_lag(view()?).await?;
     let mut rows = Rows::new();
     put(&mut rows, "putMessageFailedTimes", failed_sends(broker));
