@@ -158,6 +158,21 @@ def test_a_start_before_the_volume_of_the_log_is_mounted_changes_nothing(group):
     group.assert_whole()
 
 
+def test_so_does_one_before_a_volume_inside_the_data_folder_is_mounted(group):
+    group.stop()
+    for name in group.all_nodes:
+        log, file = group.data / name / "store/commitlog", group.folder / f"{name}.conf"
+        log.rename(group.data / "unmounted")
+        log.mkdir()
+        assert "mount that volume" in group.refusal(name)
+        assert f"is missing from {log}" in raftmq("doctor", "-c", file).stdout
+        if group.mode in RAFT:
+            assert "mount that volume" in raftmq("recover", "--only-survivor", "-c", file).stderr
+        (group.data / "unmounted").rename(log)
+    group.start()
+    group.assert_whole()
+
+
 def test_a_missing_log_is_noticed_before_the_broker_has_learned_where_that_log_began(tmp_path):
     group = Group(tmp_path / "unformed", "formed")
     try:

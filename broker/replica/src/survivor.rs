@@ -97,6 +97,7 @@ impl Survivor {
             StoreError::Identity(format!("the data folder {root} has no log"))
         };
         // Checked first, because locking the folder would create it.
+        raftmq_store::check_log_present(&*disk, &place.root, &place.log.dir)?;
         if !raftmq_store::has_log(&*disk, &place.log.dir)? {
             return Err(no_log());
         }

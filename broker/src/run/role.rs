@@ -35,7 +35,7 @@ use raftmq_service::membership::{
     },
 };
 use raftmq_store::{
-    Disk, Identity, SavedRole, StoreError, discard_log, expects_log, is_setting_aside,
+    Disk, Identity, SavedRole, StoreError, check_log_present, discard_log, is_setting_aside,
     read_formation, set_aside,
 };
 use tokio::{
@@ -54,7 +54,7 @@ use super::{
     waiting::Waiting,
 };
 use crate::{
-    config::{BrokerConfig, BrokerRole, GroupFormation, slave_node_id, slave_of_node},
+    config::{BrokerConfig, BrokerRole, slave_node_id, slave_of_node},
     host::{blocking, random_number},
     net::Net,
     raft::{Consensus, Location},
@@ -79,7 +79,11 @@ async fn settle(
 ) -> Result<RoleKeeper, RunError> {
     let configured = config.raft.self_id;
     let discovery = Arc::new(NetDiscovery::new(net).with_client_net(client_net));
-    check_mounted(config, disk).await?;
+    // Before anything in the folder is changed to suit a new log.
+    on_disk(config, disk, |disk, root, log| {
+        check_log_present(disk, &root, &log)
+    })
+    .await?;
     if on_disk(config, disk, |disk, root, log| {
         discard_log(disk, &root, &log)
     })
@@ -130,28 +134,6 @@ async fn settle(
         false => settle_master(config, disk, &*keeper.discovery, &found).await?,
     }
     Ok(keeper)
-}
-
-/// Refuses a data folder whose log is missing, before anything in it is changed to suit a new log. A member that gets
-/// the log back from the others may start, unless its log has a place of its own, which is probably a volume.
-async fn check_mounted(config: &BrokerConfig, disk: &Arc<dyn Disk>) -> Result<(), RunError> {
-    let has_peers = config.raft.formation == GroupFormation::Peers && config.raft.peers.len() > 1;
-    if (has_peers || config.is_slave()) && config.store_commitlog.starts_with(&config.store_root) {
-        return Ok(());
-    }
-    on_disk(config, disk, |disk, root, log| {
-        let had_log = expects_log(disk, &root)? && !is_setting_aside(disk, &root)?;
-        if !had_log || raftmq_store::has_log(disk, &log)? {
-            return Ok(());
-        }
-        Err(StoreError::Identity(format!(
-            "its log is missing from {}; mount that volume, or correct storePathCommitLog. If the log is lost for good, \
-             move {} away too",
-            log.display(),
-            root.display()
-        )))
-    })
-    .await
 }
 
 /// Contents of a data folder.

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::cut::remove_if_there;
 use crate::disk::{Disk, DiskLock};
 use crate::error::StoreError;
+use crate::set_aside::is_setting_aside;
+use crate::vote::has_log;
 
 /// Version of the layout of the data folder that this program writes and reads.
 pub const FORMAT_VERSION: u32 = 1;
@@ -175,8 +177,21 @@ pub fn read_formation(disk: &dyn Disk, dir: &Path) -> Result<Option<String>, Sto
     Ok(formation.filter(|formation| !formation.is_empty()))
 }
 
-/// Whether a log belongs to the folder, wherever that log is now.
-pub fn expects_log(disk: &dyn Disk, dir: &Path) -> Result<bool, StoreError> {
+/// Refuses a data folder whose log is not in `log`. Its volume may be mounted later, and members that began anew
+/// meanwhile could outvote the messages in it.
+pub fn check_log_present(disk: &dyn Disk, root: &Path, log: &Path) -> Result<(), StoreError> {
+    if !expects_log(disk, root)? || is_setting_aside(disk, root)? || has_log(disk, log)? {
+        return Ok(());
+    }
+    Err(StoreError::Identity(format!(
+        "its log is missing from {}; mount that volume, or correct storePathCommitLog. If the log is lost for good, \
+         move {} away too",
+        log.display(),
+        root.display()
+    )))
+}
+
+fn expects_log(disk: &dyn Disk, dir: &Path) -> Result<bool, StoreError> {
     Ok(read_small_file(disk, dir, FORMATION_NAME)?.is_some())
 }
 

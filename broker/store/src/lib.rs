@@ -101,8 +101,8 @@ pub use dump::{dump, synced_watermark};
 pub use error::StoreError;
 pub use flush::{FlushOutcome, Flusher};
 pub use identity::{
-    FORMAT_VERSION, Identity, expects_log, forget_formation, lock_folder, note_log, read_formation,
-    write_formation,
+    FORMAT_VERSION, Identity, check_log_present, forget_formation, lock_folder, note_log,
+    read_formation, write_formation,
 };
 pub use live_damage::LiveDamage;
 pub use mender::{Damage, Mender, Taken};

@@ -7,7 +7,7 @@ use std::{
 };
 
 use raftmq_config::BrokerConfig;
-use raftmq_store::{Disk, DiskFile, DiskSpace};
+use raftmq_store::{Disk, DiskFile, DiskSpace, StoreError, check_log_present};
 
 use super::finding::Finding;
 
@@ -47,7 +47,7 @@ pub(super) fn look(disk: &dyn Disk, config: &BrokerConfig) -> Vec<Finding> {
             "correct storePathCommitLog",
         )];
     };
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(missing_log(disk, config));
     match disk.space(&folder) {
         Ok(space) => findings.push(judge_space(&folder, space, config)),
         Err(error) => findings.push(Finding::problem(
@@ -102,6 +102,27 @@ pub(super) fn look(disk: &dyn Disk, config: &BrokerConfig) -> Vec<Finding> {
         ),
     });
     findings
+}
+
+fn missing_log(disk: &dyn Disk, config: &BrokerConfig) -> Option<Finding> {
+    const CHECK: &str = "data folder";
+    let (root, log) = (&config.store_root, &config.store_commitlog);
+    Some(match check_log_present(disk, root, log).err()? {
+        StoreError::Identity(_) => Finding::problem(
+            CHECK,
+            format_args!(
+                "the log of {} is missing from {}",
+                root.display(),
+                log.display()
+            ),
+            "mount that volume, or correct storePathCommitLog; if the log is lost for good, move the data folder away too",
+        ),
+        error => Finding::warning(
+            CHECK,
+            format_args!("it is unknown whether the log is there: {error}"),
+            "run this as the user of the broker",
+        ),
+    })
 }
 
 /// Returns a data folder of a broker that lies in a temporary directory.
