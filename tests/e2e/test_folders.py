@@ -173,6 +173,34 @@ def test_so_does_one_before_a_volume_inside_the_data_folder_is_mounted(group):
     group.assert_whole()
 
 
+def test_the_log_of_another_group_is_refused(group, tmp_path):
+    other = Group(tmp_path / "other", "peers")
+    try:
+        other.start()
+    finally:
+        other.stop()
+    for name in group.all_nodes:
+        e2e.await_that("the formation id", 30, (group.data / name / "store/formation").read_text)
+    group.stop()
+    for name in group.all_nodes:
+        group.edits[name] = {"storePathCommitLog": other.data / name / "store/commitlog"}
+        assert "belongs to another group" in group.refusal(name)
+    group.edits = {}
+    group.start()
+    group.assert_whole()
+
+
+def test_a_log_without_its_vote_is_not_called_missing(group):
+    name = group.follower()
+    group.halt(name)
+    vote = group.data / name / "store/commitlog/vote"
+    vote.rename(group.data / "vote")
+    assert "the file vote is missing" in group.refusal(name)
+    (group.data / "vote").rename(vote)
+    group.restart(name)
+    group.assert_whole()
+
+
 def test_a_missing_log_is_noticed_before_the_broker_has_learned_where_that_log_began(tmp_path):
     group = Group(tmp_path / "unformed", "formed")
     try:

@@ -289,6 +289,17 @@ fn place_of(end: &LogEnd) -> Option<(u64, u64)> {
     end.last.map(|last| (last.term, last.index))
 }
 
+/// Returns the formation id with which a log began, if it still has that beginning.
+///
+/// # Errors
+/// When the log cannot be read.
+pub fn first_formation(log: &CommitLog) -> Result<Option<String>, StoreError> {
+    /// The id is among the first entries.
+    const FIRST_BYTES: u64 = 64 << 10;
+    let first = log.read(log.first_index(), u64::MAX, FIRST_BYTES)?;
+    Ok(first.iter().find_map(formation_in))
+}
+
 /// Returns the formation id that an entry sets.
 pub(crate) fn formation_in(entry: &StoredEntry) -> Option<String> {
     let payload = (entry.kind == EntryKind::Normal).then_some(&entry.payload)?;

@@ -107,8 +107,11 @@ async fn a_slave_keeps_the_node_id_of_its_disk_and_another_disk_gets_another() {
     let mut again = slave(dir.path());
     settle(&mut again, &disk(), &net()).await.unwrap();
     assert_eq!(again.raft.self_id, first.raft.self_id);
-    // The disk of the log is lost, and what lay beside it is put aside.
     std::fs::remove_dir_all(dir.path().join("commitlog")).unwrap();
+    let reason = refusal(&mut slave(dir.path()), &net()).await;
+    assert!(reason.contains("its log is missing"), "{reason}");
+    // What a first start has left before it had a log is put aside.
+    raftmq_store::forget_formation(&RealDisk, dir.path()).unwrap();
     settle(&mut slave(dir.path()), &disk(), &net())
         .await
         .unwrap();

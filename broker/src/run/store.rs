@@ -2,7 +2,11 @@
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
-use raftmq_replica::layout::{checkpoint_folder, index_folder};
+use raftmq_replica::{
+    layout::{checkpoint_folder, index_folder},
+    raft::is_recovered,
+    survivor::first_formation,
+};
 use raftmq_state::State;
 use raftmq_store::{
     CommitLog, Disk, FORMAT_VERSION, FlushPolicy, Flusher, Identity, LogConfig, LogId, LogPosition,
@@ -176,6 +180,9 @@ fn open_folders(
     let (log, flusher, preallocator, report) =
         CommitLog::open(Arc::clone(&disk), log_config, position.as_ref())?;
     tracing::info!(?report, "opened the log");
+    if restored.is_none() {
+        check_own_log(&log, formation.as_deref())?;
+    }
     note_log(&*disk, root)?;
     let (index, restored) = open_index(&disk, root, &log, (&checkpoints, restored))?;
     if let Some(position) = &position {
@@ -216,6 +223,21 @@ fn open_folders(
         flusher,
         preallocator,
     })
+}
+
+/// Refuses the log of another group. Needed only until the first checkpoint, which fits no other log.
+fn check_own_log(log: &CommitLog, formation: Option<&str>) -> Result<(), StoreError> {
+    // A recovered log begins with an earlier id.
+    let Some(own) = formation.filter(|own| !is_recovered(own)) else {
+        return Ok(());
+    };
+    if first_formation(log)?.is_none_or(|first| first == own) {
+        return Ok(());
+    }
+    Err(StoreError::Identity(format!(
+        "the log in {} belongs to another group; mount the right volume, or correct storePathCommitLog",
+        log.config().dir.display()
+    )))
 }
 
 /// Verifies the entries up to `position` that Raft will apply again, which happens only for a rebuild. Opening the log

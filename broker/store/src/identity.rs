@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::cut::remove_if_there;
 use crate::disk::{Disk, DiskLock};
 use crate::error::StoreError;
+use crate::segment::base_of;
 use crate::set_aside::is_setting_aside;
 use crate::vote::has_log;
 
@@ -183,12 +184,20 @@ pub fn check_log_present(disk: &dyn Disk, root: &Path, log: &Path) -> Result<(),
     if !expects_log(disk, root)? || is_setting_aside(disk, root)? || has_log(disk, log)? {
         return Ok(());
     }
-    Err(StoreError::Identity(format!(
-        "its log is missing from {}; mount that volume, or correct storePathCommitLog. If the log is lost for good, \
-         move {} away too",
-        log.display(),
-        root.display()
-    )))
+    let has_segments = disk
+        .list(log)
+        .is_ok_and(|names| names.iter().any(|name| base_of(name).is_some()));
+    let (root, log) = (root.display(), log.display());
+    Err(StoreError::Identity(if has_segments {
+        format!(
+            "the file vote is missing from {log}; put it back, or replace this broker. Keep the segments, which have its messages"
+        )
+    } else {
+        format!(
+            "its log is missing from {log}; mount that volume, or correct storePathCommitLog. If the log is lost for good, \
+             move {root} away too; messages that no other member has are then lost"
+        )
+    }))
 }
 
 fn expects_log(disk: &dyn Disk, dir: &Path) -> Result<bool, StoreError> {

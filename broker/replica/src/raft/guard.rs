@@ -76,14 +76,12 @@ use super::{
     types::{LogId, TypeConfig, Vote},
     wire::{self, Channel, Hello, Kind},
 };
-use crate::{metrics::Metrics, survivor::formation_in};
+use crate::{metrics::Metrics, survivor::first_formation};
 
 /// Pause between checks whether the log is complete.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Longest wait for the leader's answer, at each of its addresses; the leader waits longer for ours.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How much of the beginning of a log is searched for its formation id, which is among the first entries. Unit: bytes.
-const FIRST_BYTES: u64 = 64 << 10;
 
 /// Decides whether this node takes part in elections.
 pub(super) struct VoteGuard {
@@ -359,9 +357,9 @@ impl VoteGuard {
             return;
         }
         let log = Arc::clone(&self.log);
-        let first = blocking(move || log.read(log.first_index(), u64::MAX, FIRST_BYTES)).await;
+        let first = blocking(move || first_formation(&log)).await;
         // If the log cannot be read, the leader polls the other voters, as for a wiped node.
-        if first.is_ok_and(|first| first.iter().find_map(formation_in) == hello.formation) {
+        if first.is_ok_and(|first| first == hello.formation) {
             members.set_formation(hello.formation.as_deref());
         }
     }

@@ -29,7 +29,12 @@ pub(super) async fn save(node: Arc<Node>, root: PathBuf, disk: Arc<dyn Disk>) {
             _ => sleep(CHECK_INTERVAL).await,
         }
     };
-    let written = blocking(move || write_formation(&*disk, &root, &formation)).await;
+    let written = blocking(move || {
+        // With ASYNC_FLUSH, a power cut could otherwise leave the id without its entry.
+        node.machine.log().flush()?;
+        write_formation(&*disk, &root, &formation)
+    })
+    .await;
     match written {
         Ok(Ok(())) => {}
         // The disk may be full. The next start learns the id from the log.

@@ -108,15 +108,10 @@ fn missing_log(disk: &dyn Disk, config: &BrokerConfig) -> Option<Finding> {
     const CHECK: &str = "data folder";
     let (root, log) = (&config.store_root, &config.store_commitlog);
     Some(match check_log_present(disk, root, log).err()? {
-        StoreError::Identity(_) => Finding::problem(
-            CHECK,
-            format_args!(
-                "the log of {} is missing from {}",
-                root.display(),
-                log.display()
-            ),
-            "mount that volume, or correct storePathCommitLog; if the log is lost for good, move the data folder away too",
-        ),
+        StoreError::Identity(text) => {
+            let (finding, advice) = text.split_once("; ").unwrap_or((&text, "check the disk"));
+            Finding::problem(CHECK, finding, advice)
+        }
         error => Finding::warning(
             CHECK,
             format_args!("it is unknown whether the log is there: {error}"),
