@@ -192,7 +192,7 @@ def test_a_purge_empties_a_topic_only_with_consent_and_consumers_go_on(broker, c
 
 
 def test_a_purge_says_when_its_count_lacks_the_answer_of_a_member():
-    with configured.running_brokers(SETTINGS) as brokers, Client(brokers) as client:
+    with configured.running_brokers(SETTINGS, configured.share_name_server) as brokers, Client(brokers) as client:
         client.topic("Orders")
         client.await_route("Orders")
         client.send("Orders", *ORDERS)
