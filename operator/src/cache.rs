@@ -107,11 +107,9 @@ pub(crate) struct Part<K: Resource<DynamicType = ()> + Clone + 'static> {
 }
 
 impl<K: Resource<DynamicType = ()> + Clone + 'static> Part<K> {
-    /// Waits until the initial list is complete. Returns false if the watch has ended. Of several tasks that wait in
-    /// `Store::wait_until_ready`, kube wakes only the one that was polled last.
+    /// Waits until the initial list is complete. Returns false if the watch has ended.
     pub(crate) async fn listed(&self) -> bool {
-        let mut state = self.state.clone();
-        state.wait_for(|state| state.is_listed).await.is_ok()
+        self.store.wait_until_ready().await.is_ok()
     }
 
     /// Returns why the objects of a cluster are unknown. `reachable_for` is how long the API server is known to work:

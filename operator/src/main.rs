@@ -84,7 +84,12 @@ fn work<E: Display>(
     task: impl Future<Output = Result<(), E>>,
 ) -> Result<(), String> {
     // kube and tonic share one provider; it must be installed before anything connects.
-    rustls::crypto::ring::default_provider()
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum key exchange, but needs only a C compiler"
+    )]
+    let provider = rustls::crypto::ring::default_provider();
+    provider
         .install_default()
         .map_err(|_| "the cryptography provider is installed already")?;
     let runtime = runtime.enable_all().build();

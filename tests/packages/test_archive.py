@@ -54,6 +54,5 @@ def test_the_bill_of_materials_and_the_licences_name_the_shipped_crates(dist, sh
     assert {"raftmq", "raftmq-operator", "openraft", "kube"} <= crates
     assert crates.isdisjoint({"proptest", "raftmq-tests"})
     licences = shell("cat ~/.local/share/doc/raftmq/THIRD-PARTY-LICENSES")
-    # base2histogram is our own stand-in, in broker/no-histogram.
-    foreign = [crate for crate in crates if not crate.startswith("raftmq") and crate != "base2histogram"]
+    foreign = [crate for crate in crates if not crate.startswith("raftmq")]
     assert [crate for crate in foreign if f"===== {crate} " not in licences] == []

@@ -30,15 +30,7 @@ const FRAMES: usize = 6;
 const PLACES: [&str; 2] = ["broker/", "openraft-"];
 
 /// Exceptions: a code location and the reason why it is allowed. The dev profile has line tables for their crates.
-const ALLOWED: [(&str, &str); 4] = [
-    (
-        "src/core/shared_replicate_batch.rs",
-        "when Raft starts, its queues are made in full length: always the same, and before it serves",
-    ),
-    (
-        "src/engine/engine_output.rs",
-        "the same, when what was read of the log before it took some of the turn",
-    ),
+const ALLOWED: [(&str, &str); 2] = [
     (
         "store/src/tail.rs",
         "the ring of what was appended last doubles, once for each size: 10 MB moved",

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use crate::source::SourceFile;
 
 /// Each of our crates, with those of our crates that it may use.
-pub(crate) const CRATES: [(&str, &[&str]); 28] = [
-    ("broker/no-histogram", &[]),
+pub(crate) const CRATES: [(&str, &[&str]); 27] = [
     ("broker/filter", &[]),
     ("broker/remoting", &[]),
     ("broker/auth", &["raftmq-remoting"]),

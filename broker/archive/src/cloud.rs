@@ -185,6 +185,10 @@ fn build(
 ) -> object_store::Result<Arc<dyn ObjectStore>> {
     let options = store_options::merged(url, credentials, store_options::environment(url));
     // Another part of the process may have been first.
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum key exchange, but needs only a C compiler"
+    )]
     let _ = rustls::crypto::ring::default_provider().install_default();
     // The endpoint is the administrator's choice, and the calls have timeouts that grow with their size.
     let mut client = ClientOptions::new()

@@ -14,6 +14,10 @@ use crate::TlsError;
 /// strong as the key exchange.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum key exchange, but needs only a C compiler"
+    )]
     let mut provider = ring::default_provider();
     provider
         .cipher_suites

@@ -244,7 +244,7 @@ impl Reader {
 }
 
 fn client_config(trust: &Bundle, own: Identity) -> Result<ClientConfig, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crate::pki::provider());
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_root_certificates(trust.roots())

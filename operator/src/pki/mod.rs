@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::jiff::Timestamp;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring::default_provider;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -94,7 +94,7 @@ impl Identity {
         let names = names.filter_map(name_text).collect();
         let key = PrivateKeyDer::from_pem_slice(data.text(PRIVATE_KEY).as_bytes())
             .map_err(|_| format!("{PRIVATE_KEY} has no unencrypted private key in PEM format"))?;
-        let key = CertifiedKey::from_der(chain.clone(), key, &default_provider())
+        let key = CertifiedKey::from_der(chain.clone(), key, &provider())
             .map_err(|error| format!("{PRIVATE_KEY} does not fit {CERTIFICATE}: {error}"))?;
         Ok(Self {
             key,
@@ -111,7 +111,7 @@ impl Identity {
             &bundle.roots(),
             self.key.cert.get(1..).unwrap_or_default(),
             UnixTime::since_unix_epoch(seconds),
-            default_provider().signature_verification_algorithms.all,
+            provider().signature_verification_algorithms.all,
         )
     }
 
@@ -176,4 +176,13 @@ fn name_text(name: &GeneralName<'_>) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// Returns the cryptography that TLS uses.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but needs only a C compiler"
+)]
+pub(crate) fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }

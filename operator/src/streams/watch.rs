@@ -327,8 +327,9 @@ impl<K: Watched> Watch<K> {
             }
         }
         differs |= count != store.len();
-        self.writer.apply_watcher_event(&Event::InitDone);
+        // The index comes first, because the store wakes those who wait for the list.
         self.part.members.begin_anew(&members);
+        self.writer.apply_watcher_event(&Event::InitDone);
         self.state.send_modify(|state| {
             differs |= !state.is_listed;
             (state.is_listed, state.undecodable) = (true, undecodable);

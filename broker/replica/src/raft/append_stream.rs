@@ -11,12 +11,9 @@ use futures::{
 };
 use openraft::{
     errors::RPCError,
-    raft::{AppendEntriesRequest, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendResult},
 };
-use tokio::{
-    sync::{OwnedSemaphorePermit, oneshot},
-    time::{Instant, sleep},
-};
+use tokio::time::Instant;
 
 use super::{
     peer::PeerConnection,
@@ -38,12 +35,9 @@ pub(super) const BUSY_COMMIT_PAUSE: Duration = Duration::from_millis(5);
 pub(super) const BUSY_STREAK: u32 = 16;
 /// What a longer gap takes off the streak, which counts up to twice [`BUSY_STREAK`]: a hiccup does not end it.
 const GAP_COST: u32 = BUSY_STREAK / 2;
-/// How long a heartbeat goes on after openraft has given it up. Each has a connection, and a follower accepts only a
-/// limited number. A new connection and the answer take a few round trips.
-pub(super) const LATE_HEARTBEAT_MAX: Duration = Duration::from_secs(2);
 
 type Request = AppendEntriesRequest<TypeConfig>;
-type Answers = BoxStream<'static, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type Answers = BoxStream<'static, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// Sends `requests` and yields their answers, until either side ends. The connection returns to `slot` only when
 /// every request was answered; otherwise stray answers would follow.
@@ -70,30 +64,6 @@ where
     open.flatten_stream().boxed()
 }
 
-/// Moves a heartbeat to a task of its own, which holds `turn`.
-///
-/// openraft gives up a heartbeat after its interval. It goes on for a while all the same: otherwise each would
-/// begin with a new connection, and none would complete where peers are far away.
-pub(super) fn detached(answers: Answers, turn: Option<OwnedSemaphorePermit>) -> Answers {
-    let (mut sender, receiver) = oneshot::channel();
-    tokio::spawn(async move {
-        let given_up = async {
-            sender.closed().await;
-            sleep(LATE_HEARTBEAT_MAX).await;
-        };
-        let answers = tokio::select! {
-            biased;
-            answers = answers.collect::<Vec<_>>() => answers,
-            () = given_up => return,
-        };
-        drop(turn);
-        // Nobody needs a late answer.
-        let _ = sender.send(answers);
-    });
-    let answers = receiver.map(|answers| stream::iter(answers.unwrap_or_default()));
-    answers.flatten_stream().boxed()
-}
-
 /// A connection with the requests that are under way on it.
 struct Exchange {
     dialer: Dialer,
@@ -105,6 +75,8 @@ struct Exchange {
     /// Requests without an answer, including one that is being written.
     unanswered: usize,
     is_writing: bool,
+    /// Longest wait for a write, and then for its answer.
+    timeout: Duration,
     /// When the next answer is overdue. Later writes do not change it: otherwise a peer that was cut off would
     /// never time out while there is something to write.
     deadline: Option<Instant>,
@@ -123,6 +95,12 @@ impl Exchange {
             Channel::Append => connection.writer.retirement.clone().due().boxed(),
             _ => std::future::pending().boxed(),
         };
+        // openraft sends no other heartbeat while one is unanswered, and an answer after the lease renews nothing. With
+        // a new connection, the follower hears from its leader before it stands for election.
+        let timeout = match channel {
+            Channel::Heartbeat => dialer.lease(),
+            _ => APPEND_ANSWER_TIMEOUT,
+        };
         Box::new(Self {
             dialer,
             connection,
@@ -131,6 +109,7 @@ impl Exchange {
             frames: Outgoing::default(),
             unanswered: 0,
             is_writing: false,
+            timeout,
             deadline: None,
             overdue: Alarm::default(),
         })
@@ -157,7 +136,7 @@ impl Exchange {
 
     /// Writes requests until an answer arrives; `None` when all are answered. If answers were left unread during a
     /// write, both ends could wait for each other.
-    async fn next_answer(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, io::Error> {
+    async fn next_answer(&mut self) -> Result<Option<AppendResult<TypeConfig>>, io::Error> {
         loop {
             let (is_writing, has_ended) = (self.is_writing, self.requests.have_ended());
             if !is_writing && self.unanswered == 0 {
@@ -205,7 +184,7 @@ impl Exchange {
     }
 
     fn restart_deadline(&mut self) {
-        self.deadline = Some(Instant::now() + APPEND_ANSWER_TIMEOUT);
+        self.deadline = Some(Instant::now() + self.timeout);
     }
 }
 

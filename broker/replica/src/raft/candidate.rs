@@ -2,7 +2,7 @@
 //!
 //! A leader asks before it hands over, and again on the same connection right before its request:
 //! only the node itself knows that its disk is full or stalled, or that it lost the end of its log.
-//! openraft would elect it all the same (0.10.0-alpha.37): a transfer ignores whether a node may
+//! openraft would elect it all the same: a transfer ignores whether a node may
 //! stand for election. A request that comes late, for example because this node was paused, is
 //! refused: the leader has gone on meanwhile, and an election with a shorter log would fail and
 //! cost the group its leader.

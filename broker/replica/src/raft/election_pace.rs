@@ -1,11 +1,11 @@
 //! Elections on slow disks.
 //!
-//! A vote counts once it is synced: first the candidate's own, then those of the others. openraft (0.10.0-alpha.37)
-//! waits for them for one election timeout. A node that has heard from no leader for that long stands again, in a new
-//! term, for which every node must sync anew. On disks that take longer, no node would ever lead.
+//! A vote counts once it is synced: first the candidate's own, then those of the others. A node that has heard from no
+//! leader for one election timeout stands again, in a new term, for which every node must sync anew. On disks that
+//! take longer, no node would ever lead.
 //!
-//! So a candidate also accepts late votes, and a node that has just saved a vote gives the others time to do the
-//! same. With a healthy disk, that time is over long before openraft's.
+//! So a node that has just saved a vote gives the others time to do the same. With a healthy disk, that time is over
+//! long before openraft's election timeout.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},

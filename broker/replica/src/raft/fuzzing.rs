@@ -12,9 +12,7 @@ use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use openraft::{
     EntryPayload,
-    raft::{
-        AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
-    },
+    raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse},
     vote::leader_id_std,
 };
 use prometheus::IntCounter;
@@ -80,7 +78,9 @@ fn small_frame(kind: Kind, body: &Bytes) -> Option<Bytes> {
             let answer: HelloAnswer = peer::read_answer(body);
             wire::encode_raw(kind, &serde_json::to_vec(&answer).ok()?)
         }
-        Kind::Vote | Kind::PreVote => wire::encode_vote(kind, &wire::decode_vote(raw).ok()?),
+        Kind::Vote | Kind::PreVote => {
+            wire::encode_vote(kind, &wire::decode_vote(raw, Vote::new(0, 1)).ok()?)
+        }
         Kind::VoteResult => wire::encode_vote_result(&wire::decode_vote_result(raw).ok()?),
         Kind::Transfer => wire::encode_transfer(&wire::decode_transfer(raw).ok()?),
         Kind::SnapshotBegin => {
@@ -119,7 +119,7 @@ pub fn raft_frame_examples() -> Vec<Vec<u8>> {
     };
     let id = LogId::new_term_index(8, 41);
     let mut request = VoteRequest::<TypeConfig>::new(vote, Some(id));
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = Some(vote);
     let transfer = TransferLeaderRequest::<TypeConfig>::new(vote, 3, Some(id));
     let mut frames = vec![
         wire::encode_vote(Kind::Vote, &request),
@@ -150,8 +150,11 @@ pub fn raft_frame_examples() -> Vec<Vec<u8>> {
     let mut out = BytesMut::new();
     for result in [
         Ok(Some(id)),
-        Err(StreamAppendError::Conflict(id)),
-        Err(StreamAppendError::HigherVote(vote)),
+        Err(AppendError::Conflict {
+            log_id: id,
+            hint: None,
+        }),
+        Err(AppendError::HigherVote(vote)),
     ] {
         wire::put_append_result(&mut out, &result);
         frames.push(out.split().freeze());

@@ -9,7 +9,7 @@ use std::{
 use openraft::{
     ChangeMembers, Raft, ServerState,
     async_runtime::watch::WatchReceiver,
-    errors::{ClientWriteError, RaftError},
+    errors::{ChangeMembershipError, ClientWriteError, RaftError},
     metrics::RaftServerMetrics,
     raft::Precondition,
 };
@@ -55,7 +55,7 @@ impl MemberChanges {
         role: &watch::Receiver<Role>,
     ) -> Self {
         let changing = Arc::<Mutex<()>>::default();
-        runtime.spawn(finish(raft.clone(), Arc::clone(&changing)));
+        runtime.spawn(finish(raft.clone(), role.clone(), Arc::clone(&changing)));
         Self {
             raft: raft.clone(),
             local: local.clone(),
@@ -201,9 +201,14 @@ pub(super) async fn effective(
 }
 
 /// See [`MemberChanges::start`].
-async fn finish(raft: Raft<TypeConfig, RaftMachine>, changing: Arc<Mutex<()>>) {
+async fn finish(
+    raft: Raft<TypeConfig, RaftMachine>,
+    mut role: watch::Receiver<Role>,
+    changing: Arc<Mutex<()>>,
+) {
     let mut metrics = raft.server_metrics();
-    loop {
+    // Raft changes no membership before an entry of this leader's term is committed.
+    while role.wait_for(|role| role.serving).await.is_ok() {
         if unfinished(&metrics.borrow_and_update()).is_none() {
             if metrics.changed().await.is_err() {
                 // Raft has stopped.
@@ -294,7 +299,10 @@ type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 fn change_error(error: WriteError) -> ChangeError {
     match error {
         RaftError::APIError(
-            ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_),
+            ClientWriteError::ForwardToLeader(_)
+ | ClientWriteError::LogEntryDiscarded(_)
+ // Elected, but not serving yet.
+ | ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(_)),
         ) => ChangeError::NotLeader,
         RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => {
             ChangeError::Busy("another membership change")

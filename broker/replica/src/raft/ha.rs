@@ -372,7 +372,7 @@ mod tests {
 
     #[test]
     fn the_leader_is_none_of_the_others_and_who_is_silent_does_not_answer() {
-        let now = openraft_rt_tokio::TokioInstant::now;
+        let now = crate::raft::runtime::TokioInstant::now;
         let entry = |index| Some(LogId::new_term_index(1, index));
         let metrics = RaftDataMetrics::<TypeConfig> {
             replication: Some([(1, entry(9)), (2, entry(7)), (3, None)].into()),

@@ -18,8 +18,6 @@ use super::{
     wire::Channel,
 };
 
-/// Most heartbeats of one client that are under way with TLS. The second one covers for a lost packet.
-pub(super) const HEARTBEATS_MAX: usize = 2;
 /// How long a connection that came too late waits for the next request, such as that of the next election.
 pub(super) const SPARE_MAX: Duration = Duration::from_secs(3);
 

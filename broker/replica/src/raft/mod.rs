@@ -44,12 +44,13 @@ mod repair_peers;
 mod runtime;
 mod server;
 mod snapshot_intake;
+#[cfg(test)]
+mod stall_test;
 mod start;
 #[cfg(test)]
 mod start_test;
 #[cfg(test)]
 mod suite_test;
-mod ticks;
 mod transfer;
 mod transport;
 mod types;
@@ -218,7 +219,7 @@ impl Consensus {
             transfers: Transfers::new(&raft, &transport, &runtime, &watched.role),
             changes: MemberChanges::start(&runtime, &raft, &local, &watched.role),
             pulse: pulse_of(&runtime, raft.clone()),
-            confirmer: Confirmer::new(raft.clone(), local.id, transport.clone(), runtime.clone()),
+            confirmer: Confirmer::new(raft.clone(), runtime.clone()),
             founder: Founder::new(&runtime, &raft, &local, &log),
             purger: Purger::new(&raft, parts.checkpoints, snapshot_target, purging),
             raft,

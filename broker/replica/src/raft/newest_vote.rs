@@ -1,6 +1,6 @@
 //! Detects that a leader with a stalled disk has been replaced before Raft says so.
 //!
-//! openraft (0.10.0-alpha.37) reports the new role of this node once its vote for the successor is on disk. Until
+//! openraft reports the new role of this node once its vote for the successor is on disk. Until
 //! then this node would count as the leader, and its clients would wait for answers that never come.
 
 use std::sync::{Arc, Mutex, PoisonError};

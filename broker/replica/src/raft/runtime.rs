@@ -1,17 +1,13 @@
-//! The async runtime handed to openraft: tokio, with changes to very short sleeps, to the timeout of
-//! votes, and to random numbers, which a simulation decides. It also observes tasks that hold the thread.
+//! The async runtime handed to openraft: tokio, with changes to very short sleeps, and to random numbers,
+//! which a simulation decides. It also observes tasks that hold the thread.
 //!
 //! openraft forwards flush completions after a sleep of 1 µs. A tokio timer rounds that up to its
 //! next tick, about a millisecond, during which every acknowledgement of the node would wait.
-//! A sleep of at most [`SHORT_SLEEP`] therefore yields to the other tasks once and is over. Raft's
-//! clock is the exception: woken early, it would send the same tick again and again until it is due.
-//!
-//! openraft gives up a vote that does not come within an election timeout, as happens on slow disks
-//! (`election_pace.rs`). The transport has its own limits, so openraft only gets a longer one here.
+//! A sleep until a time at most [`SHORT_SLEEP`] away therefore yields to the other tasks once and is over.
 
 use std::{
     any::type_name,
-    cell::{Cell, RefCell},
+    cell::RefCell,
     fmt::Debug,
     future::Future,
     pin::Pin,
@@ -19,21 +15,18 @@ use std::{
     time::Duration,
 };
 
-use openraft::{AsyncRuntime, OptionalSend, errors::RPCError, raft::VoteResponse};
-use openraft_rt::Instant as _;
-use openraft_rt_tokio::{TokioInstant, TokioRuntime};
+use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioRuntime};
 use prometheus::HistogramVec;
 use rand::{SeedableRng, rngs::SmallRng};
 use tokio::{runtime::Handle, time::Instant};
 
-use super::{election_pace::VOTE_MAX, types::TypeConfig};
 use crate::host::{is_simulated, random_number};
+
+/// A time on the clock of Raft.
+pub(super) type TokioInstant = <TokioRuntime as AsyncRuntime>::Instant;
 
 /// Longest sleep that is replaced by a yield; far below tokio's 1 ms timer tick.
 const SHORT_SLEEP: Duration = Duration::from_micros(50);
-
-/// Name of the task that is Raft's clock.
-const TICK: &str = "tick";
 
 /// Duration from which a poll counts as long: a heartbeat waits as long as the longest one. All
 /// others cost two readings of the clock.
@@ -47,8 +40,6 @@ struct LongPolls {
 
 thread_local! {
     static LONG_POLLS: RefCell<Option<LongPolls>> = const { RefCell::new(None) };
-    /// Name of the task that is being polled; empty if it has none.
-    static TASK: Cell<&'static str> = const { Cell::new("") };
 }
 
 #[cfg(test)]
@@ -113,9 +104,8 @@ impl<F: Future> Future for Timed<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let (begin, outer) = (Instant::now(), TASK.replace(self.task));
+        let begin = Instant::now();
         let polled = self.future.as_mut().poll(context);
-        TASK.set(outer);
         let took = begin.elapsed();
         if took >= LONG_POLL {
             note_poll(self.task, took);
@@ -133,25 +123,12 @@ fn task_of<F>() -> &'static str {
         ("snapshot_transmitter", "snapshot"),
         ("replication", "replication"),
         ("heartbeat", "heartbeat"),
-        ("tick", TICK),
+        ("deadline_notifier", "tick"),
     ];
     known
         .into_iter()
         .find(|(path, _)| name.contains(path))
         .map_or("other", |(_, task)| task)
-}
-
-/// What openraft waits for when it requests a vote or a pre-vote, and only then.
-type VoteAnswer = Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>>;
-
-/// Returns the timeout for a result of type `R` for which openraft allows `limit`.
-fn limit_for<R>(limit: Duration) -> Duration {
-    // Compared by name, since types that may borrow have no `TypeId`.
-    if type_name::<R>() == type_name::<VoteAnswer>() {
-        limit + VOTE_MAX
-    } else {
-        limit
-    }
 }
 
 /// tokio with changes, see the module documentation.
@@ -212,16 +189,12 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn sleep(duration: Duration) -> Sleep {
-        if duration <= SHORT_SLEEP {
-            Sleep::Yield { polled: false }
-        } else {
-            Sleep::Timer(Box::pin(TokioRuntime::sleep(duration)))
-        }
+        Sleep::Timer(Box::pin(TokioRuntime::sleep(duration)))
     }
 
     fn sleep_until(deadline: Self::Instant) -> Sleep {
         let left = deadline.saturating_duration_since(TokioInstant::now());
-        if left <= SHORT_SLEEP && TASK.get() != TICK {
+        if left <= SHORT_SLEEP {
             Sleep::Yield { polled: false }
         } else {
             Sleep::Timer(Box::pin(TokioRuntime::sleep_until(deadline)))
@@ -232,7 +205,7 @@ impl AsyncRuntime for RaftRuntime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(limit_for::<R>(duration), future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
@@ -265,7 +238,6 @@ impl AsyncRuntime for RaftRuntime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::Vote;
 
     #[test]
     fn runtime_passes_the_suite_of_openraft() {
@@ -297,32 +269,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn openraft_waits_for_a_vote_until_the_transport_gives_it_up() {
-        let limit = Duration::from_millis(225);
-        let answer = |after: Duration| async move {
-            tokio::time::sleep(after).await;
-            VoteAnswer::Ok(VoteResponse::new(Vote::new(7, 1), None, true))
-        };
-        let vote = RaftRuntime::timeout(limit, answer(VOTE_MAX));
-        assert!(vote.await.is_ok());
-        let other = async { answer(2 * limit).await.is_ok() };
-        assert!(RaftRuntime::timeout(limit, other).await.is_err());
-    }
-
-    #[tokio::test(start_paused = true)]
     async fn a_microsecond_sleep_does_not_wait_for_a_timer_tick() {
         let start = Instant::now();
         for _ in 0..1000 {
-            RaftRuntime::sleep(Duration::from_micros(1)).await;
             RaftRuntime::sleep_until(TokioInstant::now() + Duration::from_micros(1)).await;
         }
         assert!(start.elapsed().is_zero(), "short sleeps must only yield");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_clock_of_raft_is_not_woken_before_it_is_due() {
-        let due = TokioInstant::now() + SHORT_SLEEP / 2;
-        timed(TICK, async { RaftRuntime::sleep_until(due).await }).await;
-        assert!(TokioInstant::now() >= due);
     }
 }

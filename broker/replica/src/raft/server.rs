@@ -7,7 +7,7 @@ use futures::{StreamExt, stream};
 use openraft::{
     EntryPayload, Raft,
     async_runtime::watch::WatchReceiver,
-    raft::{AppendEntriesRequest, StreamAppendError},
+    raft::{AppendEntriesRequest, AppendError},
 };
 use raftmq_host::framing::frame_io::Refusals;
 use raftmq_store::{CommitLog, RangeSource};
@@ -276,14 +276,14 @@ impl RaftServer {
         while let Some((kind, body)) = connection.reader.next().await? {
             let answer = match kind {
                 Kind::Vote => {
-                    let request = wire::decode_vote(body)?;
+                    let request = wire::decode_vote(body, self.own_vote().await?)?;
                     self.check_electoral(hello, request.last_log_id).await?;
                     self.guard.check_candidate(hello, &request).await?;
                     let response = self.raft.vote(request).await.map_err(io::Error::other)?;
                     wire::encode_vote_result(&response)
                 }
                 Kind::PreVote => {
-                    let request = wire::decode_vote(body)?;
+                    let request = wire::decode_vote(body, self.own_vote().await?)?;
                     if !rejoin::is_poll(&request) {
                         self.check_electoral(hello, request.last_log_id).await?;
                         self.guard.check_candidate(hello, &request).await?;
@@ -322,6 +322,11 @@ impl RaftServer {
         Ok(())
     }
 
+    async fn own_vote(&self) -> Result<Vote, io::Error> {
+        let own = self.raft.with_raft_state(|state| *state.vote_ref());
+        own.await.map_err(io::Error::other)
+    }
+
     /// Agrees to take over from the sender of `hello`, or returns why not.
     async fn may_lead(&self, hello: &Hello, stalls: u8) -> Result<Agreed, String> {
         let electoral = self.check_electoral(hello, None).await;
@@ -336,8 +341,7 @@ impl RaftServer {
         from: u64,
     ) -> Result<Bytes, io::Error> {
         let (vote, length) = wire::decode_snapshot_begin(begin)?;
-        let own = self.raft.with_raft_state(|state| *state.vote_ref());
-        let own = own.await.map_err(io::Error::other)?;
+        let own = self.own_vote().await?;
         let announced = (from, vote, length);
         let (data, _turn) = match self.snapshots.take(connection, announced, own).await? {
             Taken::Whole(data, turn) => (data, turn),
@@ -434,6 +438,6 @@ async fn refuse_append(connection: PeerConnection, own: Vote) -> Result<(), io::
         return Err(io::Error::other("the leader's term is later than it said"));
     }
     let mut answer = BytesMut::new();
-    wire::put_append_result(&mut answer, &Err(StreamAppendError::HigherVote(own)));
+    wire::put_append_result(&mut answer, &Err(AppendError::HigherVote(own)));
     writer.send(&answer).await
 }

@@ -13,7 +13,6 @@ use super::{
     peer::Local,
     pulse::{Patience, Pulse},
     server::RaftServer,
-    ticks,
     transport::Transport,
     types::{self, TypeConfig},
 };
@@ -117,8 +116,6 @@ pub(super) fn raft_config(parts: &ConsensusParts) -> Result<Arc<Config>, io::Err
         enable_leader_restore: Some(false),
         // The proposer keeps few batches in flight.
         api_channel_size: Some(1024),
-        // Raft's core also sends to this channel, and is its only receiver: it must never be full (`ticks.rs`).
-        notification_channel_size: Some(1 << 20),
         state_machine_channel_size: Some(1024),
         // A leader that hears only from a minority lets the others elect.
         quorum_loss_probe_interval: Some(3 * raft.election_max_ms),
@@ -194,10 +191,6 @@ pub(super) async fn start_raft(
         .await
         .map_err(io::Error::other)?;
     transport.local.members.set(&membership);
-    runtime.spawn(ticks::control(
-        raft.clone(),
-        transport.patience.heard.clone(),
-    ));
     Ok(raft)
 }
 
@@ -253,7 +246,8 @@ pub(super) fn transport_of(parts: &ConsensusParts, patience: Patience) -> Transp
     let state = parts.machine.state();
     local.members.set_formation(state.formation());
     drop(state);
-    Transport::new(&parts.net, &local, patience)
+    let lease = Duration::from_millis(parts.raft.election_max_ms);
+    Transport::new(&parts.net, &local, patience, lease)
 }
 
 /// Returns whether the disk has room for the entries of a leader.

@@ -1,6 +1,6 @@
 //! Transfers the leadership to another node.
 //!
-//! openraft's own transfer gives up the term whatever becomes of the target (0.10.0-alpha.37): the
+//! openraft's own transfer gives up the term whatever becomes of the target: the
 //! leader stops taking writes and sending heartbeats, and if the target is gone, the group waits for
 //! an election. Here the leader goes on leading until another node has been elected, and a failed
 //! transfer costs a pause of the intake:

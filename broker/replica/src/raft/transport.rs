@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use futures::{
     FutureExt, Stream, StreamExt,
-    future::BoxFuture,
+    future::{BoxFuture, ready},
     stream::{self, BoxStream},
 };
 use openraft::{
@@ -21,19 +21,16 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     append_stream, candidate,
     election_pace::VOTE_MAX,
-    handshakes::{HEARTBEATS_MAX, Spares},
+    handshakes::Spares,
     machine::SnapshotData,
     peer::{self, Local, PeerConnection},
     pulse::Patience,
@@ -61,6 +58,8 @@ pub(crate) struct Transport {
     /// Decides whether it is time to stand for election.
     pub patience: Patience,
     pub(super) purge_point: PurgePoint,
+    /// How long after its sending an answered heartbeat lets the leader take writes.
+    lease: Duration,
     /// Present if connections may use TLS.
     spares: Option<Spares>,
 }
@@ -75,16 +74,20 @@ pub(crate) struct PeerClient {
     channel: Channel,
     stream: Slot,
     control: Slot,
-    /// Limits the streams that are under way; see [`super::handshakes`].
-    turns: Option<Arc<Semaphore>>,
 }
 
 impl Transport {
-    pub(super) fn new(net: &Arc<dyn Net>, local: &Local, patience: Patience) -> Self {
+    pub(super) fn new(
+        net: &Arc<dyn Net>,
+        local: &Local,
+        patience: Patience,
+        lease: Duration,
+    ) -> Self {
         Self {
             net: Arc::clone(net),
             local: local.clone(),
             patience,
+            lease,
             spares: net.peer_security().map(|_| Spares::default()),
             purge_point: PurgePoint::default(),
         }
@@ -97,6 +100,7 @@ impl Transport {
             net: Arc::new(net),
             local,
             spares: None,
+            lease: Duration::from_millis(375),
             patience: Patience {
                 heard: super::pulse::Pulse::new(),
                 lateness: super::pulse::Lateness::default(),
@@ -108,7 +112,6 @@ impl Transport {
     }
 
     fn client(&self, target: u64, node: &PeerNode, channel: Channel) -> PeerClient {
-        let is_limited = channel == Channel::Heartbeat && self.spares.is_some();
         PeerClient {
             dialer: Dialer {
                 transport: Arc::new(self.clone()),
@@ -118,15 +121,7 @@ impl Transport {
             channel,
             stream: Slot::default(),
             control: Slot::default(),
-            turns: is_limited.then(|| Arc::new(Semaphore::new(HEARTBEATS_MAX))),
         }
-    }
-}
-
-impl Transport {
-    /// Creates a client for heartbeats besides openraft's own.
-    pub(crate) fn heartbeat_client(&self, target: u64, node: &PeerNode) -> PeerClient {
-        self.client(target, node, Channel::Heartbeat)
     }
 
     /// Creates a client for questions and requests that openraft does not know.
@@ -180,6 +175,10 @@ impl Dialer {
         (self.target, self.address.to_string())
     }
 
+    pub(super) fn lease(&self) -> Duration {
+        self.transport.lease
+    }
+
     pub(super) fn purge_point(&self) -> &PurgePoint {
         &self.transport.purge_point
     }
@@ -200,8 +199,8 @@ impl Dialer {
     }
 }
 
-/// A request in progress; records a failure when dropped without an answer. openraft drops a request that takes too
-/// long, and a machine that is gone refuses nothing.
+/// A request in progress; records a failure when dropped without an answer. A caller may give up a request that
+/// takes too long, and a machine that is gone refuses nothing.
 struct Unanswered<'a> {
     dialer: &'a Dialer,
     since: Instant,
@@ -272,10 +271,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let responses = self.stream_append(stream::iter([request]), option).await?;
         match responses.collect::<Vec<_>>().await.pop() {
-            Some(result) => result.map(AppendEntriesResponse::from),
+            Some(result) => result,
             None => Err(broken(&io::ErrorKind::UnexpectedEof.into())),
         }
     }
@@ -287,26 +286,16 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> BoxFuture<
         's,
         Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>,
             RPCError<TypeConfig>,
         >,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        async move {
-            let turn = match self.turns.clone() {
-                Some(turns) => turns.acquire_owned().await.ok(),
-                None => None,
-            };
-            let (dialer, slot) = (self.dialer.clone(), Arc::clone(&self.stream));
-            let answers = append_stream::answers(dialer, self.channel, input, slot);
-            Ok(match self.channel {
-                Channel::Heartbeat => append_stream::detached(answers, turn),
-                _ => answers,
-            })
-        }
-        .boxed()
+        let (dialer, slot) = (self.dialer.clone(), Arc::clone(&self.stream));
+        let answers = append_stream::answers(dialer, self.channel, input, slot);
+        ready(Ok(answers)).boxed()
     }
 
     async fn vote(

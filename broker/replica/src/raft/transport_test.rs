@@ -3,9 +3,7 @@
 use bytes::BytesMut;
 
 use super::{
-    super::append_stream::{
-        APPEND_ANSWER_TIMEOUT, BUSY_COMMIT_PAUSE, BUSY_STREAK, COMMIT_PAUSE, LATE_HEARTBEAT_MAX,
-    },
+    super::append_stream::{APPEND_ANSWER_TIMEOUT, BUSY_COMMIT_PAUSE, BUSY_STREAK, COMMIT_PAUSE},
     super::handshakes::SPARE_MAX,
     *,
 };
@@ -83,7 +81,7 @@ async fn indexes(
     let option = RPCOption::new(Duration::from_secs(1));
     let answers = client.stream_append(stream::iter(requests), option);
     let answers: Vec<_> = answers.await.unwrap().collect().await;
-    let index = |answer: Result<StreamAppendResult<TypeConfig>, _>| {
+    let index = |answer: Result<AppendResult<TypeConfig>, _>| {
         answer.ok()?.ok()?.map(|id: LogId| id.index())
     };
     answers.into_iter().filter_map(index).collect()
@@ -174,30 +172,17 @@ async fn a_follower_that_does_not_answer_is_given_up_while_more_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_heartbeat_that_is_answered_late_leaves_its_connection_to_the_next() {
-    let net = MemoryNet::default();
-    follow(&net, Duration::from_millis(50)).await;
-    let mut client = client_for(&net, Channel::Heartbeat);
-    let beat = indexes(&mut client, vec![request(7, 10)]);
-    assert!(timeout(Duration::from_millis(40), beat).await.is_err());
-    sleep(Duration::from_millis(20)).await;
-    assert!(client.stream.lock().unwrap().is_some());
-    assert_eq!(indexes(&mut client, vec![request(8, 10)]).await, [8]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn heartbeats_that_nobody_answers_do_not_gather() {
-    let net = MemoryNet::default();
-    follow(&net, Duration::from_secs(3600)).await;
-    let mut client = client_for(&net, Channel::Heartbeat);
-    for _ in 0..3 {
-        let beat = indexes(&mut client, vec![request(7, 10)]);
-        assert!(timeout(Duration::from_millis(75), beat).await.is_err());
+async fn a_heartbeat_keeps_its_connection_if_it_is_answered_within_the_lease() {
+    for (pause, is_in_time) in [(370, true), (380, false)] {
+        let net = MemoryNet::default();
+        follow(&net, Duration::from_millis(pause)).await;
+        let mut client = client_for(&net, Channel::Heartbeat);
+        let begin = Instant::now();
+        let answered = indexes(&mut client, vec![request(7, 10)]).await;
+        assert!(begin.elapsed() <= client.dialer.lease());
+        assert_eq!(answered == [7], is_in_time);
+        assert_eq!(client.stream.lock().unwrap().is_some(), is_in_time);
     }
-    // Each task has a clone of the slot for its connection.
-    assert_eq!(Arc::strong_count(&client.stream), 4);
-    sleep(2 * LATE_HEARTBEAT_MAX).await;
-    assert_eq!(Arc::strong_count(&client.stream), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -238,7 +223,7 @@ async fn who_cannot_be_asked_for_its_vote_is_told_with_the_reason() {
     assert!(client.vote(request.clone(), option()).await.is_err());
     let told = reach.reasons().unwrap();
     assert_eq!(told, format!("node 1 at {FOLLOWER}: connection refused"));
-    // Its port is open, but no process accepts. openraft gives up the request by itself.
+    // Its port is open, but no process accepts. The caller gives up the request by itself.
     let _silent = net.bind(FOLLOWER.parse().unwrap()).await.unwrap();
     let patience = option().soft_ttl();
     let given_up = timeout(patience, client.vote(request, option())).await;
@@ -256,19 +241,6 @@ fn sparing_client(net: &MemoryNet, channel: Channel) -> PeerClient {
         ..PeerNode::default()
     };
     transport.client(1, &node, channel)
-}
-
-#[tokio::test(start_paused = true)]
-async fn late_heartbeats_do_not_multiply_handshakes() {
-    let net = MemoryNet::default();
-    follow(&net, Duration::from_millis(500)).await;
-    let mut client = sparing_client(&net, Channel::Heartbeat);
-    for _ in 0..20 {
-        let beat = indexes(&mut client, vec![request(7, 10)]);
-        assert!(timeout(Duration::from_millis(75), beat).await.is_err());
-        assert!(Arc::strong_count(&client.stream) <= 1 + HEARTBEATS_MAX);
-    }
-    assert_eq!(indexes(&mut client, vec![request(8, 10)]).await, [8]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use openraft::{
-    EntryPayload, RaftTypeConfig,
+    ChangeMembers, EntryPayload, RaftTypeConfig,
     entry::RaftPayload,
     impls::{BoxedErrorSource, InlineBatch, leader_id_std},
     raft::responder::Responder,
@@ -106,7 +106,9 @@ impl RaftTypeConfig for TypeConfig {
     /// One leader per term, which keeps committed ids small and files simple.
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Batch, u64, PeerNode>;
+    type Membership = Membership;
+    type MembershipEdit = ChangeMembers<u64, PeerNode>;
+    type Payload = EntryPayload<Batch, Membership>;
     type Entry = openraft::impls::Entry<CommittedLeaderId<u64>, Self::Payload>;
     type AsyncRuntime = RaftRuntime;
     type Responder<T>
@@ -127,16 +129,14 @@ pub(crate) type Vote = openraft::impls::Vote<leader_id_std::LeaderId<u64, u64>>;
 /// Raft's log entry.
 pub(crate) type Entry = <TypeConfig as RaftTypeConfig>::Entry;
 /// The membership of the group at some log id.
-pub(crate) type StoredMembership =
-    openraft::StoredMembership<CommittedLeaderId<u64>, u64, PeerNode>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId<u64>, Membership>;
 /// Voters, learners and their addresses.
 pub(crate) type Membership = openraft::Membership<u64, PeerNode>;
 /// Description of a snapshot.
-pub(crate) type SnapshotMeta =
-    openraft::storage::SnapshotMeta<CommittedLeaderId<u64>, u64, PeerNode>;
+pub(crate) type SnapshotMeta = openraft::storage::SnapshotMeta<CommittedLeaderId<u64>, Membership>;
 /// A snapshot: the encoded checkpoint.
 pub(crate) type Snapshot =
-    openraft::storage::Snapshot<CommittedLeaderId<u64>, u64, PeerNode, SnapshotData>;
+    openraft::storage::Snapshot<CommittedLeaderId<u64>, Membership, SnapshotData>;
 
 /// Converts a log id of the store to one of openraft.
 pub(crate) fn log_id(id: StoreLogId) -> LogId {

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use openraft::{Instant as _, Raft, RaftMetrics, ServerState, async_runtime::watch::WatchReceiver};
+use openraft::{
+    Instant as _, Raft, RaftMetrics, ServerState, alias::WatchReceiverOf,
+    async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics,
+};
 use raftmq_state::level::LEVEL_MAX;
 use tokio::{
     runtime::Handle,
@@ -144,7 +147,7 @@ struct Follower {
 
 impl Follower {
     async fn run(mut self) {
-        let mut server = self.raft.server_metrics();
+        let mut server = ServerChanges::new(&self.raft);
         let mut all = self.raft.metrics();
         let mut ticks = interval(PROGRESS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -180,7 +183,7 @@ impl Follower {
             drop(metrics);
             let ended = tokio::select! {
                 biased;
-                changed = server.changed() => changed.is_err(),
+                is_running = server.next() => !is_running,
                 changed = all.changed(), if becoming_leader => changed.is_err(),
                 _ = refused_by.changed() => false,
                 _ = ticks.tick() => false,
@@ -190,6 +193,35 @@ impl Follower {
                 return;
             }
         }
+    }
+}
+
+/// Changes of this node's vote, role, leader and membership.
+struct ServerChanges {
+    metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    seen: Option<RaftServerMetrics<TypeConfig>>,
+}
+
+impl ServerChanges {
+    fn new(raft: &Raft<TypeConfig, RaftMachine>) -> Self {
+        Self {
+            metrics: raft.server_metrics(),
+            seen: None,
+        }
+    }
+
+    /// Waits for the next change; returns false when Raft has stopped. This method is cancel safe.
+    async fn next(&mut self) -> bool {
+        while self.metrics.changed().await.is_ok() {
+            let mut now = self.metrics.borrow_and_update().clone();
+            // At a follower, every append changes this time.
+            now.last_leader_contact = None;
+            if self.seen.as_ref() != Some(&now) {
+                self.seen = Some(now);
+                return true;
+            }
+        }
+        false
     }
 }
 
@@ -456,7 +488,7 @@ mod tests {
     #[test]
     fn voters_of_whom_no_majority_answers_are_refused() {
         let mut metrics = RaftMetrics::new_initial(1);
-        let now = openraft_rt_tokio::TokioInstant::now;
+        let now = crate::raft::runtime::TokioInstant::now;
         let check = |metrics: &RaftMetrics<TypeConfig>, voters: &[u64]| {
             let voters = voters.iter().copied().collect();
             check_answering(metrics, &voters).map_err(|error| error.to_string())
@@ -482,7 +514,7 @@ mod tests {
     #[test]
     fn a_leader_has_a_quorum_while_one_answers() {
         let mut metrics = RaftMetrics::new_initial(1);
-        let now = openraft_rt_tokio::TokioInstant::now;
+        let now = crate::raft::runtime::TokioInstant::now;
         let voters = |ids: &[u64]| {
             let ids: BTreeSet<u64> = ids.iter().copied().collect();
             let nodes = ids.iter().map(|id| (*id, PeerNode::default()));

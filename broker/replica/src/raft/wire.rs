@@ -19,7 +19,7 @@ use std::{borrow::Cow, io};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::{
     EntryPayload,
-    raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendError, AppendResult},
     vote::leader_id_std,
 };
 use raftmq_remoting::limits::FRAME_BYTES_MAX;
@@ -449,17 +449,18 @@ pub(crate) fn decode_append(
 }
 
 /// Appends the frame of the answer to one append request.
-pub(crate) fn put_append_result(out: &mut BytesMut, result: &StreamAppendResult<TypeConfig>) {
+pub(crate) fn put_append_result(out: &mut BytesMut, result: &AppendResult<TypeConfig>) {
     put_frame(out, Kind::AppendResult, |out| match result {
         Ok(matched) => {
             out.put_u8(0);
             put_log_id(out, matched.as_ref());
         }
-        Err(StreamAppendError::Conflict(id)) => {
+        // The frame has no room for the hint. Without one, the leader searches for the last entry that matches.
+        Err(AppendError::Conflict { log_id, hint: _ }) => {
             out.put_u8(1);
-            put_log_id(out, Some(id));
+            put_log_id(out, Some(log_id));
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             out.put_u8(2);
             put_vote(out, vote);
         }
@@ -467,15 +468,16 @@ pub(crate) fn put_append_result(out: &mut BytesMut, result: &StreamAppendResult<
 }
 
 /// Decodes the answer to an append request from the body of its frame.
-pub(crate) fn decode_append_result(
-    mut body: Bytes,
-) -> Result<StreamAppendResult<TypeConfig>, io::Error> {
+pub(crate) fn decode_append_result(mut body: Bytes) -> Result<AppendResult<TypeConfig>, io::Error> {
     let body = &mut body;
     let mut decode = || {
         Some(match body.try_get_u8().ok()? {
             0 => Ok(get_log_id(body)?),
-            1 => Err(StreamAppendError::Conflict(get_log_id(body)??)),
-            2 => Err(StreamAppendError::HigherVote(get_vote(body)?)),
+            1 => Err(AppendError::Conflict {
+                log_id: get_log_id(body)??,
+                hint: None,
+            }),
+            2 => Err(AppendError::HigherVote(get_vote(body)?)),
             _ => return None,
         })
     };

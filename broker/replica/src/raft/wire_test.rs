@@ -54,13 +54,38 @@ fn append_results_survive_the_wire() {
     for result in [
         Ok(Some(id)),
         Ok(None),
-        Err(StreamAppendError::Conflict(id)),
-        Err(StreamAppendError::HigherVote(vote())),
+        Err(AppendError::Conflict {
+            log_id: id,
+            hint: None,
+        }),
+        Err(AppendError::HigherVote(vote())),
     ] {
         let mut frame = BytesMut::new();
         put_append_result(&mut frame, &result);
         let body = body_of(&frame, Kind::AppendResult);
         assert_eq!(decode_append_result(body).unwrap(), result);
+    }
+}
+
+/// Releases up to 0.3.0 have a flag where openraft now has the vote of the leader that transfers.
+#[test]
+fn a_request_for_a_vote_tells_of_a_transfer_in_one_byte() {
+    for is_transfer in [false, true] {
+        let last = Some(LogId::new_term_index(9, 42));
+        let mut request = openraft::raft::VoteRequest::new(Vote::new(10, 3), last);
+        request.leadership_transfer_from = is_transfer.then(vote);
+        let body = body_of(&encode_vote(Kind::Vote, &request), Kind::Vote);
+        let [term, candidate, last_term, last_index] = [10, 3, 9, 42].map(u64::to_le_bytes);
+        let released: [&[u8]; 6] = [
+            &term,
+            &candidate,
+            &[0, 1],
+            &last_term,
+            &last_index,
+            &[u8::from(is_transfer)],
+        ];
+        assert_eq!(body, released.concat());
+        assert_eq!(decode_vote(body, vote()).unwrap(), request);
     }
 }
 

@@ -14,17 +14,24 @@ pub(crate) fn encode_vote(kind: Kind, request: &VoteRequest<TypeConfig>) -> Byte
     put_frame(&mut out, kind, |out| {
         put_vote(out, &request.vote);
         put_log_id(out, request.last_log_id.as_ref());
-        out.put_u8(u8::from(request.leadership_transfer));
+        out.put_u8(u8::from(request.leadership_transfer_from.is_some()));
     });
     out.freeze()
 }
 
 /// Decodes a vote request from the body of its frame.
-pub(crate) fn decode_vote(mut body: Bytes) -> Result<VoteRequest<TypeConfig>, io::Error> {
+///
+/// The frame tells whether the election is a leadership transfer, but not from which leader. So a transfer counts as
+/// one from `followed`, the vote of the receiver, and ends the lease of that leader. No read relies on a lease.
+pub(crate) fn decode_vote(
+    mut body: Bytes,
+    followed: Vote,
+) -> Result<VoteRequest<TypeConfig>, io::Error> {
     let body = &mut body;
     let mut decode = || {
         let mut request = VoteRequest::new(get_vote(body)?, get_log_id(body)?);
-        request.leadership_transfer = body.try_get_u8().ok()? != 0;
+        let is_transfer = body.try_get_u8().ok()? != 0;
+        request.leadership_transfer_from = is_transfer.then_some(followed);
         Some(request)
     };
     decode().ok_or_else(|| malformed("vote"))
