@@ -15,7 +15,7 @@
 
 pub mod checkpoint;
 pub mod discard;
-mod disk;
+pub mod disk;
 pub mod error;
 pub mod index;
 pub mod keys;
