@@ -322,18 +322,18 @@ tests:
   - name: a roll that does not end, whatever it waits for; a paused cluster; one that is not ready; one that hibernates
     interval: 1m
     input_series:
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="ConfigApplied", status="False", reason="Rolling"}', values: '1x20 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="ConfigApplied", status="False", reason="RollStopped"}', values: '_x21 1x40'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="paused", condition="ConfigApplied", status="False", reason="Paused"}', values: '1x60'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="Ready", status="False", reason="RollStopped"}', values: '1x60'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="paused", condition="Ready", status="True", reason="AllMembersReady"}', values: '1x60'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="asleep", condition="Ready", status="False", reason="Hibernated"}', values: '1x60'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", raftmq_cluster="c", condition="ConfigApplied", status="False", reason="Rolling"}', values: '1x20 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", raftmq_cluster="c", condition="ConfigApplied", status="False", reason="RollStopped"}', values: '_x21 1x40'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="paused", raftmq_cluster="paused", condition="ConfigApplied", status="False", reason="Paused"}', values: '1x60'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", raftmq_cluster="c", condition="Ready", status="False", reason="RollStopped"}', values: '1x60'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="paused", raftmq_cluster="paused", condition="Ready", status="True", reason="AllMembersReady"}', values: '1x60'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="asleep", raftmq_cluster="asleep", condition="Ready", status="False", reason="Hibernated"}', values: '1x60'}
     alert_rule_test:
       - {eval_time: 29m, alertname: RaftmqRollStuck, exp_alerts: []}
       - eval_time: 35m
         alertname: RaftmqRollStuck
         exp_alerts:
-          - exp_labels: {severity: warning, namespace: n, raftmq_cluster: c}
+          - exp_labels: {severity: warning, namespace: n, cluster: c, raftmq_cluster: c}
             exp_annotations:
               summary: the newest specification of RaftCluster n/c has not reached all of its brokers
               description: Condition ConfigApplied says why.
@@ -341,7 +341,7 @@ tests:
       - eval_time: 20m
         alertname: RaftmqClusterNotReady
         exp_alerts:
-          - exp_labels: {severity: warning, namespace: n, raftmq_cluster: c}
+          - exp_labels: {severity: warning, namespace: n, cluster: c, raftmq_cluster: c}
             exp_annotations:
               summary: RaftCluster n/c is not ready
               description: Condition Ready says why.
@@ -352,17 +352,17 @@ tests:
     input_series:
       - {series: 'up{namespace="n", raftmq_cluster="c", broker="a", instance="1"}', values: '1x4 stale'}
       - {series: 'raftmq_raft_role{role="LEADER", namespace="n", raftmq_cluster="c", broker="a", instance="1"}', values: '1x4 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="Available", status="True", reason="LeadersPublished"}', values: '1x4 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="Available", status="False", reason="NoLeader"}', values: '_x5 1x15'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="elects", condition="Available", status="False", reason="NoLeader"}', values: '_x5 1x2 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="asleep", condition="Available", status="False", reason="Hibernated"}', values: '1x20'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", raftmq_cluster="c", condition="Available", status="True", reason="LeadersPublished"}', values: '1x4 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", raftmq_cluster="c", condition="Available", status="False", reason="NoLeader"}', values: '_x5 1x15'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="elects", raftmq_cluster="elects", condition="Available", status="False", reason="NoLeader"}', values: '_x5 1x2 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="asleep", raftmq_cluster="asleep", condition="Available", status="False", reason="Hibernated"}', values: '1x20'}
     alert_rule_test:
       - {eval_time: 15m, alertname: RaftmqNoLeader, exp_alerts: []}
       - {eval_time: 9m, alertname: RaftmqClusterUnavailable, exp_alerts: []}
       - eval_time: 15m
         alertname: RaftmqClusterUnavailable
         exp_alerts:
-          - exp_labels: {severity: critical, namespace: n, raftmq_cluster: c}
+          - exp_labels: {severity: critical, namespace: n, cluster: c, raftmq_cluster: c}
             exp_annotations:
               summary: clients of RaftCluster n/c cannot reach the leader of every group
               description: Condition Available says why.
@@ -434,17 +434,17 @@ tests:
   - name: a cluster that never begins to archive, one that does, one that hibernates; an overdue backup
     interval: 1m
     input_series:
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="Archiving", status="False", reason="ArchiveStarting"}', values: '1x9 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="c", condition="Archiving", status="False", reason="ArchiveFailing"}', values: '_x10 1x30'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="new", condition="Archiving", status="False", reason="ArchiveStarting"}', values: '1x9 stale'}
-      - {series: 'raftmq_operator_cluster_condition{namespace="n", raftmq_cluster="asleep", condition="Archiving", status="Unknown", reason="NoLeader"}', values: '1x40'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", raftmq_cluster="c", condition="Archiving", status="False", reason="ArchiveStarting"}', values: '1x9 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="c", raftmq_cluster="c", condition="Archiving", status="False", reason="ArchiveFailing"}', values: '_x10 1x30'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="new", raftmq_cluster="new", condition="Archiving", status="False", reason="ArchiveStarting"}', values: '1x9 stale'}
+      - {series: 'raftmq_operator_cluster_condition{namespace="n", cluster="asleep", raftmq_cluster="asleep", condition="Archiving", status="Unknown", reason="NoLeader"}', values: '1x40'}
       - {series: 'raftmq_operator_cluster_resources{namespace="n", raftmq_cluster="c", instance="1", kind="RaftBackup", ready="false"}', values: '1x5 0x9 2x25'}
       - {series: 'raftmq_operator_cluster_resources{namespace="n", raftmq_cluster="c", instance="1", kind="RaftTopic", ready="false"}', values: '7x40'}
     alert_rule_test:
       - eval_time: 35m
         alertname: RaftmqClusterNotArchived
         exp_alerts:
-          - exp_labels: {severity: warning, namespace: n, raftmq_cluster: c}
+          - exp_labels: {severity: warning, namespace: n, cluster: c, raftmq_cluster: c}
             exp_annotations:
               summary: RaftCluster n/c has spec.backup, but does not upload its log
               description: Condition Archiving says why.

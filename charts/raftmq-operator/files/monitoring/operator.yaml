@@ -1,5 +1,6 @@
 # Prometheus rules for the operator; see brokers.yaml. Targets have the label `raftmq_operator` with the name of the
-# release. The label `cluster` is not used: many installations have it for the Kubernetes cluster.
+# release. The label `raftmq_cluster` names a RaftCluster. Alerts about a condition also keep `cluster`, which is the same
+# name unless the installation uses that label for the Kubernetes cluster.
 groups:
   - name: raftmq-operator
     rules:
@@ -28,7 +29,7 @@ groups:
           runbook: broker/docs/monitoring.md#raftmqoperatorwatchfailing
       - alert: RaftmqRollStuck
         expr: >-
-          max by (namespace, raftmq_cluster) (
+          max by (namespace, cluster, raftmq_cluster) (
           raftmq_operator_cluster_condition{condition="ConfigApplied", status="False", reason!="Paused"}) == 1
         for: 30m
         labels: {severity: warning}
@@ -39,7 +40,7 @@ groups:
       # RaftmqNoLeader only covers brokers that Prometheus knows, which excludes pods that wait for a node.
       - alert: RaftmqClusterUnavailable
         expr: >-
-          max by (namespace, raftmq_cluster) (
+          max by (namespace, cluster, raftmq_cluster) (
           raftmq_operator_cluster_condition{condition="Available", status="False", reason!="Hibernated"}) == 1
         for: 5m
         labels: {severity: critical}
@@ -49,7 +50,7 @@ groups:
           runbook: broker/docs/monitoring.md#raftmqclusterunavailable
       - alert: RaftmqClusterNotReady
         expr: >-
-          max by (namespace, raftmq_cluster) (
+          max by (namespace, cluster, raftmq_cluster) (
           raftmq_operator_cluster_condition{condition="Ready", status!="True", reason!="Hibernated"}) == 1
         for: 15m
         labels: {severity: warning}
@@ -69,7 +70,7 @@ groups:
       # Brokers without an archive report no lag, and neither do idle ones.
       - alert: RaftmqClusterNotArchived
         expr: >-
-          max by (namespace, raftmq_cluster) (
+          max by (namespace, cluster, raftmq_cluster) (
           raftmq_operator_cluster_condition{condition="Archiving", reason=~"ArchiveStarting|ArchiveFailing"}) == 1
         for: 30m
         labels: {severity: warning}
