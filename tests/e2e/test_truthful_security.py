@@ -44,15 +44,15 @@ def test_the_doctor_finds_what_is_open_or_about_to_end(tmp_path):
         assert str(keys) in found["archive key", "problem"]
 
 
-def test_without_authorization_only_super_users_manage_users_and_a_denial_fails():
+def test_without_authorization_only_super_users_manage_users_and_rules_come_with_a_warning():
     with names.running("a", **configured.SECURED | {"authorizationEnabled": "false"}) as cluster:
         secret = cluster.result("user create one")["secretKey"]
         cluster.run("user create other")
         shell = Shell(RAFTMQ_NAMESRV=cluster.name_server, RAFTMQ_ACCESS_KEY="one", RAFTMQ_SECRET_KEY=secret)
         for line in ("user delete other --yes", "user disable other", "user create third"):
             assert "super user" in shell.error(line)
-        assert "no effect" in cluster.run("acl deny one --producer --topic T", 1).stderr
-        assert "no effect" in cluster.run("acl grant one --producer --topic U").stderr
+        for line in ("deny one --producer --topic T", "grant one --producer --topic U", "revoke one --topic U"):
+            assert "warning: the rules are stored, but have no effect" in cluster.run(f"acl {line}").stderr
 
 
 def test_in_audit_mode_a_denial_succeeds_with_a_warning():

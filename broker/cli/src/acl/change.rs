@@ -115,7 +115,7 @@ pub(super) async fn add(args: &AddArgs, decision: Decision) -> Result<(), CliErr
         ));
     }
     let wanted = args.rule.entries(decision)?;
-    rewrite(&args.user, decision, |entries| {
+    rewrite(&args.user, |entries| {
         for entry in &wanted {
             if args.replace_sources {
                 edit::remove(
@@ -141,12 +141,7 @@ pub(super) async fn revoke(args: &RevokeArgs) -> Result<(), CliError> {
     };
     let unwanted = args.rule.entries(decision)?;
     let mut left = BTreeSet::new();
-    let effect = if args.denial {
-        Decision::Allow
-    } else {
-        Decision::Deny
-    };
-    let done = rewrite(&args.user, effect, |entries| {
+    let done = rewrite(&args.user, |entries| {
         for entry in &unwanted {
             edit::remove(entries, entry);
         }
@@ -166,11 +161,9 @@ pub(super) async fn revoke(args: &RevokeArgs) -> Result<(), CliError> {
 /// The new custom entries of each resource that changes.
 type Changes = BTreeMap<Pattern, Vec<Entry>>;
 
-/// Edits the entries of a user at every broker name. If the edit is impossible at one, none is changed. `effect` says
-/// whether the user gains or loses rights by it.
+/// Edits the entries of a user at every broker name. If the edit is impossible at one, none is changed.
 async fn rewrite(
     user: &UserArgs,
-    effect: Decision,
     mut edit: impl FnMut(&mut Vec<Entry>) -> Result<(), String>,
 ) -> Result<(), CliError> {
     let (mut context, found) = user.find().await?;
@@ -232,14 +225,11 @@ async fn rewrite(
             (true, false) => {}
         }
     }
-    let text = format!(
-        "the rules are stored, but have no effect: {}",
-        idle.join("; ")
-    );
-    match (idle.is_empty(), effect) {
-        (true, _) => {}
-        (false, Decision::Allow) => note(&format!("warning: {text}")),
-        (false, Decision::Deny) => return Err(CliError::Failed(text)),
+    if !idle.is_empty() {
+        let why = idle.join("; ");
+        note(&format!(
+            "warning: the rules are stored, but have no effect: {why}"
+        ));
     }
     Ok(())
 }
