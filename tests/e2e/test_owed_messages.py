@@ -454,6 +454,11 @@ def test_a_drain_waits_for_a_group_of_another_name_and_for_dead_letters(first, c
         reset = delivery.command(first, "group", "reset", name, name, "--to", "latest", "--yes", "--broker", f"{name}b")
         assert reset.returncode == 0, reset.stderr
         await_status(f"waiting for the dead letters in {dead} ")
+        await_status("drainWaitsForDeadLetters=false")
+        for waits, status in (("false", ", drained"), ("true", f"waiting for the dead letters in {dead} ")):
+            key = f"drainWaitsForDeadLetters={waits}"
+            assert delivery.command(first, "cluster", "config", f"{name}b", "--set", key).returncode == 0
+            await_status(status)
         there.commit("failing", dead, 1)
         await_status(", drained")
     assert f"{name}b" not in names_in_service(client)

@@ -162,6 +162,8 @@ pub struct BrokerConfig {
     pub proxy_protocol_from: Vec<Network>,
     /// `dedupKeysMax` (own key): how many values of `DEDUP_KEY` are remembered, over all topics.
     pub dedup_keys_max: u32,
+    /// `drainWaitsForDeadLetters` (own key): whether a drain ends only when no unread dead letter is left.
+    pub drain_waits_for_dead_letters: bool,
     /// `preferredLeaderId`: the members that should lead, such as `n0`, the best first.
     pub preferred_leaders: Vec<String>,
     pub source: Source,
@@ -345,6 +347,7 @@ impl BrokerConfig {
             listen_port_keeper: None,
             proxy_protocol_from: Vec::new(),
             dedup_keys_max: 900_000,
+            drain_waits_for_dead_letters: true,
             preferred_leaders: Vec::new(),
             source: Source::default(),
         }

@@ -183,6 +183,7 @@ pub(super) static BROKER: Table<BrokerConfig> = Table {
         row!("listenPortKeeper", listen_port_keeper),
         live!("proxyProtocolFrom", proxy_protocol_from),
         live!("dedupKeysMax", dedup_keys_max),
+        live!("drainWaitsForDeadLetters", drain_waits_for_dead_letters),
         row!("sendThroughFollowers", send_through_followers),
         row!("sendThroughFollowersTopics", send_through_followers_topics),
         live!("externalListeners", addresses.external_listeners),

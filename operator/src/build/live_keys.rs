@@ -2,7 +2,7 @@
 //! keys are read at startup, so changing one of them rolls the pods.
 
 /// Sorted. Does not include keys that the operator sets itself.
-const LIVE_KEYS: [&str; 74] = [
+const LIVE_KEYS: [&str; 75] = [
     "accessMessageInMemoryMaxRatio",
     "allowRecallWhenBrokerNotWriteable",
     "autoCreateSubscriptionGroup",
@@ -22,6 +22,7 @@ const LIVE_KEYS: [&str; 74] = [
     "diskMaxUsedSpaceRatio",
     "diskSpaceCleanForciblyRatio",
     "diskSpaceWarningLevelRatio",
+    "drainWaitsForDeadLetters",
     "enableAutoInSyncReplicas",
     "enableLmqQuota",
     "enablePropertyFilter",

@@ -294,8 +294,14 @@ fn left(backlog: &Backlog) -> Vec<String> {
         })
     });
     left.extend(behind.take(NAMED_MAX));
-    let dead = unread_dead_letters(&backlog.node.machine).take(NAMED_MAX);
-    left.extend(dead.map(|topic| format!("the dead letters in {topic} to be consumed or deleted")));
+    if backlog.node.config().drain_waits_for_dead_letters {
+        let dead = unread_dead_letters(&backlog.node.machine).take(NAMED_MAX);
+        left.extend(dead.map(|topic| {
+            format!(
+                "the dead letters in {topic} to be consumed or deleted (drainWaitsForDeadLetters=false leaves them behind)"
+            )
+        }));
+    }
     let kept = kept_topics(&backlog.node).into_iter().take(NAMED_MAX);
     left.extend(kept.map(|topic| {
         format!("the messages that the retention of {topic} keeps to expire or be purged")
