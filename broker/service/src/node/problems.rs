@@ -70,6 +70,7 @@ impl Node {
     }
 
     fn checks_of_group(&self) -> [(bool, Reason, &'static str); 4] {
+        let missing = self.missing_peers();
         [
             (
                 self.archive_is_damaged.load(Ordering::Relaxed),
@@ -90,12 +91,26 @@ impl Node {
                  the consumers catch up, or enlarge the disk. `raftmq topic usage` shows who holds a topic",
             ),
             (
-                !self.missing_peers().is_empty(),
+                !missing.is_empty(),
                 Reason::VotersMissing,
-                "the group has fewer voters than dLegerPeers lists; start the others with empty data folders, unless they \
-                 have newer messages than this one, or take them off the list",
+                self.voters_missing(&missing),
             ),
         ]
+    }
+
+    /// Returns the message about `missing` peers. Only a restored or recovered group takes in a peer by itself.
+    fn voters_missing(&self, missing: &[RaftPeer]) -> &'static str {
+        let members = self.other_members();
+        if missing.iter().all(|peer| members.contains(&peer.id)) {
+            "the group has fewer voters than dLegerPeers lists, because the others are learners; if one is to vote and \
+             remains a learner, run `raftmq admin add` for it"
+        } else if self.may_have_branch() {
+            "the group has fewer voters than dLegerPeers lists; start the others with empty data folders, unless they \
+             have newer messages than this one. If they were removed on purpose, take them off the list"
+        } else {
+            "the group has fewer voters than dLegerPeers lists; if the others were removed on purpose, take them off \
+             the list and restart this broker. `raftmq admin add` takes one back"
+        }
     }
 
     /// Returns the peers of the configuration that have no vote, if the group has fewer voters than those.

@@ -145,7 +145,11 @@ impl Subject {
                 .message
                 .split_once("; ")
                 .unwrap_or((&problem.message, "see its log"));
-            Finding::problem("broker", finding, change)
+            // The group may be as its administrator wants it, with a list of peers that is out of date.
+            match problem.reason.as_str() {
+                "VotersMissing" => Finding::warning("broker", finding, change),
+                _ => Finding::problem("broker", finding, change),
+            }
         })
     }
 
