@@ -1,13 +1,16 @@
 """The leader repairs its archive or reports that it cannot, and a restore salvages what follows the damage."""
 
 import base64
+import json
 import re
 import shutil
+import struct
 
 import pytest
 
 import archived
 import cluster as e2e
+import log_files
 import remoting
 from archived import TIMEOUT, TOPIC, must, run
 
@@ -161,3 +164,49 @@ def test_a_key_file_that_is_replaced_under_a_leader_spoils_no_backup(site):
     keys.write_bytes(right)
     original.backup("after")
     must("backup", "verify", "-c", original.conf)
+
+
+def raise_level_further(bucket):
+    """Makes an archive look as if its group had risen to feature level 200, with right checksums."""
+    # Tag, level, flags, length and body of the command.
+    raises = re.compile(rb"(\x0f.\x00\x00\x01\x00\x00\x00).\Z", re.DOTALL)
+    renamed, before = {}, None
+    for path in sorted(bucket.glob("*/*/*/log/*")):
+        content, at = bytearray(path.read_bytes()), 8
+        while at < len(content):
+            length, old = struct.unpack_from("<I", content, at + 4)[0], struct.unpack_from("<I", content, at + 60)[0]
+            payload = slice(at + log_files.HEADER_BYTES, at + length)
+            content[payload] = raises.sub(b"\\1\xc8", content[payload])
+            struct.pack_into("<I", content, at + 48, log_files.crc32c(content[payload]))
+            if before is not None:
+                struct.pack_into("<I", content, at + 52, before)
+            before = log_files.crc32c(content[at : at + 60])
+            struct.pack_into("<I", content, at + 60, before)
+            renamed[f"{old:08x}"], at = f"{before:08x}", at + length
+        path.write_bytes(content)
+    assert any(old != new for old, new in renamed.items())
+    for path in list(bucket.glob("*/*/*/*/*")):
+        name = re.sub(r"(?<=\.)[0-9a-f]{8}(?=_)", lambda crc: renamed.get(crc[0], crc[0]), path.name)
+        path.rename(path.with_name(name))
+
+
+def change_format(bucket, **fields):
+    (path,) = bucket.glob("*/*/timelines/*")
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"format": 2, **fields}))
+
+
+@pytest.mark.parametrize(
+    "renew",
+    [raise_level_further, change_format, lambda bucket: change_format(bucket, createdMs="now")],
+    ids=["feature level", "format", "other fields"],
+)
+def test_the_archive_of_a_later_release_is_not_called_damaged(site, renew):
+    original = site.original()
+    original.send(3)
+    original.backup("all")
+    original.halt()
+    renew(site.folder / "bucket")
+    done = run("backup", "verify", "-c", original.conf)
+    assert done.returncode == 1
+    assert "newer than this program" in done.stderr
+    assert "damaged" not in (done.stdout + done.stderr).lower().replace(str(site.folder).lower(), "")

@@ -77,6 +77,11 @@ impl ArchiveError {
         }
     }
 
+    /// The error for an intact object that a later release has written.
+    pub(crate) fn newer(object: &str, reason: impl fmt::Display) -> Self {
+        Self::Refused(format!("{object} is newer than this program: {reason}"))
+    }
+
     /// Adds to damage where the intact log ends.
     pub(crate) fn after(mut self, point: Option<LastPoint>) -> Self {
         if let Self::Damaged { last, .. } = &mut self {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftmq_replica::checkpoint::restore;
-use raftmq_state::{EntryPosition, Output, State};
+use raftmq_state::{ApplyError, DecodeError, EntryPosition, Output, State};
 use raftmq_store::{Boundary, EntryKind, StoredEntry};
 
 use crate::{
@@ -140,7 +140,14 @@ impl Replay {
         };
         applied.map_err(|error| {
             let reason = format!("entry {} cannot be applied: {error}", entry.id.index);
-            ArchiveError::damaged(self.place.clone(), reason).after(self.last)
+            match error {
+                // The checksums of the entry are right, so these are the bytes that its broker wrote.
+                ApplyError::Payload {
+                    source: DecodeError::NeedsLevel { .. } | DecodeError::UnknownTag { .. },
+                    ..
+                } => ArchiveError::newer(&self.place, reason),
+                _ => ArchiveError::damaged(self.place.clone(), reason).after(self.last),
+            }
         })?;
         self.last = Some(LastPoint {
             physical: entry.end_physical(),

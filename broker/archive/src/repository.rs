@@ -25,7 +25,7 @@ use crate::{
     object::{Backup, Base, Meta, SLICE_BYTES_MAX, Slice, slices_from},
     outline::Outline,
     task::blocking,
-    timeline::{FORMAT, Timeline},
+    timeline::{self, FORMAT, Timeline},
 };
 
 /// Sorts after every name that this crate gives.
@@ -255,8 +255,14 @@ impl Archive {
             return Ok(None);
         };
         let damaged = |reason: String| ArchiveError::damaged(self.shown(&object), reason);
-        let timeline: Timeline =
-            serde_json::from_slice(&json).map_err(|error| damaged(error.to_string()))?;
+        let timeline: Timeline = serde_json::from_slice(&json).map_err(|error| {
+            // A later format may have other fields.
+            let format = timeline::format_in(&json).filter(|format| *format > FORMAT);
+            format.map_or_else(
+                || damaged(error.to_string()),
+                |format| self.other_format(id, format),
+            )
+        })?;
         let Timeline {
             cluster, broker, ..
         } = &timeline;
@@ -354,12 +360,18 @@ impl Archive {
         Ok(())
     }
 
+    fn other_format(&self, id: &str, format: u32) -> ArchiveError {
+        let reason = format!("timeline {id} has format {format}; use the release that wrote it");
+        match format > FORMAT {
+            true => ArchiveError::newer(&self.shown(id), reason),
+            false => ArchiveError::Refused(reason),
+        }
+    }
+
     /// Lists the small objects of a timeline. The head is then its newest mark.
     pub(crate) async fn meta(&self, timeline: Timeline) -> Result<Outline, ArchiveError> {
         if timeline.format != FORMAT {
-            let (id, format) = (&timeline.id, timeline.format);
-            let text = format!("timeline {id} has format {format}; use the release that wrote it");
-            return Err(ArchiveError::Refused(text));
+            return Err(self.other_format(&timeline.id, timeline.format));
         }
         let listing = self.list_all(&format!("{}/meta", timeline.id)).await?;
         Ok(Outline::of(timeline, &listing))
@@ -438,9 +450,7 @@ impl Archive {
                     )),
                 })?;
             decode(content).map(Some).map_err(|error| match error {
-                StoreError::LaterRelease { .. } => {
-                    ArchiveError::Refused(format!("{shown}: {error}"))
-                }
+                StoreError::LaterRelease { .. } => ArchiveError::newer(&shown, error),
                 _ => ArchiveError::damaged(shown, error),
             })
         })

@@ -29,6 +29,16 @@ pub struct Timeline {
     pub replaces: Option<String>,
 }
 
+/// Returns the format that a description names, whatever its other fields are.
+pub(crate) fn format_in(json: &[u8]) -> Option<u32> {
+    #[derive(Deserialize)]
+    struct Described {
+        format: u32,
+    }
+    let described: Described = serde_json::from_slice(json).ok()?;
+    Some(described.format)
+}
+
 impl Timeline {
     /// Returns the id of a new timeline. Two leaders that begin the first one of a log at once, without `salt`, agree.
     pub(crate) fn id_of(formation: &str, label: &str, salt: &str) -> String {
