@@ -76,3 +76,33 @@ def test_a_message_outlives_upgrade_and_purge(debian):
     debian.wait("raftmq topic show Orders")
     assert debian.run("raftmq consume Orders") == "packaged"
     assert "kept" in debian.run("raftmq cluster kv get space key")
+
+
+# Makes a stand-in for an earlier package from this one: it has another version, and perhaps no defaults.
+EARLIER = """
+dpkg-deb --raw-extract raftmq_*.deb /tmp/earlier
+sed -i 's/^Version: .*/Version: 0.2.0-1/' /tmp/earlier/DEBIAN/control
+{change}
+dpkg-deb -Znone --build /tmp/earlier /tmp/earlier.deb
+dpkg --install /tmp/earlier.deb
+"""
+
+
+@pytest.mark.parametrize(
+    ("earlier", "has_keeper"),
+    [
+        ("true", True),
+        (EARLIER.format(change=""), True),
+        (EARLIER.format(change="rm /tmp/earlier/usr/share/raftmq/defaults.conf"), False),
+    ],
+    ids=["new", "with the keeper", "without it"],
+)
+def test_an_upgrade_does_not_turn_the_port_keeper_on_or_off(debian, earlier, has_keeper):
+    debian.run(earlier)
+    # The second upgrade finds the defaults of the first.
+    debian.run("dpkg --install raftmq_*.deb; dpkg --install raftmq_*.deb")
+    debian.run(documented("## Debian package"))
+    debian.wait("raftmq topic show broker-a")
+    assert ("/var/lib/raftmq/port-keeper" in debian.run("raftmq cluster config broker-a")) == has_keeper
+    debian.run("apt-get purge --yes raftmq")
+    assert debian.succeeds("test ! -e /etc/default/raftmq-broker")
