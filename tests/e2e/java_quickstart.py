@@ -19,10 +19,6 @@ MESSAGES = 1000
 # refuses it until the next one, 30 s later. Unit: seconds.
 PROGRAM_TIMEOUT = 180
 
-# The client waits 3 s for its first answer, a time in which it also loads classes: on a busy machine it may give up.
-# The class then prints the exception and skips that message.
-ATTEMPTS = 2
-
 SENT = re.compile(r"^SendResult \[sendStatus=(\w+), msgId=([0-9A-F]+), .*\bbrokerName=([^,\]]+),", re.MULTILINE)
 RECEIVED = re.compile(r"\bUNIQ_KEY=([0-9A-F]+)")
 
@@ -37,28 +33,19 @@ def run(checks):
 
 def send_and_receive(checks, folder, name_server, consumer_name_server):
     """Runs both programs; returns the names of the brokers that received the messages."""
-    stored = {}
-    for attempt in range(ATTEMPTS):
-        code, results, text = produce(folder, f"quickstart-producer-{attempt}", name_server)
-        sent = {key: broker for status, key, broker in results if status == "SEND_OK"}
-        stored.update(sent)
-        if code == 0 and len(sent) == MESSAGES:
-            break
-        failure = re.search(r"^\S*(?:Exception|Error).*", text, re.MULTILINE)
-        print(f"quickstart Producer: {len(sent)} stored, exit code {code}, {failure.group(0) if failure else text}")
+    code, results, text = produce(folder, "quickstart-producer", name_server)
+    stored = {key: broker for status, key, broker in results if status == "SEND_OK"}
+    failure = re.search(r"^\S*(?:Exception|Error).*", text, re.MULTILINE)
     checks.check(
-        code == 0 and len(sent) == MESSAGES,
+        code == 0 and len(stored) == MESSAGES,
         f"quickstart Producer: {MESSAGES} messages, all SEND_OK",
-        f"exit code {code}, {len(sent)} stored",
+        f"exit code {code}, {len(stored)} stored, {failure.group(0) if failure else text[-1000:]}",
     )
     received = consume(folder, consumer_name_server, set(stored))
-    # Messages of a failed attempt may be stored although the producer was not told.
-    unknown = len(received - set(stored)) if attempt == 0 else 0
-    missing = len(set(stored) - received)
     checks.check(
-        missing == 0 and unknown == 0,
-        f"quickstart Consumer: the same {len(stored)} messages" + (" and no other" if attempt == 0 else ""),
-        f"{missing} missing, {unknown} never sent",
+        received == set(stored),
+        f"quickstart Consumer: the same {len(stored)} messages and no other",
+        f"{len(set(stored) - received)} missing, {len(received - set(stored))} never sent",
     )
     return set(stored.values())
 

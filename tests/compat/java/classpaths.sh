@@ -59,11 +59,11 @@ resolve client49
 resolve client42
 # Few tests use it, and they run programs that were compiled for 4.9.
 [ "${1:-}" != client48 ] || resolve client48
-compile client55 "$here/src" "$here/src55"
-compile server "$here/srcadmin"
-compile client53 "$here/src" "$here/src55"
-compile client49 "$here/src" "$here/src49"
-compile client42 "$here/src42"
+compile client55 "$here/src" "$here/src55" "$here/srcwarm"
+compile server "$here/srcadmin" "$here/srcwarm"
+compile client53 "$here/src" "$here/src55" "$here/srcwarm"
+compile client49 "$here/src" "$here/src49" "$here/srcwarm"
+compile client42 "$here/src42" "$here/srcwarm"
 # The gRPC clients, old brokers and Kafka are fetched only when they are named.
 case ${1:-} in
   server49 | server47) resolve "$1" ;;

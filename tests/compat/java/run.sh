@@ -128,7 +128,7 @@ case $what in
     main=$1 heap_min=64m
     shift
     COMPAT_JAVA_OPTS="${COMPAT_JAVA_OPTS:-} ${COMPAT_NAMESRV:+-Drocketmq.namesrv.addr=$COMPAT_NAMESRV}"
-    jvm server "$(tool_home)/example" "org.apache.rocketmq.example.$main" "$@"
+    jvm server "$(tool_home)/example" compat.WarmUp "org.apache.rocketmq.example.$main" "$@"
     ;;
   client55 | client53 | client49 | client48 | client42 | import)
     [ $# -ge 1 ] || usage

@@ -5,7 +5,6 @@ import org.apache.rocketmq.acl.common.AclClientRPCHook;
 import org.apache.rocketmq.acl.common.SessionCredentials;
 import org.apache.rocketmq.client.consumer.DefaultMQPullConsumer;
 import org.apache.rocketmq.client.exception.MQBrokerException;
-import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageQueue;
@@ -27,21 +26,6 @@ final class Access {
     static void addTo(Scenarios to) {
         if (SECRET != null) {
             to.add("refused", Access::refused);
-        }
-    }
-
-    /** On a busy machine, the first signature and handshake of a JVM outlast the client's fixed timeouts. */
-    static void warmUp(String namesrv) throws Exception {
-        try (Env env = new Env(namesrv)) {
-            DefaultMQProducer admin = env.producer(ADMIN);
-            Env.await("a first response", Env.DELIVERY, () -> {
-                try {
-                    return admin.maxOffset(admin.fetchPublishMessageQueues(Env.TEMPLATE_TOPIC).get(0)) == 0;
-                } catch (MQClientException e) {
-                    System.err.println(e.getCause());
-                    return false;
-                }
-            });
         }
     }
 

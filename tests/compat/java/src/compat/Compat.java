@@ -50,8 +50,8 @@ public final class Compat {
     }
 
     private static boolean runAll(String namesrv, Map<String, Scenarios.Scenario> chosen) throws Exception {
-        if (Access.ADMIN != null) {
-            Access.warmUp(namesrv);
+        if (!chosen.isEmpty()) {
+            WarmUp.run(namesrv, Access.ADMIN);
         }
         ExecutorService pool = Executors.newFixedThreadPool(Integer.getInteger("compat.parallel", 1));
         long begin = System.nanoTime();

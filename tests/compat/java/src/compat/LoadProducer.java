@@ -55,6 +55,7 @@ public final class LoadProducer {
             System.err.println("usage: LoadProducer NAMESRV TOPIC THREADS SECONDS BODYSIZE OUTFILE [RATE]");
             System.exit(2);
         }
+        WarmUp.run(args[0], Access.PRODUCER);
         DefaultMQProducer producer = new DefaultMQProducer("load_producer", Access.PRODUCER);
         producer.setNamesrvAddr(args[0]);
         producer.start();

@@ -41,6 +41,7 @@ public final class Old {
 
     public static void main(String[] args) throws Exception {
         namesrv = args[0];
+        WarmUp.run(namesrv, null);
         boolean good = run("tags", Old::tags);
         good &= run("batch", Old::batch);
         good &= run("delay and retry", Old::delayAndRetry);

@@ -59,6 +59,7 @@ public final class AdminCalls {
             System.err.println("usage: AdminCalls NAMESRV BROKER");
             System.exit(2);
         }
+        WarmUp.run(args[0], null);
         AdminCalls calls = new AdminCalls(args[0], args[1]);
         calls.ask("createAndUpdateTopicConfig", args[1], topic(TOPIC));
         DefaultMQProducer producer = new DefaultMQProducer(PRODUCER);
