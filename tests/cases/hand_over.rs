@@ -301,9 +301,8 @@ fn a_leader_without_a_quorum_and_with_a_disk_that_hangs_stops_in_time() {
 fn a_change_of_voters_whose_caller_goes_away_is_finished() {
     for ms in [2, 4, 6, 8, 12] {
         let mut bed = Bed::new(3);
-        let (leader, _, gone) = bed.places();
-        // Two voters go, so the change takes two entries.
-        let voters = BTreeSet::from([bed.id(leader)]);
+        let (leader, other, gone) = bed.places();
+        let voters = BTreeSet::from([bed.id(leader), bed.id(other)]);
         let wanted = voters.clone();
         bed.ask(leader, ms, move |admin| async move {
             let _ = admin.change_membership(voters, None, false).await;
@@ -318,7 +317,7 @@ fn a_change_of_voters_whose_caller_goes_away_is_finished() {
 fn the_next_leader_finishes_a_change_of_voters() {
     let mut bed = Bed::new(4);
     let (leader, other, _) = bed.places();
-    let voters = BTreeSet::from([bed.id(other)]);
+    let voters = BTreeSet::from([bed.id(leader), bed.id(other)]);
     let wanted = voters.clone();
     bed.ask(leader, SOON_MS, move |admin| async move {
         let _ = admin.change_membership(voters, None, false).await;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use openraft::{
-    ChangeMembers, Raft, ServerState,
+    ChangeMembers, EntryPayload, Raft, ServerState,
     async_runtime::watch::WatchReceiver,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
     metrics::RaftServerMetrics,
@@ -23,7 +23,7 @@ use super::{
     ChangeError, Role,
     machine::RaftMachine,
     peer::Local,
-    types::{PeerNode, StoredMembership, TypeConfig},
+    types::{Membership, PeerNode, StoredMembership, TypeConfig},
     watch_role::check_answering,
 };
 
@@ -180,15 +180,40 @@ impl MemberChanges {
             let _turn = turn;
             let membership = effective(&raft).await?;
             check(&membership)?;
-            let same = Precondition::LastMembershipLogId {
-                last_membership_log_id: *membership.log_id(),
+            let same = |last_membership_log_id| {
+                [Precondition::LastMembershipLogId {
+                    last_membership_log_id,
+                }]
             };
-            let changed = raft.change_membership_if(change, retain, [same]).await;
+            let mut seen = *membership.log_id();
+            if let Some(joint) = joint_before(&change, &membership) {
+                let appended = raft.append_membership(joint, EntryPayload::Blank, same(seen));
+                seen = Some(appended.await.map_err(change_error)?.log_id);
+            }
+            let changed = raft.change_membership_if(change, retain, same(seen)).await;
             changed.map(|_| ()).map_err(change_error)
         });
         done.await
             .unwrap_or_else(|error| Err(ChangeError::Raft(error.to_string())))
     }
+}
+
+/// Returns the joint membership with which a change of the voters begins; `None` if it needs none or is not valid.
+///
+/// openraft would remove a single voter in one entry, and stop its heartbeats at once. While that entry waits for a slow
+/// follower, the removed voter could win an election by the old membership, and undo the change.
+fn joint_before(
+    change: &ChangeMembers<u64, PeerNode>,
+    present: &StoredMembership,
+) -> Option<Membership> {
+    let (ChangeMembers::ReplaceAllVoters(new), [old]) =
+        (change, &present.membership().get_joint_config()[..])
+    else {
+        return None;
+    };
+    let nodes = present.nodes().map(|(id, node)| (*id, node.clone()));
+    let joint = Membership::new(vec![old.clone(), new.clone()], BTreeMap::from_iter(nodes));
+    joint.ok().filter(|_| old != new)
 }
 
 /// Returns the membership in force: the newest in the log, committed or not.
