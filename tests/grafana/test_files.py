@@ -18,10 +18,12 @@ def test_the_dashboards_are_those_of_the_generator():
     assert is_current, generate.__doc__
 
 
-def test_nothing_uses_the_label_that_names_kubernetes_clusters():
+def test_nothing_relies_on_the_label_that_names_kubernetes_clusters():
     texts = prometheus.rules() | {path.name: path.read_text() for path in FOLDER.iterdir()}
     as_label = r"[({,] ?cluster ?[,)=!}]|labels\.cluster"
-    assert [name for name, text in texts.items() if re.search(as_label, text)] == []
+    # Alerts pass it on for the routes of their users, which also works where it is dropped.
+    passed_on = "max by (namespace, cluster, raftmq_cluster)"
+    assert [name for name, text in texts.items() if re.search(as_label, text.replace(passed_on, ""))] == []
 
 
 @pytest.mark.parametrize(
