@@ -504,12 +504,18 @@ fn long_election_timeouts_also_bear_with_a_stalled_disk() {
 
 #[test]
 fn a_group_that_starts_on_slow_disks_gets_a_leader_and_keeps_it() {
+    // The winner's lease ends while its followers save their votes, or while it saves its own.
+    for slow_ms in [300, 450] {
+        start_on_slow_disks(Duration::from_millis(slow_ms));
+    }
+}
+
+fn start_on_slow_disks(slow: Duration) {
     let mut bed = Bed::new(14);
     let start_ms = bed.cluster.now_ms + 1_000;
     for at in 0..3 {
         bed.cluster.nodes[at].kill(End::Killed);
-        // Longer than openraft waits for a vote.
-        bed.cluster.nodes[at].slow = Duration::from_millis(300);
+        bed.cluster.nodes[at].slow = slow;
         bed.cluster.restart_at(at, start_ms);
     }
     let serve = |cluster: &mut Cluster| cluster.nodes.iter().all(|node| node.status().is_some());

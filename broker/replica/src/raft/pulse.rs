@@ -136,7 +136,7 @@ impl Patience {
         Self {
             heard: heard.clone(),
             lateness: Lateness::watch(runtime),
-            pace: ElectionPace::default(),
+            pace: ElectionPace::new(Duration::from_millis(raft.election_max_ms)),
             election_timeout: Duration::from_millis(2 * raft.election_max_ms),
         }
     }

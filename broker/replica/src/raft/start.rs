@@ -7,7 +7,9 @@ use raftmq_store::{FlushPolicy, StoreError};
 use tokio::{runtime::Handle, sync::oneshot};
 
 use super::{
-    ForwardHandler, fence,
+    ForwardHandler,
+    election_pace::QUIET_LEASES,
+    fence,
     log_store::{LogStore, SnapshotBoundary, storage_error},
     machine::{RaftMachine, RaftMachineParts, SnapshotTarget},
     peer::Local,
@@ -118,7 +120,7 @@ pub(super) fn raft_config(parts: &ConsensusParts) -> Result<Arc<Config>, io::Err
         api_channel_size: Some(1024),
         state_machine_channel_size: Some(1024),
         // A leader that hears only from a minority lets the others elect.
-        quorum_loss_probe_interval: Some(3 * raft.election_max_ms),
+        quorum_loss_probe_interval: Some(u64::from(QUIET_LEASES) * raft.election_max_ms),
         ..Config::default()
     };
     config.validate().map(Arc::new).map_err(|error| {
