@@ -11,7 +11,8 @@
 //!   up to there came from another node;
 //! - a purge: the retention has taken a checkpoint there, which stays the snapshot of what is gone;
 //! - a snapshot on demand: a checkpoint at what is applied. Ours are taken where a segment ends, and
-//!   the suite applies no messages that could fill one.
+//!   the suite applies no messages that could fill one;
+//! - a snapshot that is older than a purge: the checkpoint of that purge is lost, since ours never go back.
 
 use std::{
     io,
@@ -57,8 +58,8 @@ use crate::{
 
 /// So small that the larger cases need several segments.
 const SEGMENT_BYTES: u64 = 4096;
-/// Stores that the suite builds: one for each of its 44 cases, and two that pass a snapshot on.
-const STORES: usize = 46;
+/// Stores that the suite builds: one for each of its 46 cases, and two that pass a snapshot on.
+const STORES: usize = 48;
 /// Number of disks for each case that keep a part of what was not synced.
 const RANDOM_DISKS: u64 = 4;
 
@@ -310,6 +311,8 @@ impl RaftLogStorage<TypeConfig> for SuiteLog {
 struct SuiteMachine {
     machine: RaftMachine,
     node: Arc<Node>,
+    /// The suite has asked for a snapshot before the purged end of the log.
+    has_lost_snapshot: bool,
 }
 
 impl SuiteMachine {
@@ -319,7 +322,8 @@ impl SuiteMachine {
         let Some(applied) = applied else {
             return Ok(());
         };
-        if self.node.checkpoints.read(applied.index()).is_ok() {
+        self.has_lost_snapshot = applied.index() < self.node.target.get();
+        if self.has_lost_snapshot || self.node.checkpoints.read(applied.index()).is_ok() {
             return Ok(());
         }
         let membership = membership_record(&membership)?;
@@ -366,7 +370,8 @@ impl RaftStateMachine<TypeConfig> for SuiteMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        self.machine.get_current_snapshot().await
+        let snapshot = self.machine.get_current_snapshot().await?;
+        Ok(snapshot.filter(|_| !self.has_lost_snapshot))
     }
 }
 
@@ -465,6 +470,7 @@ impl StoreBuilder<TypeConfig, SuiteLog, SuiteMachine, Case> for Builder {
         };
         let machine = SuiteMachine {
             machine: node.raft_machine(),
+            has_lost_snapshot: false,
             node: Arc::clone(&node),
         };
         let case = Case {
