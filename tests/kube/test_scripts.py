@@ -97,7 +97,9 @@ def test_node(script, node_with_chart):
 
 
 @pytest.mark.upgrade
-@pytest.mark.parametrize("variable", ["RAFTMQ_RELEASED_BINARY", "RAFTMQ_FIRST_RELEASE_BINARY", "RAFTMQ_EARLIER_BINARY"])
+@pytest.mark.parametrize(
+    "variable", [f"RAFTMQ_{name}_BINARY" for name in ("RELEASED", "LEVEL_6", "FIRST_RELEASE", "EARLIER")]
+)
 def test_upgrade(variable, kube_bed, monkeypatch):
     monkeypatch.setenv("RAFTMQ_EARLIER_BINARY", os.environ[variable])
     run_script(HERE, "upgrade.py", TIMEOUT, kube_bed)

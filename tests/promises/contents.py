@@ -14,7 +14,7 @@ from google.protobuf.json_format import MessageToDict
 import archived
 import cluster as e2e
 import remoting
-from promises.deployment import GROUPS, Broker, Deployment
+from promises.deployment import BROKERS, GROUPS, JUST_AFTER, Broker, Deployment
 from promises.workload import RUNS, SUBSCRIPTION_VERSION, Client, Code
 
 TABLES = {
@@ -35,6 +35,15 @@ def restored(recording: Path, program: str, folder: Path) -> Deployment:
     if (recording / "archive.tar.xz").exists():
         unpack(recording / "archive.tar.xz", folder)
     return Deployment(program, folder)
+
+
+def only_archive(recording: Path, program: str, folder: Path) -> Deployment:
+    """Returns one broker of each broker name, with the archive and without data."""
+    unpack(recording / "archive.tar.xz", folder)
+    deployment = Deployment(program, folder)
+    deployment.brokers = [broker for broker in BROKERS if broker.name in ("n0", "master")]
+    deployment.configure()
+    return deployment
 
 
 def leaves(path: str, value: object) -> Iterator[str]:
@@ -116,12 +125,17 @@ def of_replica(broker: Broker) -> Iterator[str]:
         if f"{broker.group}_" in topic or topic == "TRANS_CHECK_MAX_TIME_TOPIC":
             for queue in range(config["readQueueNums"]):
                 yield from messages(broker, topic, queue)
-    yield from (filtered(broker, group) for group in table(broker, Code.GROUPS) if group.endswith("_filtered"))
+    # With a catalog, each broker name also has the consumer groups of the other.
+    groups = (group for group in table(broker, Code.GROUPS) if group.startswith(broker.group))
+    yield from (filtered(broker, group) for group in groups if group.endswith("_filtered"))
 
 
 def contents(deployment: Deployment) -> set[str]:
     """Returns the lines on which all replicas of a broker name agree, and those of leaders and the name server."""
     found = set(leaves("namesrv", json.loads(deployment.run("cluster kv list promises --output json"))))
+    # Releases before 0.3.0 had no catalog.
+    if f"raft_{RUNS[0]}_ordered" in table(deployment.leading("raft"), remoting.GET_ALL_TOPICS):
+        found |= set(leaves("catalog quota", json.loads(deployment.run("cluster quota --output json"))))
     for group in GROUPS:
         replicas = [set(of_replica(broker)) for broker in deployment.members(group)]
         assert all(replica == replicas[0] for replica in replicas), set.union(*replicas) - set.intersection(*replicas)
@@ -131,3 +145,14 @@ def contents(deployment: Deployment) -> set[str]:
             by_id = json.loads(deployment.run(f"message show {group}_{run} {by_key['messageId']} --output json"))
             found |= {*leaves(f"{group} {run} by key", by_key), *leaves(f"{group} {run} by id", by_id)}
     return found
+
+
+def contents_after_restore(empty: Deployment) -> set[str]:
+    """Restores the brokers of `only_archive`, and returns what they serve."""
+    for broker in empty.brokers:
+        assert "intact" in empty.run(f"backup verify -c {broker.name}.conf")
+        empty.run(f"restore -c {broker.name}.conf")
+    with empty.running(JUST_AFTER):
+        # The archive has nothing of the name server, and `contents` expects its namespace.
+        empty.run("cluster kv put promises other value")
+        return {line for line in contents(empty) if not line.startswith("namesrv")}

@@ -97,7 +97,9 @@ def answers(address: str, path: str) -> bool:
 def clock_environment(clock: str) -> dict[str, str]:
     # The program faketime would not pass signals on, so it is only asked for its library.
     library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
-    return {"LD_PRELOAD": library, "FAKETIME": clock, "FAKETIME_DONT_FAKE_MONOTONIC": "1", "TZ": "UTC"}
+    faked = {"LD_PRELOAD": library, "FAKETIME": clock, "FAKETIME_DONT_FAKE_MONOTONIC": "1", "TZ": "UTC"}
+    # The allocator's thread waits for a time of the wall clock. With one in the past, it would keep a core busy.
+    return faked | {"_RJEM_MALLOC_CONF": "background_thread:false"}
 
 
 class Deployment:
@@ -179,6 +181,17 @@ class Deployment:
             if len(indexes) > 1 or len(registered) < len(states) or "0" not in registered:
                 return False
         return True
+
+    def await_catalog(self) -> None:
+        """Waits until every broker name has the newest catalog."""
+
+        def is_current() -> bool:
+            with contextlib.suppress(subprocess.CalledProcessError):
+                names = json.loads(self.run("cluster catalog --output json"))["names"]
+                return {name["name"]: name["state"] for name in names} == dict.fromkeys(GROUPS, "current")
+            return False
+
+        e2e.await_that("the catalog", e2e.CATCH_UP_TIMEOUT, is_current)
 
     def members(self, group: str) -> list[Broker]:
         return [broker for broker in self.brokers if broker.group == group]

@@ -27,11 +27,15 @@ NOT_SUPPORTED = 3
 
 @dataclass(frozen=True)
 class Version:
-    """`deployment` has recorded data and is not running; `source` is the checkout of the programs."""
+    """`deployment` has recorded data and is not running; `source` is the checkout of the programs.
+
+    `failing` has the sample commands with which a release exits with 1 by mistake. Only its recording names any.
+    """
 
     deployment: Deployment
     operator: str
     source: Path
+    failing: frozenset[str] = frozenset()
 
 
 def help_tree(program: str, name: str, words: list[str]) -> Iterator[str]:
@@ -90,11 +94,11 @@ def json_paths(path: str, value: object) -> Iterator[str]:
             yield from json_paths(f"{path}[]", inner)
 
 
-def printed_fields(deployment: Deployment, command: str) -> Iterator[str]:
+def printed_fields(version: Version, command: str) -> Iterator[str]:
     option = "--format" if command.startswith("bench") else "--output"
-    # The exit code of doctor depends on the machine. Taking a right away fails where no rule is checked, as here.
-    may_fail = command.startswith(("doctor", "acl deny", "acl revoke"))
-    text = deployment.run(f"{command} {option} json", check=not may_fail).strip()
+    # The exit code of doctor depends on the machine, and the recorded broker names have different topics.
+    may_fail = command.startswith(("doctor", "cluster diff")) or command in version.failing
+    text = version.deployment.run(f"{command} {option} json", check=not may_fail).strip()
     assert text, f"{command} printed nothing"
     while text:
         value, end = json.JSONDecoder().raw_decode(text)
@@ -106,14 +110,15 @@ def json_fields(version: Version) -> Iterator[str]:
     deployment = version.deployment
     deployment.configure()
     for command in samples.OFFLINE_COMMANDS:
-        yield from printed_fields(deployment, command)
+        yield from printed_fields(version, command)
     with deployment.running(SECOND_RUN), connected_client(deployment):
+        deployment.await_catalog()
         for command in samples.ONLINE_COMMANDS:
-            yield from printed_fields(deployment, command)
+            yield from printed_fields(version, command)
         for broker in BROKERS:
             yield from json_paths("/status: ", json.loads(request(broker.http, "/status")[1]))
     shutil.rmtree(deployment.folder / "data/master")
-    yield from printed_fields(deployment, samples.RESTORE_COMMAND)
+    yield from printed_fields(version, samples.RESTORE_COMMAND)
     with e2e.other_binary(deployment.program), e2e.running_cluster() as local:
         yield from json_paths("local.json: ", local.description())
 
@@ -271,6 +276,21 @@ def chart_values(version: Version) -> Iterator[str]:
     yield from schema_fields("values", schema, schema["definitions"])
 
 
+def alerts(version: Version) -> Iterator[str]:
+    """Routes and silences match the name of an alert, its own labels, and those that its expression groups by."""
+    files = (version.source / "charts/raftmq-operator/files/monitoring").glob("*.yaml")
+    rules = [rule for file in files for group in yaml.safe_load(file.read_text())["groups"] for rule in group["rules"]]
+    recorded = {rule["record"]: rule["expr"] for rule in rules if "record" in rule}
+    for rule in rules:
+        name = rule.get("alert") or rule["record"]
+        yield name
+        yield from (f"{name} has {label}={value}" for label, value in rule.get("labels", {}).items())
+        # An expression that does not group has the labels of the recording rule that it reads.
+        read = [recorded[word] for word in re.findall(r"[\w:]+", rule["expr"]) if word in recorded]
+        for labels in re.findall(r" by \((.*?)\)", " ".join([rule["expr"], *read]))[:1]:
+            yield from (f"{name} has label {label}" for label in labels.split(", "))
+
+
 OBSERVERS: list[Callable[[Version], Iterator[str]]] = [
     commands,
     keys,
@@ -283,4 +303,5 @@ OBSERVERS: list[Callable[[Version], Iterator[str]]] = [
     grpc_calls,
     crd_fields,
     chart_values,
+    alerts,
 ]

@@ -18,7 +18,7 @@ os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 import cluster as e2e
 from promises import RECORDED
-from promises.contents import contents, restored
+from promises.contents import contents, contents_after_restore, only_archive, restored
 from promises.deployment import JUST_AFTER, Deployment
 from promises.interface import OBSERVERS, Version
 from promises.workload import store_everything
@@ -30,7 +30,7 @@ def write_lines(path: Path, lines: Iterable[str]) -> None:
     path.write_text("".join(f"{line}\n" for line in sorted(set(lines))))
 
 
-def record(program: str, operator: str, source: Path, scratch: Path) -> Path:
+def record(program: str, operator: str, source: Path, failing: frozenset[str], scratch: Path) -> Path:
     recording = scratch / "recording"
     recording.mkdir()
     store_everything(Deployment(program, scratch))
@@ -45,8 +45,10 @@ def record(program: str, operator: str, source: Path, scratch: Path) -> Path:
     deployment = copy()
     with deployment.running(JUST_AFTER):
         write_lines(recording / "contents.txt", contents(deployment))
+    empty = only_archive(recording, program, Path(tempfile.mkdtemp(dir=scratch)))
+    write_lines(recording / "restored.txt", contents_after_restore(empty))
     for observe in OBSERVERS:
-        write_lines(recording / f"{observe.__name__}.txt", observe(Version(copy(), operator, source)))
+        write_lines(recording / f"{observe.__name__}.txt", observe(Version(copy(), operator, source, failing)))
     return recording
 
 
@@ -55,13 +57,15 @@ def main() -> None:
     parser.add_argument("raftmq", type=Path)
     parser.add_argument("operator", type=Path)
     parser.add_argument("--source", type=Path, default=e2e.REPOSITORY, help="the checkout of the programs")
+    parser.add_argument("--release", help="its number, if the program tells another")
+    parser.add_argument("--failing", action="append", default=[], help="a sample command that exits with 1 by mistake")
     arguments = parser.parse_args()
     program, operator = str(arguments.raftmq.resolve()), str(arguments.operator.resolve())
-    folder = RECORDED / subprocess.check_output([program, "--version"], text=True).split()[1]
+    folder = RECORDED / (arguments.release or subprocess.check_output([program, "--version"], text=True).split()[1])
     if folder.exists():
         parser.error(f"{folder} exists, and a recording never changes")
     with e2e.temporary_folder() as scratch:
-        shutil.copytree(record(program, operator, arguments.source, scratch), folder)
+        shutil.copytree(record(program, operator, arguments.source, frozenset(arguments.failing), scratch), folder)
 
 
 if __name__ == "__main__":

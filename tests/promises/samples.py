@@ -19,6 +19,15 @@ OFFLINE_COMMANDS = [
 # The unique key of the message "plain".
 KEY = "00000000000000000000000089A21ACA"
 ONLINE_COMMANDS = [
+    "cluster diff",
+    "cluster catalog",
+    "cluster quota",
+    "cluster balance",
+    "topic usage raft_logged",
+    "topic purge raft_logged",
+    "topic resize raft_logged_ordered --queues 2",
+    "group redrive raft_logged_redriven",
+    f"message trace raft_logged {KEY}",
     "topic list",
     "topic show raft_logged",
     "topic create new",
@@ -123,6 +132,9 @@ BROKER_PATHS = [
     "/frame",
     "/assets/console.css",
     "/users",
+    "/users/change",
+    "/dead-letters/redrive",
+    "/leader",
 ]
 SECURED_BROKER_PATHS = ["/sign-in", "/sign-out"]
 

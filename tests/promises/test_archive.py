@@ -1,7 +1,6 @@
 """The archive that a release wrote is intact, restores whole, and is continued."""
 
 import json
-import re
 
 import pytest
 
@@ -9,8 +8,9 @@ import archived
 import cluster as e2e
 import remoting
 from promises import RECORDED, releases
-from promises.contents import contents, restored, unpack
-from promises.deployment import ARCHIVE_KEY, BROKERS, JUST_AFTER, Deployment
+from promises.contents import contents_after_restore, only_archive, restored, unpack
+from promises.corrections import promised
+from promises.deployment import ARCHIVE_KEY, JUST_AFTER
 from promises.workload import Client, store_backup
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("promises")]
@@ -19,26 +19,15 @@ every_release = pytest.mark.parametrize("release", releases(since="0.2.0"))
 
 @pytest.fixture
 def empty(release, tmp_path):
-    """One broker of each broker name, with the archive and without data."""
-    unpack(RECORDED / release / "archive.tar.xz", tmp_path)
-    deployment = Deployment(e2e.binary(), tmp_path)
-    deployment.brokers = [broker for broker in BROKERS if broker.name in ("n0", "master")]
-    deployment.configure()
-    return deployment
+    return only_archive(RECORDED / release, e2e.binary(), tmp_path)
 
 
 @every_release
-def test_a_restore_serves_what_the_release_served(release, empty):
-    # A restore also brings back the messages that the brokers had purged before they expired.
-    served = (RECORDED / release / "contents.txt").read_text()
-    lines = re.sub(r"^(\w+ queue .* = )\d+\.\.", r"\g<1>0..", served, flags=re.MULTILINE).splitlines()
-    for broker in empty.brokers:
-        assert "intact" in empty.run(f"backup verify -c {broker.name}.conf")
-        empty.run(f"restore -c {broker.name}.conf")
-    with empty.running(JUST_AFTER):
-        # The archive has nothing of the name server, and `contents` expects its namespace.
-        empty.run("cluster kv put promises other value")
-        assert sorted({line for line in lines if not line.startswith("namesrv")} - contents(empty)) == []
+def test_a_restore_serves_what_the_release_restored(release, empty):
+    # The recording of 0.2.0 has one list: that release restored exactly what its brokers served.
+    name = "contents" if release == "0.2.0" else "restored"
+    expected = {line for line in promised(release, name, "restore") if not line.startswith("namesrv")}
+    assert sorted(expected - contents_after_restore(empty)) == []
 
 
 @every_release

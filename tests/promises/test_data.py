@@ -10,12 +10,14 @@ import messaging
 import remoting
 from promises import RECORDED, releases
 from promises.contents import contents, restored, table
+from promises.corrections import promised
 from promises.deployment import AUDITED, BROKERS, ENCRYPTED, GROUPS, INNER_USER, JUST_AFTER, NEXT_DAY
-from promises.workload import COMMIT, HELD_OFFSET, HOUR_MS, RUNS, Client, Code
+from promises.workload import COMMIT, HELD_OFFSET, HOUR_MS, RUNS, Client, Code, send_once
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("promises")]
 every_release = pytest.mark.parametrize("release", releases())
 since_level_6 = pytest.mark.parametrize("release", releases(since="0.2.0"))
+since_level_14 = pytest.mark.parametrize("release", releases(since="0.3.0"))
 
 
 @pytest.fixture
@@ -38,7 +40,7 @@ def test_no_file_is_taken_for_damaged(deployment):
 
 @every_release
 def test_every_replica_serves_what_the_release_served(release, deployment):
-    recorded = set((RECORDED / release / "contents.txt").read_text().splitlines())
+    recorded = promised(release, "contents", "start")
     with deployment.running(JUST_AFTER):
         assert sorted(recorded - contents(deployment)) == []
         for broker in BROKERS:
@@ -141,3 +143,38 @@ def test_the_master_adopts_the_offsets_that_its_slave_held(deployment):
         e2e.await_that("the hand-over", e2e.CATCH_UP_TIMEOUT, lambda: not file.exists())
         for name in (Client(deployment, "pair", run).held for run in RUNS):
             assert remoting.committed_offset(master.address, name, name, 0) == HELD_OFFSET
+
+
+@since_level_14
+def test_a_repeat_of_a_deduplication_key_is_not_stored(deployment, clients):
+    with deployment.running(JUST_AFTER):
+        for client in clients:
+            assert send_once(client) == 1
+            assert client.bodies(f"{client.name}_once") == ["before the key", "once"]
+
+
+@since_level_14
+def test_a_redrive_leaves_out_what_was_redriven(deployment, clients):
+    with deployment.running(JUST_AFTER):
+        for client in clients:
+            group = f"{client.name}_redriven"
+            deployment.run(f"group redrive {group} --yes")
+            assert client.bodies(f"%RETRY%{group}") == ["not redriven", "redriven"]
+
+
+@since_level_14
+def test_kept_messages_outlive_their_segment(deployment):
+    with deployment.running(NEXT_DAY):
+        for group in GROUPS:
+            client = Client(deployment, group, "large")
+            assert remoting.queue_bounds(deployment.leader(group), client.name, 0)[0] > 0, "the log was purged"
+            assert client.bodies(f"{client.name}_kept") == ["kept 1", "kept 2"]
+
+
+@since_level_14
+def test_the_catalog_takes_a_change_to_both_broker_names(deployment):
+    with deployment.running(NEXT_DAY):
+        deployment.await_catalog()
+        Client(deployment, "pair", "new").admin("PutUser", user={"name": "newcomer", "secret": "secret-of-newcomer"})
+        deployment.await_catalog()
+        assert "newcomer" in [user.name for user in Client(deployment, "raft", "new").admin("ListUsers").users]

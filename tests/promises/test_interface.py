@@ -27,7 +27,8 @@ def test_nothing_was_removed(observe, tmp_path):
 
 
 def test_every_recorded_list_is_compared():
-    assert {file.stem for file in RECORDED.glob("*/*.txt")} == {"contents", *(each.__name__ for each in OBSERVERS)}
+    compared = {"contents", "restored", *(each.__name__ for each in OBSERVERS)}
+    assert {file.stem for file in RECORDED.glob("*/*.txt")} == compared
 
 
 @pytest.mark.parametrize(("text", "port"), [("", 5557), ("httpPort=0", 0), ("httpPort=6000", 6000)])

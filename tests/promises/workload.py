@@ -3,7 +3,6 @@
 import contextlib
 import enum
 import functools
-import itertools
 import json
 import re
 import signal
@@ -11,6 +10,7 @@ import struct
 import time
 import zlib
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import grpc
@@ -33,6 +33,7 @@ COMPRESSED, PREPARED, COMMIT, ROLL_BACK = 1, 4, 8, 12
 # The version of the stored subscriptions, and the offset that only the slave knows.
 SUBSCRIPTION_VERSION = 1767268800000
 HELD_OFFSET = 2
+QUOTA = "quotaSendMessagesPerUser=1000000"
 
 admin_pb, admin_services = generated_modules()
 
@@ -264,18 +265,57 @@ def store_lite_topics(client: Client) -> None:
         receive(first)
 
 
+def store_kept_messages(client: Client) -> None:
+    """Comes before the purge, which copies these messages into packs."""
+    topic = f"{client.name}_kept"
+    client.run(f"topic create {topic} --queues 1 --attribute retention.time=forever")
+    for kind in ("kept 1", "kept 2"):
+        client.send(kind, {"KEYS": "kept"}, topic=topic)
+
+
+def store_dedup_key(client: Client) -> None:
+    client.run(f"topic create {client.name}_once --queues 1 --attribute dedup.window=86400")
+    client.send("before the key", topic=f"{client.name}_once")
+    send_once(client)
+
+
+def send_once(client: Client) -> int:
+    """Returns the queue offset of the message with a deduplication key."""
+    return int(client.send("once", {"DEDUP_KEY": "only"}, topic=f"{client.name}_once")["queueOffset"])
+
+
+def store_redrive(client: Client) -> None:
+    """Leaves two dead letters, of which the first was redriven."""
+    name = f"{client.name}_redriven"
+    client.run(f"topic create {name} --queues 1")
+    client.run(f"group create {name}")
+
+    def bury(kind: str) -> None:
+        client.ask(Code.SEND_BACK, group=name, offset=log_offset(client.send(kind, topic=name)), delayLevel=-1)
+
+    bury("redriven")
+    client.await_topic(f"%DLQ%{name}")
+    client.deployment.run(f"group redrive {name} --yes")
+    bury("not redriven")
+
+
+def store_catalog(client: Client) -> None:
+    """Adds what only a catalog has: a quota, and the layout of an ordered topic under both broker names."""
+    client.deployment.run(f"cluster quota {QUOTA}")
+    client.deployment.run(f"topic create {client.name}_ordered --queues 2 --type fifo")
+
+
 def prepare_expiry(client: Client) -> None:
     parent = f"{client.name}_expired"
-    client.run(f"topic create {parent} --queues 1 --type lite")
+    client.run(f"topic create {parent} --queues 1 --type lite --attribute lite.topic.expiration=1")
     client.send("lite expired", {"__LITE_TOPIC": "expired"}, topic=parent)
+    assert client.lite_count(parent) == 1
 
 
 def store_expiry(client: Client) -> None:
     """Ends with a long lifetime, so that a broker that missed the expiry would not repeat it."""
     parent = f"{client.name}_expired"
-    assert client.lite_count(parent) == 1
-    client.run(f"topic update {parent} --attribute lite.topic.expiration=1")
-    e2e.await_that("a lite topic to expire", e2e.LEADER_TIMEOUT, lambda: client.lite_count(parent) == 0)
+    e2e.await_that("a lite topic to expire", 60 + e2e.LEADER_TIMEOUT, lambda: client.lite_count(parent) == 0)
     client.run(f"topic update {parent} --attribute lite.topic.expiration=10000")
 
 
@@ -337,9 +377,10 @@ def store_everything(deployment: Deployment) -> None:
     def statuses(field: str) -> list[int]:
         return [json.loads(request(broker.http, "/status")[1])[field] for broker in BROKERS]
 
-    def store(run: str, *steps: Callable[[Client], None]) -> None:
-        for group, step in itertools.product(GROUPS, steps):
-            step(Client(deployment, group, run))
+    def store(run: str, *steps: Callable[[Client], object]) -> None:
+        # Side by side, because the steps mostly wait.
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda group: [step(Client(deployment, group, run)) for step in steps], GROUPS))
         time.sleep(e2e.STATUS_AGE_MAX)
         deployment.settle()
 
@@ -351,14 +392,19 @@ def store_everything(deployment: Deployment) -> None:
         assert time.monotonic() - begin < RUN_SECONDS_MAX, "the clocks of two runs overlap: record on an idle machine"
 
     every_kind = [store_metadata, store_messages, store_pops, store_timers, store_transactions]
-    every_kind += [store_subscription, store_epoch, store_users, store_lite_topics, store_expiry]
+    every_kind += [store_subscription, store_epoch, store_users, store_lite_topics]
+    every_kind += [store_dedup_key, store_redrive, store_catalog]
     (deployment.folder / "bucket").mkdir()
-    with deployment.running(PREPARATION, f"{CALM} archiveIntervalMillis=200"):
-        e2e.await_that("the feature level", e2e.START_TIMEOUT, lambda: min(statuses("featureLevel")) >= 6)
+    with deployment.running(PREPARATION, f"{CALM} archiveIntervalMillis=200 minLiteTTl=0"):
+        e2e.await_that("the feature level", e2e.START_TIMEOUT, lambda: min(statuses("featureLevel")) >= 14)
+        deployment.await_catalog()
         for run in RUNS:
             store(run, prepare_expiry)
+        # Downtime makes nothing older, so this takes a minute, which the timed runs do not have.
+        for run in RUNS:
+            store(run, store_expiry)
         # The archive gets these users from a checkpoint.
-        store("large", store_users, fill_segments, purge_segments)
+        store("large", store_users, store_kept_messages, fill_segments, purge_segments)
     # With many small slices, the next run would merge them with a large one, and encrypt that.
     with timed_run(FIRST_RUN, "archiveIntervalMillis=600000"):
         store("checkpointed", *every_kind)
