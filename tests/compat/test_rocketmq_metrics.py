@@ -67,7 +67,8 @@ def traffic(client):
 def scrape(address):
     """Returns the values by name and labels, without those of the traffic that only feeds the sums."""
     found = {}
-    text = e2e.http_get(address, "/metrics").decode()
+    # RocketMQ's exporter loads its classes during the first request.
+    text = e2e.await_that("an answer", 60, lambda: e2e.http_get(address, "/metrics")).decode()
     for name, labels, value in re.findall(r"(?m)^rocketmq_(\w+)\{(.*)\} (\S+)$", text):
         labels = dict(re.findall(r'(\w+)="([^"]*)"', labels))
         left_out = {"otel_scope_name", *SUMMED.get(name, ())}
