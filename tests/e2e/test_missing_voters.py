@@ -43,6 +43,11 @@ def test_a_learner_of_a_recovered_group_votes_only_when_it_is_asked_to():
         time.sleep(TAKE_IN_TIME)
         status = group.status("n1")
         assert (ids(status, "voters"), ids(status, "learners")) == ([2], [3])
+        # The third peer has not joined. Emptying the folder of the learner would make it a stranger.
+        for name in ("n1", "n2"):
+            _, change = advice(group, name)
+            assert "raftmq admin add" in change
+            assert "empty data folders" not in change
         must("admin", "change-voters", "--address", leader, "2,3", "--expect", "2")
 
 

@@ -100,13 +100,14 @@ impl Node {
 
     /// Returns the message about `missing` peers. Only a restored or recovered group takes in a peer by itself.
     fn voters_missing(&self, missing: &[RaftPeer]) -> &'static str {
-        let members = self.other_members();
-        if missing.iter().all(|peer| members.contains(&peer.id)) {
-            "the group has fewer voters than dLegerPeers lists, because the others are learners; if one is to vote and \
-             remains a learner, run `raftmq admin add` for it"
+        let members = self.member_ids();
+        if missing.iter().any(|peer| members.contains(&peer.id)) {
+            "the group has fewer voters than dLegerPeers lists, and some of the others are learners; keep the data folder \
+             of a learner. If it is to vote and remains a learner, run `raftmq admin add` for it"
         } else if self.may_have_branch() {
-            "the group has fewer voters than dLegerPeers lists; start the others with empty data folders, unless they \
-             have newer messages than this one. If they were removed on purpose, take them off the list"
+            "the group has fewer voters than dLegerPeers lists; if the others are to join, start them with empty data \
+             folders, unless they have newer messages than this one. If they were removed on purpose, take them off the \
+             list and restart this broker"
         } else {
             "the group has fewer voters than dLegerPeers lists; if the others were removed on purpose, take them off \
              the list and restart this broker. `raftmq admin add` takes one back"
