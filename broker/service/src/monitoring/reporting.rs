@@ -160,14 +160,15 @@ impl MonitoringService {
         let topics = question.topics.iter().take(NAMES_MAX);
         let groups = question.groups.iter().take(NAMES_MAX);
         let now_ms = self.node.uptime_ms();
+        // Not from the status, which may be older. The state counts entries from 1.
+        let applied_index = self.node.machine.state().applied_index().checked_sub(1);
         Some(Report {
             node: status.node_id,
             raft_address: status.addresses.raft.clone(),
             incarnation: status.incarnation.clone(),
             role: status.role.name().to_owned(),
             term: status.term,
-            // Not from the status, which may be older. The state counts entries from 1.
-            applied_index: self.node.machine.state().applied_index().checked_sub(1),
+            applied_index,
             has_quorum: status.has_quorum,
             not_ready: status.not_ready_reason.clone(),
             lags: status
