@@ -241,7 +241,9 @@ fn input(
             configuration.borrow_and_update();
             drain.borrow_and_update();
             has_lost_topics |= !appearance.note_topics(&broker, &mut announcements);
-            let current = appearance.role(&broker, &role.borrow_and_update());
+            // A copy, because the state is read next, and others read the role while they hold the state.
+            let latest = role.borrow_and_update().clone();
+            let current = appearance.role(&broker, &latest);
             // A node whose role and leader are unknown is not registered.
             if let Some(current) = current {
                 let now = Some((current.clone(), announcements.version()));

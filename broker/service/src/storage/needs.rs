@@ -303,8 +303,8 @@ impl Subject {
                     .clamp(first, end)
             }
             TIMER_TOPIC => {
-                let (delivered, (oldest, indexed)) =
-                    (machine.state().timers.delivered(), timers.oldest(number));
+                let delivered = machine.state().timers.delivered();
+                let (oldest, indexed) = timers.oldest(number);
                 let from =
                     indexed
                         .min(oldest.map_or(Ok(end), |address| {
