@@ -3,6 +3,8 @@
 
 mod alarm;
 pub mod branch;
+#[cfg(feature = "checked-locks")]
+mod checked_read;
 pub mod checkpoint;
 pub mod disk_guard;
 #[doc(hidden)]

@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard,
+        Arc, Mutex, MutexGuard, PoisonError, RwLock,
         atomic::{AtomicU8, AtomicU64, Ordering},
     },
 };
@@ -40,6 +40,16 @@ pub(crate) fn newest_time(last_ms: u64, next_ms: u64) -> u64 {
     } else {
         next_ms.max(last_ms)
     }
+}
+
+/// To be called before taking a lock under which the state is read. With the feature `checked-locks`, it panics if this
+/// thread holds the state lock: two threads that take both locks in opposite orders can deadlock.
+#[doc(hidden)]
+#[track_caller]
+#[inline]
+pub fn check_lock_order() {
+    #[cfg(feature = "checked-locks")]
+    crate::checked_read::assert_none_held();
 }
 
 /// Why an entry could not be applied. Each of these errors ends the process: going on would let
@@ -147,10 +157,22 @@ impl Machine {
         }
     }
 
-    /// Returns read access to the replicated state. Hold it only briefly: it blocks applying.
-    pub fn state(&self) -> RwLockReadGuard<'_, State> {
+    /// Returns read access to the replicated state. Hold it only briefly: it blocks applying. A thread that asks for it
+    /// again while it holds it can deadlock.
+    #[cfg(not(feature = "checked-locks"))]
+    pub fn state(&self) -> std::sync::RwLockReadGuard<'_, State> {
         // A poisoned lock means that applying panicked, and then the process is going down.
         self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns read access to the replicated state.
+    ///
+    /// # Panics
+    /// If this thread holds it already.
+    #[cfg(feature = "checked-locks")]
+    #[track_caller]
+    pub fn state(&self) -> crate::checked_read::CheckedRead<'_, State> {
+        crate::checked_read::CheckedRead::new(&self.state)
     }
 
     /// Returns the formation id of the log; `None` if it has none yet, or while a snapshot replaces the state.

@@ -1,8 +1,8 @@
 //! Puts the services together, and starts their background tasks.
 //!
 //! Each lock is owned by one type. The most important one guards the replicated state (`machine`): it is held only
-//! briefly, because it holds up apply, and apply wakes parked pulls only after it has released it. Offset commits, timers
-//! and draining read the state under a lock of their own, so code that holds the state lock must not call them.
+//! briefly, because it holds up apply, and apply wakes parked pulls only after it has released it. Offset commits, timers,
+//! leases and draining read the state under a lock of their own, so code that holds the state lock must not call them.
 //!
 //! Blocking locks are never held across an await; clippy checks that. Two of them are held during disk I/O, on threads
 //! that may block: the one for writing the configuration file, and the one for the index of due timers. Work that waits

@@ -17,6 +17,7 @@ use std::{
 };
 
 use futures::{StreamExt, stream};
+use raftmq_replica::machine::check_lock_order;
 use raftmq_state::{
     Command, CommitMode, EncodedCommand, OffsetCommit, Reject, Reply, State, limits::NAME_BYTES_MAX,
 };
@@ -245,6 +246,7 @@ pub struct OffsetCommits {
 
 impl OffsetCommits {
     fn gathered(&self) -> MutexGuard<'_, Gathered> {
+        check_lock_order();
         self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

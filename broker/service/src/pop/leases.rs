@@ -14,6 +14,7 @@ use std::{
 
 use futures::future::join_all;
 use raftmq_remoting::pop::ReceiptHandle;
+use raftmq_replica::machine::check_lock_order;
 use raftmq_state::{
     Command, Pop, PopChange, State, level::LEVEL_GRPC, limits::KEY_VALUES_MAX, lite,
 };
@@ -370,6 +371,7 @@ impl PopService {
 
     /// Returns the leases of the present term.
     fn table(&self) -> MutexGuard<'_, Table> {
+        check_lock_order();
         let mut table = self
             .leases
             .table

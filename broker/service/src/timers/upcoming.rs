@@ -2,9 +2,10 @@
 
 use std::{
     fmt::Debug,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
+use raftmq_replica::machine::check_lock_order;
 use raftmq_store::{StoreError, timer::TimerUnit};
 
 /// The due index as seen by other tasks.
@@ -39,9 +40,7 @@ impl Upcoming {
         let Some(due) = self.0.get() else {
             return Ok(Vec::new());
         };
-        due.lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .first(most)
+        lock(due).first(most)
     }
 
     /// Returns a lower bound for the addresses of waiting messages, as far as `queue`, the one of timer
@@ -50,15 +49,17 @@ impl Upcoming {
         let Some(due) = self.0.get() else {
             return (None, 0);
         };
-        due.lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .oldest(queue)
+        lock(due).oldest(queue)
     }
 
     /// Returns the number of waiting messages, or `None` until the index has first been complete. May block on the
     /// disk.
     pub fn count(&self) -> Option<u64> {
-        let due = self.0.get()?;
-        due.lock().unwrap_or_else(PoisonError::into_inner).count()
+        lock(self.0.get()?).count()
     }
+}
+
+fn lock(due: &Arc<Mutex<dyn Pending>>) -> MutexGuard<'_, dyn Pending + 'static> {
+    check_lock_order();
+    due.lock().unwrap_or_else(PoisonError::into_inner)
 }
