@@ -67,7 +67,7 @@ compile client42 "$here/src42" "$here/srcwarm"
 # The gRPC clients, old brokers and Kafka are fetched only when they are named.
 case ${1:-} in
   server49 | server47) resolve "$1" ;;
-  import) cp "$out/client55.cp" "$out/$1.cp"; compile "$1" "$here/srcimport" ;;
+  import) cp "$out/client55.cp" "$out/$1.cp"; compile "$1" "$here/srcimport" "$here/srcwarm" ;;
   kafka) resolve "$1"; release=17 compile "$1" "$here/srckafka" ;;
   sdk50) resolve "$1"; compile "$1" "$here/srcsdk" ;;
   sdk52 | spring) resolve "$1"; compile "$1" "$here/srcsdk" "$here/src$1" ;;

@@ -25,6 +25,7 @@ public final class Drain {
             System.err.println("usage: Drain NAMESRV GROUP TOPIC COUNT SECONDS");
             System.exit(2);
         }
+        WarmUp.run(args[0], null);
         CountDownLatch open = new CountDownLatch(Integer.parseInt(args[3]));
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(args[1]);
         consumer.setNamesrvAddr(args[0]);

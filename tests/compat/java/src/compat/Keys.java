@@ -30,6 +30,7 @@ public final class Keys {
 
     public static void main(String[] arguments) throws Exception {
         RPCHook signer = new AclClientRPCHook(new SessionCredentials(arguments[1], arguments[2]));
+        WarmUp.run(arguments[0], signer);
         if (arguments[5].equals("-")) {
             DefaultMQProducer producer = new DefaultMQProducer("keys", signer);
             producer.setNamesrvAddr(arguments[0]);

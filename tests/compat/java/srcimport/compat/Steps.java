@@ -68,6 +68,7 @@ public final class Steps implements TransactionListener {
     }
 
     public static void main(String[] args) throws Exception {
+        WarmUp.run(args[0], null);
         Steps steps = new Steps(args[0], args[1], args[2]);
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line; (line = lines.readLine()) != null;) {

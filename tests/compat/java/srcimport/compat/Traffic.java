@@ -40,6 +40,7 @@ public final class Traffic implements TransactionListener {
     private volatile int transacting;
 
     public static void main(String[] args) throws Exception {
+        WarmUp.run(args[0], null);
         Traffic traffic = new Traffic();
         traffic.producer.setNamesrvAddr(args[0]);
         traffic.producer.setTransactionListener(traffic);
