@@ -90,6 +90,8 @@ def under_load(checks, group, all_rolls, rounds):
     prober = remoting.Prober(group.addresses(), "probed")
     with e2e.loads(load):
         prober.start()
+        # Otherwise the first broker may stop while the load still creates its topic.
+        e2e.await_that("the first messages", 60, load.acknowledged)
         all_rolls(checks, group, load, rounds)
         check_transaction(checks, group)
         check_pop(checks, group)
