@@ -75,15 +75,7 @@ public final class Keys {
                 return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
             });
         }
-        try {
-            consumer.start();
-        } catch (IllegalStateException noRoute) {
-            // On a busy machine, a new JVM takes more than its 3 s to send the first request.
-            System.out.println("starting again: " + noRoute);
-            consumer.shutdown();
-            consume(names, signer, topic, group, isOrdered);
-            return;
-        }
+        consumer.start();
         Runtime.getRuntime().addShutdownHook(new Thread(consumer::shutdown));
     }
 
