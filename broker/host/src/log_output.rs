@@ -28,6 +28,8 @@ struct Lines {
     dropped: u64,
     /// How many of the dropped lines the log itself has mentioned.
     mentioned: u64,
+    /// The process has said why it ends. Tasks that still run must not bury that line.
+    has_ended: bool,
 }
 
 impl Queue {
@@ -38,6 +40,7 @@ impl Queue {
                 is_writing: false,
                 dropped: 0,
                 mentioned: 0,
+                has_ended: false,
             }),
             changed: Condvar::new(),
         }
@@ -49,11 +52,18 @@ impl Queue {
 
     fn push(&self, line: &[u8]) {
         let mut lines = self.lines();
-        if lines.waiting.len() + line.len() > QUEUE_BYTES_MAX {
+        if lines.has_ended || lines.waiting.len() + line.len() > QUEUE_BYTES_MAX {
             lines.dropped += 1;
         } else {
             lines.waiting.extend_from_slice(line);
         }
+        self.changed.notify_all();
+    }
+
+    fn push_last(&self, line: &[u8]) {
+        let mut lines = self.lines();
+        lines.waiting.extend_from_slice(line);
+        lines.has_ended = true;
         self.changed.notify_all();
     }
 
@@ -130,6 +140,13 @@ pub fn flush() {
     QUEUE.flush();
 }
 
+/// Writes why the process ends, even if the queue is full, and then waits as [`flush`] does. Whatever is logged
+/// afterwards is dropped, so the reason is the end of the log.
+pub fn end_with(reason: &str) {
+    QUEUE.push_last(reason.as_bytes());
+    QUEUE.flush();
+}
+
 /// Returns the number of lines that were dropped since the process started.
 pub fn dropped_lines() -> u64 {
     QUEUE.lines().dropped
@@ -156,5 +173,17 @@ mod tests {
         assert_eq!(queue.write_some(&mut written), 2);
         assert!(written.ends_with(b"x\nc\n"));
         assert_eq!(queue.lines().dropped, 5);
+    }
+
+    #[test]
+    fn the_reason_for_the_end_is_the_last_line_of_a_full_queue() {
+        let queue = Queue::new();
+        queue.push(&vec![b'\n'; QUEUE_BYTES_MAX]);
+        queue.push_last(b"the reason\n");
+        let mut written = Vec::new();
+        queue.write_some(&mut written);
+        assert!(written.ends_with(b"\nthe reason\n"));
+        queue.push(b"a task has stopped\n");
+        assert!(queue.lines().waiting.is_empty());
     }
 }

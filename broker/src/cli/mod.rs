@@ -121,21 +121,20 @@ fn exit(result: &Result<(), String>) -> ExitCode {
 
 /// Runs a server. Everything that it writes to standard error goes through the queue of the log output.
 fn serve<E: Display>(runtime: Runtime, server: impl Future<Output = Result<(), E>>) -> ExitCode {
-    let mut output = match start_log() {
-        Ok(output) => output,
-        Err(error) => return exit(&Err(format!("start the log output: {error}"))),
-    };
+    if let Err(error) = start_log() {
+        return exit(&Err(format!("start the log output: {error}")));
+    }
     let result = runtime.block_on(server);
     runtime.shutdown_background();
-    if let Err(error) = &result {
-        let _ = output.write_all(format!("raftmq: {error}\n").as_bytes());
+    match &result {
+        Ok(()) => log_output::flush(),
+        Err(error) => log_output::end_with(&format!("raftmq: {error}\n")),
     }
-    log_output::flush();
     result.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 /// Logs to standard error, in colour only on a terminal.
-fn start_log() -> io::Result<LogOutput> {
+fn start_log() -> io::Result<()> {
     let output = LogOutput::start()?;
     // The usual hook would wait for standard error, and keep a process alive that must end.
     std::panic::set_hook(Box::new(move |panic| {
@@ -144,8 +143,7 @@ fn start_log() -> io::Result<LogOutput> {
         if trace.status() == BacktraceStatus::Captured {
             text += &trace.to_string();
         }
-        let _ = { output }.write_all(text.as_bytes());
-        log_output::flush();
+        log_output::end_with(&text);
         std::process::abort();
     }));
     let (filter, problem) = log_filter(std::env::var_os(LOG_VARIABLE).as_deref());
@@ -159,7 +157,7 @@ fn start_log() -> io::Result<LogOutput> {
     if let Some(problem) = problem {
         tracing::warn!("{LOG_VARIABLE} is ignored: {problem}");
     }
-    Ok(output)
+    Ok(())
 }
 
 /// Returns the filter in [`LOG_VARIABLE`], or the default filter and why the variable is not used.
