@@ -111,13 +111,7 @@ impl Client {
     ) -> Result<RemotingCommand, NoAnswer> {
         self.opaque += 1;
         let request = request.with_opaque(self.opaque);
-        let mut connection = match self.connections.remove(broker) {
-            Some(connection) => connection,
-            None => Connection {
-                stream: self.net.connect(broker).await.map_err(NoAnswer::NotSent)?,
-                input: BytesMut::new(),
-            },
-        };
+        let mut connection = self.connect(broker).await.map_err(NoAnswer::NotSent)?;
         let patience = std::mem::replace(&mut self.patience, ANSWER_TIMEOUT);
         let answer = tokio::time::timeout(patience, connection.exchange(&request)).await;
         let Ok(Ok(answer)) = answer else {
@@ -126,6 +120,29 @@ impl Client {
         };
         self.connections.insert(broker.to_owned(), connection);
         Ok(answer)
+    }
+
+    /// Sends a request that has no answer. It may be lost.
+    pub async fn tell(&mut self, broker: &str, mut request: RemotingCommand) {
+        let mut output = BytesMut::new();
+        request.mark_oneway();
+        frame::encode(&request, &mut output);
+        if let Ok(mut connection) = self.connect(broker).await
+            && connection.stream.write_all(&output).await.is_ok()
+        {
+            self.connections.insert(broker.to_owned(), connection);
+        }
+    }
+
+    /// Takes the connection to a broker out of the table, or opens one.
+    async fn connect(&mut self, broker: &str) -> io::Result<Connection> {
+        if let Some(connection) = self.connections.remove(broker) {
+            return Ok(connection);
+        }
+        Ok(Connection {
+            stream: self.net.connect(broker).await?,
+            input: BytesMut::new(),
+        })
     }
 
     /// Requests a change and returns its outcome.

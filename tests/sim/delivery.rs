@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use raftmq::status::RaftRole;
 
+pub(super) use self::consumer::{about, commit, number};
 use self::scene::{GROUPS, Mode, NAMES, Scene};
 pub(super) use self::staff::send;
 use super::classes::Classes;

@@ -18,6 +18,7 @@ pub mod nemesis;
 pub mod net;
 pub mod node;
 pub mod oracle;
+pub mod positions;
 pub mod replicas;
 pub mod retention;
 pub mod scenario;

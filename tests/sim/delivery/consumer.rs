@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A topic and a queue id.
 type Queue<'a> = (&'a str, u64);
 
-pub(super) fn about(
+pub(in crate::sim) fn about(
     code: RequestCode,
     group: &str,
     (topic, queue_id): Queue<'_>,
@@ -35,11 +35,11 @@ pub(super) fn about(
         .with_ext("queueId", queue_id)
 }
 
-pub(super) fn commit(group: &str, queue: Queue<'_>, offset: u64) -> RemotingCommand {
+pub(in crate::sim) fn commit(group: &str, queue: Queue<'_>, offset: u64) -> RemotingCommand {
     about(RequestCode::UPDATE_CONSUMER_OFFSET, group, queue).with_ext("commitOffset", offset)
 }
 
-pub(super) fn number(answer: &RemotingCommand, field: &str) -> Option<u64> {
+pub(in crate::sim) fn number(answer: &RemotingCommand, field: &str) -> Option<u64> {
     answer.ext_fields.get(field)?.parse().ok()
 }
 

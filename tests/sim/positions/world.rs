@@ -1,0 +1,144 @@
+//! What all stories of a life share: the routes, the clock and the report.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use raftmq::net::Net;
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
+use tokio::time::sleep;
+
+use crate::sim::client::{BROKER_NAME, Client, NoAnswer};
+use crate::sim::delivery::send;
+use crate::sim::trial::Report;
+
+pub(super) const NAMES: [&str; 3] = [BROKER_NAME, "RaftNode01", "RaftNode02"];
+pub(super) const SEGMENT_BYTES: u64 = 16 << 10;
+/// Time after which a queue is no longer young, unless its broker name was down.
+pub(super) const AGED: Duration = Duration::from_secs(8);
+/// Time after which a request without an answer can no longer take effect.
+const OUTCOME_KNOWN: Duration = Duration::from_secs(10);
+
+/// A broker name, as its place in [`NAMES`], and a queue id.
+pub(super) type Queue = (usize, u64);
+
+#[derive(Debug)]
+pub(super) struct Facts {
+    pub leaders: [String; 3],
+    /// Unit: ms since 1970.
+    pub wall_clock_ms: u64,
+    pub is_ending: bool,
+    pub report: Report,
+    last_number: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct World {
+    net: Arc<dyn Net>,
+    /// The brokers of the first name.
+    pub replicas: Vec<String>,
+    /// Whether no broker crashes.
+    pub is_calm: bool,
+    facts: Mutex<Facts>,
+}
+
+impl World {
+    pub(super) fn new(
+        net: Arc<dyn Net>,
+        leaders: [String; 3],
+        replicas: Vec<String>,
+        is_calm: bool,
+    ) -> Self {
+        let facts = Mutex::new(Facts {
+            leaders,
+            wall_clock_ms: 0,
+            is_ending: false,
+            report: Report::default(),
+            last_number: 0,
+        });
+        Self {
+            net,
+            replicas,
+            is_calm,
+            facts,
+        }
+    }
+
+    pub(super) fn facts(&self) -> MutexGuard<'_, Facts> {
+        self.facts.lock().expect("a panic ends the simulation")
+    }
+
+    pub(super) fn client(&self) -> Client {
+        Client::new(Arc::clone(&self.net))
+    }
+
+    pub(super) fn leader(&self, name: usize) -> String {
+        self.facts().leaders[name].clone()
+    }
+
+    /// Returns a number that no other group, member or message has.
+    pub(super) fn number(&self) -> u64 {
+        let mut facts = self.facts();
+        facts.last_number += 1;
+        facts.last_number
+    }
+
+    pub(super) fn count(&self, what: &str) {
+        let mut facts = self.facts();
+        *facts.report.faults.entry(what.to_owned()).or_default() += 1;
+    }
+
+    pub(super) fn complain(&self, problem: String) {
+        tracing::info!(problem);
+        self.facts().report.problems.push(problem);
+    }
+
+    /// Asks the leader of a broker name; returns `None` unless it has succeeded.
+    pub(super) async fn ask(
+        &self,
+        client: &mut Client,
+        name: usize,
+        request: RemotingCommand,
+    ) -> Option<RemotingCommand> {
+        let answer = client.call(&self.leader(name), request).await.ok();
+        answer.filter(|answer| answer.code == ResponseCode::SUCCESS.0)
+    }
+
+    /// Repeats a request until it succeeds. No earlier attempt takes effect after that.
+    pub(super) async fn insist(
+        &self,
+        client: &mut Client,
+        name: usize,
+        request: RemotingCommand,
+    ) -> RemotingCommand {
+        loop {
+            match client.call(&self.leader(name), request.clone()).await {
+                Ok(answer) if answer.code == ResponseCode::SUCCESS.0 => return answer,
+                Err(NoAnswer::NotSent(_)) => sleep(Duration::from_millis(300)).await,
+                _ => sleep(OUTCOME_KNOWN).await,
+            }
+        }
+    }
+}
+
+pub(super) fn put_topic(topic: &str, queues: u64) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC)
+        .with_ext("topic", topic)
+        .with_ext("defaultTopic", "TBW102")
+        .with_ext("readQueueNums", queues)
+        .with_ext("writeQueueNums", queues)
+        .with_ext("perm", 6)
+        .with_ext("topicFilterType", "SINGLE_TAG")
+}
+
+/// Fills a segment of a broker name every four seconds, as other traffic would.
+pub(super) async fn age_queues(world: Arc<World>, name: usize) {
+    const TOPIC: &str = "filler";
+    let mut client = world.client();
+    world.insist(&mut client, name, put_topic(TOPIC, 1)).await;
+    loop {
+        let body = vec![0; SEGMENT_BYTES as usize / 4];
+        let request = send((TOPIC, 0), world.number(), body);
+        world.ask(&mut client, name, request).await;
+        sleep(Duration::from_secs(1)).await;
+    }
+}
