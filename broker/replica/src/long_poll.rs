@@ -229,10 +229,13 @@ impl LongPoll {
         }
     }
 
-    /// Wakes one pop of each watch on these numbers, which stand for subscribers of lite topics.
+    /// Wakes the pulls, and one pop of each watch, on these numbers. They stand for queues or subscribers of lite topics.
     pub fn signal(&self, signals: &[u32]) {
         if signals.is_empty() {
             return;
+        }
+        for signal in signals {
+            self.wake_queue(*signal);
         }
         let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let watches = signals

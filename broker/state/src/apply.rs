@@ -167,6 +167,8 @@ impl State {
             | Tag::ExpireLite
             | Tag::AdoptStarts
             | Tag::SetBroadcast
+            | Tag::ChangeMoves
+            | Tag::LeaveTopic
             | Tag::ChangeCatalog
             | Tag::Pack
             | Tag::RaiseFloors
@@ -200,7 +202,7 @@ impl State {
             }
             Command::Pop(pop) => return Ok(self.apply_pop(pop, entry, out)),
             Command::Lite(lite) => self.apply_lite(lite, out),
-            Command::Claim(change) => self.change_claims(change),
+            Command::Claim(change) => self.change_claims(change, now_ms, out),
             Command::Catalog(change) => self.change_catalog(change, now_ms, out),
             Command::Keep(keep) => self.keep(keep, entry, out),
             Command::Redrive(redrive) => self.redrive(redrive, entry, out),
@@ -225,7 +227,7 @@ impl State {
                 self.delete_group(&group, clean_offset, now_ms, out);
                 Ok(())
             }
-            Command::CommitOffsets { commits } => self.commit_offsets(&commits, entry),
+            Command::CommitOffsets { commits } => self.commit_offsets(commits, entry),
             Command::LockQueues {
                 group,
                 client_id,
@@ -273,6 +275,7 @@ impl State {
     }
 
     pub(crate) fn delete_topic(&mut self, topic: &str, now_ms: u64, out: &mut Output) {
+        self.move_groups_of_deleted(topic, now_ms);
         if self.topics.delete(topic, now_ms, out) {
             // O1, H2, P1: nothing must be left for a later topic with the same name.
             self.offsets.remove_topic(topic);
@@ -294,6 +297,7 @@ impl State {
         self.offsets.remove_group(group, clean_offset);
         self.claims.remove_group(group, clean_offset);
         self.locks.0.remove_group(group);
+        self.moves.remove_group(group);
         // If the consumer offsets stay, so do the popped messages before them, which are not acknowledged yet.
         if clean_offset {
             self.pops.remove_group(group);

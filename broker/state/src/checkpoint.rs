@@ -39,6 +39,8 @@
 //!     from version 12 on:
 //!               kept    next_unit u64 | count u32 (number u32 | floor u64 | count u32 (first, end, unit, location,
 //!                       lowest address, highest address, oldest_ms, newest_ms u64)*)*
+//!     from version 15 on:
+//!               moves   last_id u64 | as offsets, with id u64 | kind u8 | target u64 | time_ms u64 as the value
 //!               CRC-32 of everything before it
 //! ```
 //! All numbers are little endian; JSON and text are preceded by a `u32` length. Equal states have equal bytes.
@@ -61,9 +63,11 @@ use crate::consumer_offset::ConsumerOffsets;
 use crate::group::GroupTable;
 use crate::kept::Kept;
 use crate::level::{
-    LEVEL_CATALOG, LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_MAX, LEVEL_MIN, LEVEL_RETENTION, Level,
+    LEVEL_CATALOG, LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_MAX, LEVEL_MIN, LEVEL_MOVES, LEVEL_RETENTION,
+    Level,
 };
 use crate::lite::Subscriptions;
+use crate::moves::Moves;
 use crate::topic::TopicTable;
 use crate::user::UserTable;
 use crate::waiting_retries::WaitingRetries;
@@ -113,6 +117,9 @@ impl State {
         }
         if self.level.0 >= LEVEL_RETENTION {
             self.kept.write(&mut out);
+        }
+        if self.level.0 >= LEVEL_MOVES {
+            self.moves.write(&mut out);
         }
         let checksum = crc32fast::hash(&out);
         out.put_u32_le(checksum);
@@ -192,6 +199,10 @@ impl State {
             true => Kept::read(reader)?,
             false => Kept::default(),
         };
+        let moves = match version >= LEVEL_MOVES {
+            true => Moves::read(reader)?,
+            false => Moves::default(),
+        };
         Ok(Self {
             applied_index,
             level: Level(version),
@@ -212,6 +223,7 @@ impl State {
             claims,
             catalog,
             kept,
+            moves,
         })
     }
 

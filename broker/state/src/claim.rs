@@ -15,10 +15,12 @@ use crate::{
     checkpoint::parts::{put_per_queue, read_map, read_per_queue},
     codec::{DecodeError, Reader, put_length, put_text},
     command::{Command, EncodedCommand, OffsetCommit, RawCommand, Tag},
+    command_body::put_texts,
     level::LEVEL_DELIVERY,
     limits::{ADOPTED_STARTS_MAX, CONSUMER_OFFSETS_MAX, GROUPS_MAX},
     lite,
-    output::Reject,
+    moves::MoveChange,
+    output::{Output, Reject},
     per_queue::PerQueue,
     topic::name_is_legal,
 };
@@ -81,7 +83,7 @@ impl Start {
     }
 }
 
-/// A command for [`Claims`].
+/// A command for what groups are owed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClaimChange {
@@ -89,6 +91,10 @@ pub enum ClaimChange {
     Adopt(Vec<(String, String, Option<AdoptedStart>)>),
     /// Says whether the members of a group broadcast. A commit or a pop also ends that.
     Broadcast { group: String, is_on: bool },
+    /// Changes the pending moves.
+    Move(MoveChange),
+    /// Removes the offsets, starts, pops, locks and moves of a group in a topic. It is then owed nothing there.
+    Leave { group: String, topic: String },
 }
 
 impl ClaimChange {
@@ -109,24 +115,32 @@ impl ClaimChange {
                     out.put_u8(u8::from(*is_on));
                 })
             }
+            Self::Move(change) => change.encode(),
+            Self::Leave { group, topic } => put_texts(Tag::LeaveTopic, &[group, topic]),
         }
     }
 
     pub(crate) fn from_raw(raw: &RawCommand<'_>) -> Result<Command, DecodeError> {
         let reader = &mut Reader::new(raw.body);
-        let change = if raw.tag == Tag::SetBroadcast {
-            Self::Broadcast {
+        let change = match raw.tag {
+            Tag::SetBroadcast => Self::Broadcast {
                 group: reader.text()?.to_owned(),
                 is_on: reader.bool("is_on")?,
+            },
+            Tag::ChangeMoves => Self::Move(MoveChange::read(reader)?),
+            Tag::LeaveTopic => Self::Leave {
+                group: reader.text()?.to_owned(),
+                topic: reader.text()?.to_owned(),
+            },
+            _ => {
+                let mut starts = Vec::new();
+                for _ in 0..reader.count(9)? {
+                    let (group, topic) = (reader.text()?.to_owned(), reader.text()?.to_owned());
+                    let start = reader.bool("is_there")?.then(|| AdoptedStart::read(reader));
+                    starts.push((group, topic, start.transpose()?));
+                }
+                Self::Adopt(starts)
             }
-        } else {
-            let mut starts = Vec::new();
-            for _ in 0..reader.count(9)? {
-                let (group, topic) = (reader.text()?.to_owned(), reader.text()?.to_owned());
-                let start = reader.bool("is_there")?.then(|| AdoptedStart::read(reader));
-                starts.push((group, topic, start.transpose()?));
-            }
-            Self::Adopt(starts)
         };
         reader.finish()?;
         Ok(Command::Claim(change))
@@ -138,7 +152,7 @@ impl ClaimChange {
 pub struct Claims {
     /// Where this feature level began, which stands in for the start of groups that had offsets before.
     pub(crate) since: Start,
-    /// Counts the starts that were recorded.
+    /// Counts the starts that were recorded, and those of groups that have left a topic.
     revision: u64,
     own: PerQueue<Start>,
     adopted: PerQueue<AdoptedStart>,
@@ -146,7 +160,7 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// Changes whenever a group begins to consume a topic here.
+    /// Changes whenever a group begins to consume a topic here, or leaves one.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -270,18 +284,31 @@ impl State {
 
     pub(crate) fn commit_offsets(
         &mut self,
-        commits: &[OffsetCommit],
+        mut commits: Vec<OffsetCommit>,
         entry: &Entry<'_>,
     ) -> Result<(), Reject> {
+        commits.retain(|commit| {
+            let pending = self
+                .moves
+                .get(&commit.group, &commit.topic, commit.queue_id);
+            pending.is_none_or(|pending| pending.allows(commit.offset))
+        });
         let consumed = commits.iter().map(|one| (&*one.group, &*one.topic));
         let unstarted = self.unstarted(consumed);
-        let committed = self.offsets.commit_all(&self.topics, commits);
+        let committed = self.offsets.commit_all(&self.topics, &commits);
         self.note_starts(unstarted, entry);
         committed
     }
 
-    pub(crate) fn change_claims(&mut self, change: ClaimChange) -> Result<(), Reject> {
+    pub(crate) fn change_claims(
+        &mut self,
+        change: ClaimChange,
+        now_ms: u64,
+        out: &mut Output,
+    ) -> Result<(), Reject> {
         match change {
+            ClaimChange::Move(change) => self.change_moves(change, now_ms, out),
+            ClaimChange::Leave { group, topic } => self.leave(&group, &topic),
             ClaimChange::Adopt(starts) => self.adopt(starts),
             ClaimChange::Broadcast { group, is_on: true } => {
                 self.group(&group).ok_or(Reject::GroupNotExist)?;
@@ -293,6 +320,22 @@ impl State {
                 Ok(())
             }
         }
+    }
+
+    fn leave(&mut self, group: &str, topic: &str) -> Result<(), Reject> {
+        // Its subscription, not an offset, says whether a group reads a lite topic.
+        if lite::split(topic).is_some() {
+            return Err(Reject::InvalidCommand);
+        }
+        self.offsets.next.remove_pair(group, topic);
+        self.offsets.ordered.0.remove_pair(group, topic);
+        self.pops.remove_pair(group, topic);
+        self.locks.0.remove_pair(group, topic);
+        self.moves.pending.remove_pair(group, topic);
+        self.claims.own.remove_pair(group, topic);
+        self.claims.adopted.remove_pair(group, topic);
+        self.claims.revision += 1;
+        Ok(())
     }
 
     fn adopt(&mut self, starts: Vec<(String, String, Option<AdoptedStart>)>) -> Result<(), Reject> {

@@ -17,6 +17,7 @@
 //! | 12 | commands 32-34 and checkpoint version 12 (packs and floors); packs between members; attributes for retention |
 //! | 13 | command 35 and key-values `redriven`; the consumer in the token of a pop; between members, their pulls and consumers |
 //! | 14 | a batch in order that is repeated in part keeps its rest |
+//! | 15 | commands 36-37 and checkpoint version 15 (moves of groups); a deleted topic leaves moves |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -38,7 +39,7 @@ use crate::output::Reject;
 pub const LEVEL_MIN: u8 = 1;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 14;
+pub const LEVEL_MAX: u8 = 15;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub const LEVEL_GRPC: u8 = 6;
@@ -64,6 +65,9 @@ pub const LEVEL_RETENTION: u8 = 12;
 
 /// Level from which traces name consumers, and the state remembers which dead letters were redriven.
 pub const LEVEL_TRACE: u8 = 13;
+
+/// Level from which the pending moves of groups are in the log, and a group can leave a topic.
+pub const LEVEL_MOVES: u8 = 15;
 
 impl Tag {
     /// The level that this command belongs to.
@@ -98,6 +102,7 @@ impl Tag {
             Self::ChangeCatalog => LEVEL_CATALOG,
             Self::Pack | Self::RaiseFloors | Self::ForgetPacks => LEVEL_RETENTION,
             Self::Redrive => LEVEL_TRACE,
+            Self::ChangeMoves | Self::LeaveTopic => LEVEL_MOVES,
         }
     }
 }

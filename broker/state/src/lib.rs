@@ -29,6 +29,7 @@ mod key_value;
 pub mod level;
 pub mod limits;
 pub mod lite;
+mod moves;
 mod output;
 mod payload;
 mod per_queue;
@@ -62,6 +63,7 @@ pub use crate::consumer_offset::ConsumerOffsets;
 pub use crate::group::GroupTable;
 pub use crate::invariant::{InvariantId, Violation};
 pub use crate::key_value::{Drain, KeyValues};
+pub use crate::moves::{Move, MoveChange, MoveKind, Moves};
 pub use crate::output::{Appended, ApplyError, EntryPosition, Output, Reject, Reply};
 pub use crate::payload::{
     PAYLOAD_HEADER_BYTES, PAYLOAD_VERSION, PayloadBuilder, decode_payload, store_timestamp_of,
@@ -119,6 +121,8 @@ pub struct State {
     pub catalog: catalog::Catalog,
     /// The floors of queues, and the messages that outlive their segments.
     pub kept: kept::Kept,
+    /// Where groups must continue, until a consumer has followed.
+    pub moves: Moves,
 }
 
 impl State {

@@ -57,6 +57,10 @@ pub const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
 /// has an offset in every queue.
 pub const ADOPTED_STARTS_MAX: usize = 1 << 18;
 
+/// Most pending moves; beyond this, the oldest are dropped. Unit: (group, topic, queue_id) triples. 29 bytes each in a
+/// checkpoint.
+pub const MOVES_MAX: usize = 1 << 18;
+
 /// Largest size of the catalog, which each checkpoint contains. Unit: bytes. Enough for the most topics, groups and users.
 pub const CATALOG_BYTES_MAX: usize = 192 << 20;
 

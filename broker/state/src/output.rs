@@ -107,7 +107,8 @@ pub struct Output {
     pub appended: Vec<Appended>,
     /// Numbers of queues whose topic was deleted.
     pub removed_queues: Vec<u32>,
-    /// Subscribers that may have something to pop; see [`crate::lite::SubscriberId::signal`].
+    /// Numbers whose waiting requests must look again: those of queues in which a group was moved, and of subscribers
+    /// that may have something to pop; see [`crate::lite::SubscriberId::signal`].
     pub signals: Vec<u32>,
     /// Whether topics or groups have changed.
     pub metadata_changed: bool,

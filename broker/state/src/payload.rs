@@ -261,6 +261,8 @@ impl Held {
             | Tag::ExpireLite
             | Tag::AdoptStarts
             | Tag::SetBroadcast
+            | Tag::ChangeMoves
+            | Tag::LeaveTopic
             | Tag::ChangeCatalog
             // The records of a pack were stored before, and stay as they are.
             | Tag::Pack

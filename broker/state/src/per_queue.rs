@@ -107,6 +107,29 @@ impl<V> PerQueue<V> {
         self.len -= removed.values().map(BTreeMap::len).sum::<usize>();
     }
 
+    /// Removes the values of a group in one topic.
+    pub(crate) fn remove_pair(&mut self, group: &str, topic: &str) {
+        let Some(topics) = self.groups.get_mut(group) else {
+            return;
+        };
+        self.len -= topics.remove(topic).map_or(0, |queues| queues.len());
+        if topics.is_empty() {
+            self.groups.remove(group);
+        }
+    }
+
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(&V) -> bool) {
+        self.groups.retain(|_, topics| {
+            topics.retain(|_, queues| {
+                self.len -= queues.len();
+                queues.retain(|_, value| is_kept(value));
+                self.len += queues.len();
+                !queues.is_empty()
+            });
+            !topics.is_empty()
+        });
+    }
+
     pub(crate) fn remove_topic(&mut self, topic: &str) {
         let len = &mut self.len;
         self.groups.retain(|_, topics| {

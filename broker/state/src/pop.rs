@@ -349,6 +349,13 @@ impl Pops {
         self.forget(gone);
     }
 
+    pub(crate) fn remove_pair(&mut self, group: &str, topic: &str) {
+        let queues = self.queues.of_group(group);
+        let gone = queues.filter(|(other, ..)| *other == topic);
+        let gone = gone.map(|(.., taken)| Arc::clone(&taken.queue)).collect();
+        self.forget(gone);
+    }
+
     /// Checks P1 and P2.
     pub(crate) fn check(&self, topics: &TopicTable) -> Result<(), Violation> {
         for (group, topic, queue_id, taken) in self.queues.iter() {

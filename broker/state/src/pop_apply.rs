@@ -5,6 +5,7 @@ use crate::apply::{Entry, record_destination};
 use crate::consumer_offset::ConsumerOffsets;
 use crate::level::Level;
 use crate::limits::{CLIENT_ID_BYTES_MAX, CONSUMER_OFFSETS_MAX, GROUP_POPPED_MAX, POPPED_MAX};
+use crate::moves::Moves;
 use crate::output::{Output, Reject, Reply};
 use crate::pop::{Pops, Run};
 use crate::pop_command::{
@@ -16,14 +17,21 @@ impl Pop {
     /// Applies the command.
     pub(crate) fn apply(
         self,
-        pops: &mut Pops,
+        (pops, moves): (&mut Pops, &mut Moves),
         offsets: &mut ConsumerOffsets,
         topics: &mut TopicTable,
         (entry, level): (&Entry<'_>, Level),
         out: &mut Output,
     ) -> Result<Reply, Reject> {
         match self {
-            Self::Take(pop) => return take(pops, offsets, topics, &pop, level, out),
+            Self::Take(pop) => {
+                let taken = take(pops, offsets, topics, &pop, level, out)?;
+                // A pop begins at the committed offset, so it has followed any move.
+                for (part, _) in pop.parts.iter().zip(&taken).filter(|(_, taken)| **taken) {
+                    moves.pending.remove(&pop.group, &part.topic, part.queue_id);
+                }
+                return Ok(Reply::Popped { taken });
+            }
             Self::Ack { group, acks } => ack(pops, offsets, &group, &acks),
             Self::Change(deadline) => change(pops, offsets, &deadline, out)?,
             Self::Retry(due) => return Ok(retry(pops, topics, entry, &due, out)),
@@ -41,7 +49,7 @@ fn take(
     pop: &PopTake,
     level: Level,
     out: &mut Output,
-) -> Result<Reply, Reject> {
+) -> Result<Vec<bool>, Reject> {
     if !name_is_legal(&pop.group) {
         return Err(Reject::InvalidCommand);
     }
@@ -62,7 +70,7 @@ fn take(
     let taken = parts.map(|part| take_part(pops, offsets, topics, pop, part, level).is_ok());
     let taken = taken.collect();
     out.pops_changed |= pops.next_due_ms() != first_due;
-    Ok(Reply::Popped { taken })
+    Ok(taken)
 }
 
 fn take_part(

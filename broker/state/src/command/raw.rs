@@ -46,6 +46,8 @@ pub(crate) enum Tag {
     RaiseFloors = 33,
     ForgetPacks = 34,
     Redrive = 35,
+    ChangeMoves = 36,
+    LeaveTopic = 37,
 }
 
 impl Tag {

@@ -135,7 +135,7 @@ impl State {
             Pop::Ack { .. } | Pop::Change(_) | Pop::Retry(_) => Vec::new(),
         };
         let reply = pop.apply(
-            &mut self.pops,
+            (&mut self.pops, &mut self.moves),
             &mut self.offsets,
             &mut self.topics,
             (entry, self.level),

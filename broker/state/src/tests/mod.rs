@@ -10,6 +10,7 @@ mod level;
 mod lite;
 mod metadata;
 mod model;
+mod moves;
 mod pops;
 mod redrive;
 mod script;
