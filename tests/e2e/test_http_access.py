@@ -67,6 +67,7 @@ CALLS = {
 
 # Rights beside VIEW, query or form, and the status with these rights.
 RESET = "group=billing&topic=orders&to=earliest"
+LEAVE = (["Update Group:payroll", "Update Topic:wages"], "group=payroll&topic=wages")
 LISTS = ["/", "/members", "/topics", "/groups", "/waiting", "/name-servers", "/configuration", "/monitoring", "/users"]
 ROUTES = {
     **{f"GET {path}": ([], "", 200) for path in [*LISTS, "/frame", "/members/look", "/live", "/status", "/metrics"]},
@@ -82,6 +83,8 @@ ROUTES = {
     "GET /group": (["Get Group:billing", "Get Topic:orders"], "name=billing&topic=orders", 200),
     "GET /group/reset": (["Get Group:billing", "Get Topic:orders"], RESET, 200),
     "POST /group/reset": (["Update Group:billing", "Update Topic:orders"], RESET, 303),
+    "GET /group/delete-offsets": (*LEAVE, 200),
+    "POST /group/delete-offsets": (*LEAVE, 303),
     "POST /group/put": (["Create Group:new"], "name=new&attempts=3", 303),
     "GET /group/delete": (["Get Group:billing"], "name=billing", 200),
     "POST /group/delete": (DELETE_GROUP, "name=new", 303),

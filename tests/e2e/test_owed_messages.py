@@ -96,7 +96,7 @@ def test_a_new_group_skips_in_all_queues_what_came_before_it(client, name):
     assert client.offset(name, name, 0) is None
     client.commit(name, name, 1)
     client.send(name, b"new", queueId=1)
-    assert client.offset(name, name, 1) == 0, "a consumer of unknown wishes misses nothing"
+    assert client.offset(name, name, 1) is None, "a consumer of unknown wishes chooses by itself"
     client.heartbeat(name, [name])
     assert client.offset(name, name, 1) == 1
 
@@ -193,7 +193,7 @@ def test_a_group_goes_back_when_a_name_that_was_down_tells_where_it_had_begun(wa
             if way == "pop":
                 assert bodies(new.pop("late", "late")) == [b"a", b"b"]
                 return
-            # The consumer has not been told yet, and undoes the move at the next leader.
+            # The consumer has not been told yet, and commits its old offset at the next leader.
             added.kill("n1")
             added.start()
             with Client(added) as again:

@@ -2,6 +2,7 @@
 
 mod change;
 mod lag;
+mod leave;
 mod member;
 mod offsets;
 mod redrive;
@@ -12,6 +13,7 @@ use clap::{Args, Subcommand};
 use self::change::{CreateArgs, DeleteArgs, ModeArgs, UpdateArgs};
 use self::lag::LagArgs;
 pub(crate) use self::lag::{GroupLag, ask_progress, lag_of as group_lag};
+use self::leave::LeaveArgs;
 use self::member::MemberArgs;
 use self::offsets::{CloneArgs, ResetArgs};
 use self::redrive::RedriveArgs;
@@ -43,6 +45,8 @@ pub enum GroupCommand {
     Redrive(RedriveArgs),
     /// Copy the offsets of a group to another one.
     CloneOffsets(CloneArgs),
+    /// Let a group leave one topic: delete its offsets there, under all broker names.
+    DeleteOffsets(LeaveArgs),
     /// Choose whether the members of a group pull or pop the messages of a topic.
     Mode(ModeArgs),
 }
@@ -81,6 +85,7 @@ pub(crate) async fn run(command: &GroupCommand) -> Result<(), CliError> {
         GroupCommand::Reset(args) => offsets::reset(args).await,
         GroupCommand::Redrive(args) => redrive::run(args).await,
         GroupCommand::CloneOffsets(args) => offsets::clone(args).await,
+        GroupCommand::DeleteOffsets(args) => leave::run(args).await,
         GroupCommand::Mode(args) => change::mode(args).await,
     }
 }

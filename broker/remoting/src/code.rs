@@ -226,6 +226,7 @@ request_codes! {
     RAFTMQ_LIST_GROUP_TOTALS = 21116, Any;
     RAFTMQ_REDRIVE = 21117, Leader;
     RAFTMQ_FIND_GROUP = 21118, Leader;
+    RAFTMQ_DELETE_OFFSETS = 21119, Leader;
     POP_MESSAGE = 200050, Leader;
     ACK_MESSAGE = 200051, Leader;
     PEEK_MESSAGE = 200052, Leader;

@@ -141,6 +141,16 @@ pub fn redrive(group: &str, selection: &body::RedriveSelection) -> RemotingComma
         .with_body(body::encode(selection))
 }
 
+/// Lets a group leave a topic. A dry run only checks that it may. The field `hasStarted` of the answer says whether the
+/// broker name knew of the group there.
+#[must_use]
+pub fn delete_offsets(group: &str, topic: &str, is_dry_run: bool) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::RAFTMQ_DELETE_OFFSETS)
+        .with_ext("group", group)
+        .with_ext("topic", topic)
+        .with_ext("dryRun", is_dry_run)
+}
+
 /// Reads the message at a physical offset.
 #[must_use]
 pub fn message_at(physical_offset: u64) -> RemotingCommand {

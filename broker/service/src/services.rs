@@ -30,7 +30,7 @@ use crate::{
     metadata::{MetadataService, Remover},
     monitoring::{MonitoringService, ReportPeers},
     node::Node,
-    offsets::{OffsetPeers, OffsetService, commits::OffsetCommits, starts::Starts},
+    offsets::{OffsetPeers, OffsetService, commits::OffsetCommits, mover::Mover, starts::Starts},
     pop::{PopParts, PopService},
     produce::{ProduceService, ReplyPeers},
     pull::{PullParts, PullService, QueueReader},
@@ -137,7 +137,12 @@ impl Services {
         let stats = Arc::new(Stats::new(0));
         let sessions: Arc<Sessions> = Arc::default();
         let commits: Arc<OffsetCommits> = Arc::default();
-        let resets = Arc::clone(commits.resets());
+        let mover = Arc::new(Mover {
+            node: Arc::clone(&node),
+            commits: Arc::clone(&commits),
+            long_poll: Arc::clone(&long_poll),
+            peers: Arc::clone(&peers) as _,
+        });
         let filters = Arc::new(FilterParser::new(Arc::clone(&node)));
         let leader = LeaderRouter::new(Arc::clone(&node), Arc::clone(&budget));
         let reader = Arc::new(QueueReader::new(Arc::clone(&node), budget));
@@ -148,17 +153,18 @@ impl Services {
         let remover = Remover {
             node: Arc::clone(&node),
             commits: Arc::clone(&commits),
+            mover: Arc::clone(&mover),
         };
         let catalog = Arc::new(CatalogService::new(
             Arc::clone(&node),
             Arc::clone(&registry),
-            Box::new(remover),
+            Box::new(remover.clone()),
             Arc::clone(&sessions),
             Arc::clone(&commits),
         ));
         let metadata = Arc::new(MetadataService::new(
-            Arc::clone(&node),
-            Arc::clone(&commits),
+            remover,
+            Arc::clone(&sessions),
             Arc::clone(&registry),
             Arc::clone(&catalog),
         ));
@@ -179,13 +185,11 @@ impl Services {
         ));
         let starts = Arc::new(Starts::new(Arc::clone(&node), Arc::clone(&registry)));
         let offsets = Arc::new(OffsetService::new(
-            Arc::clone(&node),
-            Arc::clone(&commits),
+            mover,
             Arc::clone(&clients),
             Arc::clone(&sessions),
-            Arc::clone(&long_poll),
-            Arc::clone(&peers) as _,
-            (Arc::clone(&starts), Arc::clone(&stats)),
+            Arc::clone(&starts),
+            Arc::clone(&stats),
         ));
 
         let produce = Arc::new(ProduceService::new(
@@ -212,7 +216,7 @@ impl Services {
             filters: Arc::clone(&filters),
             long_poll: Arc::clone(&long_poll),
             sessions: Arc::clone(&sessions),
-            resets: Arc::clone(&resets),
+            resets: Arc::clone(&commits.moves),
             stats: Arc::clone(&stats),
             quotas: Arc::clone(&quotas),
             commits: Arc::clone(&commits),
@@ -226,7 +230,7 @@ impl Services {
                 long_poll: Arc::clone(&long_poll),
                 clients: Arc::clone(&clients),
                 registry: Arc::clone(&registry),
-                resets: Arc::clone(&resets),
+                resets: Arc::clone(&commits.moves),
                 stats: Arc::clone(&stats),
                 quotas: Arc::clone(&quotas),
             },

@@ -605,6 +605,7 @@ async fn only_the_consoles_own_forms_change_anything_and_none_when_it_is_read_on
         "/group/reset",
         "/group/put",
         "/group/delete",
+        "/group/delete-offsets",
         "/message/resend",
         "/dead-letters/resend",
         "/dead-letters/redrive",

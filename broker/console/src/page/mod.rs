@@ -10,6 +10,7 @@ mod dead_letters;
 mod group_changes;
 mod groups;
 mod key_values;
+mod leaving;
 mod listing;
 mod live;
 mod members;
@@ -119,6 +120,10 @@ fn pages(admission: Admission, stopping: watch::Receiver<bool>) -> Router {
         .route("/groups", get(groups::list))
         .route("/group", get(groups::show))
         .route("/group/reset", get(groups::preview).post(groups::reset))
+        .route(
+            "/group/delete-offsets",
+            get(leaving::question).post(leaving::delete_offsets),
+        )
         .route("/group/put", post(group_changes::put))
         .route(
             "/group/delete",
@@ -455,6 +460,7 @@ fn notice(done: &str) -> Option<&'static str> {
         "resent-all" => "Sent to the topic once more, for all its groups.",
         "reset" => "The group continues from there with its next pull.",
         "handed-over" => "The leadership was handed over.",
+        "offsets-deleted" => "The group has left the topic, under all broker names.",
         "group-put" => "The group is saved.",
         "group-deleted" => "The group is deleted under this broker name.",
         "key-put" => "All name servers have the value.",

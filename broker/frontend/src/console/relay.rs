@@ -33,6 +33,10 @@ impl Operation for Relay<'_> {
                 Permission::to_read(&self.dead_letters),
                 Permission::group(Action::Subscribe, field("group")),
             ],
+            RequestCode::RAFTMQ_DELETE_OFFSETS => vec![
+                Permission::group(Action::Update, field("group")),
+                Permission::topic(Action::Update, field("topic")),
+            ],
             // Pages check what the answer names.
             RequestCode::VIEW_MESSAGE_BY_ID | RequestCode::RAFTMQ_LIST_GROUP_TOTALS => {
                 vec![Permission::cluster(Action::Get)]

@@ -6,7 +6,7 @@ use raftmq_remoting::{
     RequestCode, ResponseCode,
     body::{self, SubscriptionGroupConfig},
 };
-use raftmq_service::metadata::{DeleteGroups, GetGroup, ListGroups, PutGroups};
+use raftmq_service::metadata::{DeleteGroups, DeleteOffsets, GetGroup, ListGroups, PutGroups};
 use serde::Deserialize;
 
 use super::{
@@ -20,6 +20,18 @@ use crate::broker::Broker;
 /// 200: creates a group or changes its configuration.
 pub(super) async fn update(broker: &Broker, request: &Request) -> Handled {
     put(broker, request, vec![request.body()?]).await
+}
+
+/// Lets a group leave a topic. Not part of RocketMQ's protocol.
+pub(super) async fn delete_offsets(broker: &Broker, request: &Request) -> Handled {
+    let fields = &request.command.ext_fields;
+    let asked = request.authorize(DeleteOffsets::new(
+        fields.required_str("group")?,
+        fields.required_str("topic")?,
+        fields.optional_bool("dryRun")?.unwrap_or(false),
+    ))?;
+    let has_started = broker.services.metadata.delete_offsets(asked).await?;
+    Ok(success(request).with_ext("hasStarted", has_started))
 }
 
 /// Body of 225.

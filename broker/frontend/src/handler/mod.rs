@@ -235,6 +235,7 @@ async fn admin_route(code: RequestCode, broker: &Arc<Broker>, request: &Request)
             group::update_list(broker, request).await
         }
         RequestCode::DELETE_SUBSCRIPTIONGROUP => group::delete(broker, request).await,
+        RequestCode::RAFTMQ_DELETE_OFFSETS => group::delete_offsets(broker, request).await,
         RequestCode::DELETE_SUBSCRIPTION_GROUP_LIST => group::delete_list(broker, request).await,
         RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => group::all(broker, request).await,
         RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG | RequestCode::RAFTMQ_FIND_GROUP => {

@@ -423,20 +423,20 @@ impl Sessions {
         last.is_some_and(|last| last.elapsed() < CLIENT_EXPIRY)
     }
 
-    /// Whether the members of a consumer group skip the messages of a queue in which it has no offset; `None` if none
-    /// of them is known.
-    pub(crate) fn begins_at_end(&self, group: &str) -> Option<bool> {
-        self.with_group(group, |group| {
-            !["CONSUME_FROM_FIRST_OFFSET", "CONSUME_FROM_TIMESTAMP"]
-                .contains(&&*group.consume_from_where)
-        })
+    /// Whether the members of a consumer group are push consumers that say that they begin at the end of a queue. A lite pull
+    /// consumer always says so, whatever it is set to.
+    pub(crate) fn begins_at_end(&self, group: &str) -> bool {
+        let says_so = |group: &ConsumerGroup| {
+            let start = &group.consume_from_where;
+            group.commits_offsets() && start.starts_with("CONSUME_FROM_LAST_OFFSET")
+        };
+        self.with_group(group, says_so).unwrap_or(false)
     }
 
-    /// Whether the members of a consumer group are known to begin with the oldest message.
-    pub(crate) fn begins_at_oldest(&self, group: &str) -> bool {
-        self.with_group(group, |group| {
-            &*group.consume_from_where == "CONSUME_FROM_FIRST_OFFSET"
-        }) == Some(true)
+    /// Whether a member of a consumer group subscribes to a topic, by any protocol.
+    pub(crate) fn subscribes(&self, group: &str, topic: &str) -> bool {
+        self.with_group(group, |group| group.subscriptions.contains_key(topic))
+            .unwrap_or(false)
     }
 
     /// Whether the members of a consumer group commit their offsets to the broker.

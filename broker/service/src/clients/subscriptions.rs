@@ -191,6 +191,11 @@ pub(crate) async fn forget_topics(node: &Node, topics: &BTreeSet<&str>) -> Resul
     node.propose_all(commands).await
 }
 
+/// Returns the command that removes the subscription of a group to one topic.
+pub(crate) fn forget(group: &str, topic: &str) -> Command {
+    delete(&format!("{group}@{topic}"))
+}
+
 fn delete(key: &str) -> Command {
     Command::DeleteKv {
         namespace: NAMESPACE.to_owned(),

@@ -3,6 +3,7 @@
 mod attributes;
 mod deletion;
 mod groups;
+mod leaving;
 mod registration;
 mod removal;
 mod retention;
@@ -20,12 +21,14 @@ pub use self::{
     attributes::AttributeChange,
     deletion::{DeleteGroups, DeleteTopics, ForgetRoute},
     groups::{GetGroup, ListGroups, PutGroups},
+    leaving::DeleteOffsets,
     system::ListSystemTopics,
     table::{Listing, Page, Table},
     topics::{GetTopic, ListTopics, PutTopics, TopicChange},
 };
 use crate::{
-    catalog::Registry, cluster::CatalogService, node::Node, offsets::commits::OffsetCommits,
+    catalog::Registry, clients::session::Sessions, cluster::CatalogService, node::Node,
+    offsets::commits::OffsetCommits,
 };
 
 /// Manages topics and consumer groups.
@@ -35,24 +38,23 @@ pub struct MetadataService {
     commits: Arc<OffsetCommits>,
     registry: Arc<dyn Registry>,
     catalog: Arc<CatalogService>,
+    sessions: Arc<Sessions>,
     remover: Remover,
 }
 
 impl MetadataService {
     pub(crate) fn new(
-        node: Arc<Node>,
-        commits: Arc<OffsetCommits>,
+        remover: Remover,
+        sessions: Arc<Sessions>,
         registry: Arc<dyn Registry>,
         catalog: Arc<CatalogService>,
     ) -> Self {
         Self {
-            remover: Remover {
-                node: Arc::clone(&node),
-                commits: Arc::clone(&commits),
-            },
+            node: Arc::clone(&remover.node),
+            commits: Arc::clone(&remover.commits),
+            remover,
+            sessions,
             catalog,
-            node,
-            commits,
             registry,
         }
     }

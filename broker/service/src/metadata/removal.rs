@@ -15,7 +15,7 @@ use crate::{
     cluster::Tables,
     error::{Cause, Error},
     node::Node,
-    offsets::commits::OffsetCommits,
+    offsets::{commits::OffsetCommits, mover::Mover},
     pop::forget_request_modes,
 };
 
@@ -23,6 +23,7 @@ use crate::{
 pub(crate) struct Remover {
     pub node: Arc<Node>,
     pub commits: Arc<OffsetCommits>,
+    pub mover: Arc<Mover>,
 }
 
 impl Tables for Remover {
@@ -65,7 +66,7 @@ impl Remover {
         for topic in retries {
             node.propose(Command::DeleteTopic { topic }).await?;
         }
-        node.propose(command).await?;
+        self.mover.delete_topic(topic, command).await?;
         forget_request_modes(node, topic).await
     }
 
@@ -92,6 +93,7 @@ impl Remover {
             }
         }
         node.propose(command).await?;
+        self.mover.forget_group(group);
         let retry = name::retry_topic(group);
         let is_own = {
             let state = node.machine.state();
@@ -107,15 +109,19 @@ impl Remover {
 
 /// Returns the topics that only hold retries of messages popped from `topic`.
 pub(super) fn retry_topics_of(state: &State, topic: &str) -> Vec<String> {
-    let all = state.offsets.groups_of_topic(topic).flat_map(|group| {
-        let v1 = name::pop_retry_topic_v1(topic, group);
-        let v2 = name::pop_retry_topic_v2(topic, group);
-        [(v1, group), (v2, group)]
-    });
-    let own = all.filter(|(retry, group)| {
-        state.topic(retry).is_some() && !is_of_others(state, retry, group)
-    });
-    own.map(|(retry, _)| retry).collect()
+    let groups = state.offsets.groups_of_topic(topic);
+    let own = groups.flat_map(|group| retry_topics_of_pair(state, group, topic));
+    own.collect()
+}
+
+/// The same for one group.
+pub(super) fn retry_topics_of_pair(state: &State, group: &str, topic: &str) -> Vec<String> {
+    let mut retries = vec![
+        name::pop_retry_topic_v1(topic, group),
+        name::pop_retry_topic_v2(topic, group),
+    ];
+    retries.retain(|retry| state.topic(retry).is_some() && !is_of_others(state, retry, group));
+    retries
 }
 
 /// Returns the topics that only hold retries of messages that `group` popped.

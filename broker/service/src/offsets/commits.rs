@@ -29,8 +29,8 @@ use tokio::{
 use super::{
     epochs::{self, Epochs},
     held::HeldOffsets,
-    resets::Resets,
-    stale::StaleOffsets,
+    moves::PendingMoves,
+    stale::{GroupQueue, StaleOffsets},
 };
 use crate::{error::Error, node::Node};
 
@@ -59,6 +59,22 @@ pub struct Commit<'a> {
     pub queue_id: u32,
     pub offset: u64,
     pub mode: CommitMode,
+}
+
+impl<'a> Commit<'a> {
+    pub(super) fn queue(&self) -> GroupQueue<'a> {
+        (self.group, self.topic, self.queue_id)
+    }
+}
+
+/// What became of a commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Committed {
+    Applied,
+    /// Only this slave knows the offset until it has a master again.
+    Held,
+    /// Ignored: the group was moved, and its consumer has not followed yet.
+    Superseded,
 }
 
 impl From<Commit<'_>> for OffsetCommit {
@@ -170,8 +186,8 @@ impl Table {
     }
 }
 
-/// Builds the command for these commits, or returns `None` if none is left. A topic may have been deleted and
-/// recreated while its commits waited. Applying them would make consumers skip messages of the new topic.
+/// Builds the command for these commits, or returns `None` if none is left. It leaves out offsets of a deleted topic, which
+/// would make consumers skip messages of the next one: a lite pull consumer commits them until it gets a new message.
 fn command_of(state: &State, mut commits: Vec<OffsetCommit>) -> Option<EncodedCommand> {
     commits.retain(|commit| {
         let (topic, queue_id) = (&commit.topic, commit.queue_id);
@@ -238,7 +254,7 @@ pub struct OffsetCommits {
     /// Notified when a caller waits, to end the gathering early.
     urgent: Notify,
     ended: watch::Sender<Round>,
-    resets: Arc<Resets>,
+    pub(crate) moves: Arc<PendingMoves>,
     pub(super) held: HeldOffsets,
     pub(crate) epochs: Epochs,
     pub(crate) stale: StaleOffsets,
@@ -250,50 +266,55 @@ impl OffsetCommits {
         self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The resets that make commits void.
-    pub fn resets(&self) -> &Arc<Resets> {
-        &self.resets
+    /// Whether a commit contradicts a pending move.
+    pub(super) fn is_outdated(&self, node: &Node, commit: &Commit<'_>) -> bool {
+        let pending = self.moves.get(node, commit.queue());
+        pending.is_some_and(|pending| !pending.to.allows(commit.offset))
     }
 
-    /// Whether the group was reset and this commit is from before.
-    pub(super) fn is_reset(&self, node: &Node, commit: &Commit<'_>) -> bool {
-        let term = || Some(node.consensus.role_now().term);
-        self.resets
-            .is_waiting(term, commit.group, commit.topic, commit.queue_id)
-    }
-
-    /// Takes a commit at a slave whose master is away.
-    pub(super) fn hold(&self, node: &Node, commit: &Commit<'_>) -> Result<(), Error> {
+    /// Every commit of a client begins here. Returns its outcome, or `None` if it is to be written to the log.
+    fn admit(&self, node: &Node, commit: &Commit<'_>) -> Result<Option<Committed>, Error> {
+        if self.is_outdated(node, commit) {
+            return Ok(Some(Committed::Superseded));
+        }
+        if !node.has_lost_master() {
+            return Ok(None);
+        }
         if node.machine.level() < epochs::LEVEL {
             return Err(Error::master_away(
                 "it holds offsets only from feature level 4 on",
             ));
         }
-        self.held.add(&node.machine.state(), commit)
+        self.held.add(&node.machine.state(), commit)?;
+        Ok(Some(Committed::Held))
     }
 
-    /// Queues a commit, unless it changes nothing. Its client does not wait for the outcome.
+    /// Writes a commit at once, for a client that waits for the outcome.
+    pub(super) async fn commit(&self, node: &Node, commit: Commit<'_>) -> Result<Committed, Error> {
+        if let Some(pending) = self.moves.stored(node, commit.queue())
+            && pending.to.kind.yields_to_tools()
+            && node.is_serving()
+        {
+            self.moves.end(node, commit.queue(), pending).await?;
+        }
+        if let Some(outcome) = self.admit(node, &commit)? {
+            return Ok(outcome);
+        }
+        // Older commits of the queue would undo this one.
+        if !self.flush(node).await {
+            return Err(Error::disk_full());
+        }
+        let commits = vec![commit.into()];
+        node.propose(Command::CommitOffsets { commits }).await?;
+        Ok(Committed::Applied)
+    }
+
+    /// Queues a commit, unless it changes nothing. Its client does not wait for the outcome, or the reason of a refusal.
     pub fn add(&self, node: &Node, commit: &Commit<'_>) {
-        let Some(term) = node.serving_term() else {
-            if node.has_lost_master() && !self.is_reset(node, commit) {
-                // Nobody waits for the reason of a refusal.
-                let _ = self.hold(node, commit);
-            }
+        let (Ok(None), Some(term)) = (self.admit(node, commit), node.serving_term()) else {
             return;
         };
-        let Commit {
-            group,
-            topic,
-            queue_id,
-            offset,
-            ..
-        } = *commit;
-        let state = node.machine.state();
-        // Otherwise a restarted consumer would continue there, and skip messages of the new topic.
-        if state.is_of_former_topic(group, topic, queue_id, offset) {
-            return;
-        }
-        drop(state);
+        let (group, topic, queue_id) = commit.queue();
         let applied = || {
             let state = node.machine.state();
             state.consumer_offset(group, topic, queue_id)
@@ -365,10 +386,15 @@ impl OffsetCommits {
         let mut end = End::Nothing;
         if let Some(term) = term {
             // Each command is checked right before it is proposed, so that it is ordered with respect to
-            // deletions of topics.
-            let commands = sent
-                .parts()
-                .filter_map(|commits| command_of(&node.machine.state(), commits));
+            // deletions of topics, and to moves that are not in the log.
+            let commands = sent.parts().filter_map(|mut commits| {
+                commits.retain(|commit| {
+                    let queue = (&*commit.group, &*commit.topic, commit.queue_id);
+                    let pending = self.moves.stored(node, queue);
+                    pending.is_none_or(|pending| pending.to.allows(commit.offset))
+                });
+                command_of(&node.machine.state(), commits)
+            });
             let outcomes = commands.map(|command| node.proposer.propose_in_term(command, term));
             let mut outcomes = stream::iter(outcomes).buffered(COMMANDS_MAX);
             // A command fails if there is no quorum or the term is over. Clients then repeat the others too.

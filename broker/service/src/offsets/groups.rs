@@ -1,13 +1,13 @@
 //! How far a consumer group has got in a queue.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_remoting::name;
-use raftmq_state::{Command, CommitMode, OffsetCommit, State};
+use raftmq_state::{CommitMode, MoveKind, State};
 
 use super::{
     OffsetService,
-    commits::{COMMITS_MAX, Commit},
+    commits::{Commit, Committed},
     stale,
 };
 use crate::{
@@ -24,8 +24,8 @@ pub struct QueryOffset<'a> {
     pub group: &'a str,
     pub topic: &'a str,
     pub queue_id: i32,
-    /// Whether a group without an offset is told where it begins: at 0 in a young queue, see [`lookup::is_young`], or at the
-    /// first message that it is owed.
+    /// Whether a group without an offset is about to begin there: at 0 in a young queue, see [`lookup::is_young`], and
+    /// otherwise no later than the first message that it is owed.
     pub zero_if_young: bool,
 }
 
@@ -70,16 +70,6 @@ impl Operation for CloneOffsets<'_> {
         ];
         groups.into_iter().chain(topic)
     }
-}
-
-/// What became of a [`CommitOffset`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Committed {
-    Applied,
-    /// Only this slave knows the offset until it has a master again.
-    Held,
-    /// Ignored: the group was reset, and its consumer has not been told yet.
-    Superseded,
 }
 
 /// Returns the topics that a group has consumed under any broker name, without those of retries. Some may come twice.
@@ -153,17 +143,15 @@ impl OffsetService {
             return Ok(committed);
         }
         let Some((owed, oldest)) = self.starts.begin_of(group, topic, queue).await? else {
-            if !self.sessions.begins_at_oldest(group) {
-                Box::pin(self.starts.note_begun_at_end(group, topic, true)).await;
-            }
             return Ok(None);
         };
-        // A consumer that asks for the oldest message, or for a time, may want more than it is owed.
-        Ok(match self.sessions.begins_at_end(group) {
-            Some(false) if owed > oldest => None,
-            Some(_) => Some(owed),
-            None => Some(oldest),
-        })
+        if owed == oldest || self.sessions.begins_at_end(group) {
+            return Ok(Some(owed));
+        }
+        // The consumer may want more than it is owed, so it chooses. The move keeps it from choosing less.
+        let targets = [(queue_id, owed)];
+        let stored = Box::pin(self.mover.put((group, topic), MoveKind::Start, &targets)).await;
+        Ok(stored.is_err().then_some(oldest))
     }
 
     /// Returns the first message that a group without an offset is owed in a queue; `None` if it is new to the topic.
@@ -184,15 +172,11 @@ impl OffsetService {
         request: Authorized<'_, CommitOffset<'_>>,
     ) -> Result<Committed, Error> {
         let (commit, _) = self.check(&request)?;
-        if self.commits.is_reset(&self.node, &commit) {
-            return Ok(Committed::Superseded);
-        }
-        let queue = (commit.group, commit.topic, commit.queue_id);
-        let is_of_tool = || self.sessions.begins_at_end(commit.group).is_none();
+        let is_of_tool = || !self.sessions.has_consumers(commit.group);
         if let Some(doubt) = self.doubt(&commit, request.caller(), false)
             && Box::pin(stale::instead_of(
                 &self.node,
-                (queue, commit.offset),
+                (commit.queue(), commit.offset),
                 doubt,
                 is_of_tool(),
             ))
@@ -203,19 +187,7 @@ impl OffsetService {
                         reset the group";
             return Err(Error::new(Cause::Conflict, text));
         }
-        if self.node.has_lost_master() {
-            self.commits.hold(&self.node, &commit)?;
-            return Ok(Committed::Held);
-        }
-        // Flush older commits of the queue, which would otherwise undo this one.
-        if !self.commits.flush(&self.node).await {
-            return Err(Error::disk_full());
-        }
-        let commits = vec![commit.into()];
-        self.node
-            .propose(Command::CommitOffsets { commits })
-            .await?;
-        Ok(Committed::Applied)
+        self.commits.commit(&self.node, commit).await
     }
 
     /// Commits an offset without waiting. Clients do so every five seconds; these commits are collected briefly and
@@ -223,10 +195,7 @@ impl OffsetService {
     pub fn commit_later(&self, request: Authorized<'_, CommitOffset<'_>>) -> Result<(), Error> {
         let (commit, has_queue) = self.check(&request)?;
         // A commit for a missing queue would be rejected when applied, and take memory until then.
-        if has_queue
-            && !self.commits.is_reset(&self.node, &commit)
-            && self.doubt(&commit, request.caller(), true).is_none()
-        {
+        if has_queue && self.doubt(&commit, request.caller(), true).is_none() {
             self.commits.add(&self.node, &commit);
         }
         Ok(())
@@ -250,40 +219,22 @@ impl OffsetService {
         if !self.commits.flush(&self.node).await {
             return Err(Error::disk_full());
         }
-        let mut commits: Vec<OffsetCommit> = {
-            let state = self.node.machine.state();
-            let offsets = state.offsets.of_group(from);
-            let wanted = offsets.filter(|(topic, _, _)| only.is_none_or(|only| only == *topic));
-            let commit = |(topic, queue_id, offset): (&str, u32, u64)| OffsetCommit {
-                group: to.to_owned(),
-                topic: topic.to_owned(),
-                queue_id,
-                offset,
-                mode: CommitMode::Set,
-            };
-            wanted.map(commit).collect()
-        };
-        for (topic, queue_id, queue) in unbegun_queues(&self.node, from, only) {
-            if let Some(offset) = self.starts.first_owed(from, &topic, queue).await? {
-                commits.push(OffsetCommit {
-                    group: to.to_owned(),
-                    topic,
-                    queue_id,
-                    offset,
-                    mode: CommitMode::Set,
-                });
+        let mut topics = BTreeMap::<String, Vec<(u32, u64)>>::new();
+        for (topic, queue_id, offset) in self.node.machine.state().offsets.of_group(from) {
+            if only.is_none_or(|only| only == topic) {
+                let offsets = topics.entry(topic.to_owned()).or_default();
+                offsets.push((queue_id, offset));
             }
         }
-        let topics = BTreeSet::from_iter(commits.iter().map(|commit| &commit.topic));
-        for topic in topics {
-            self.starts.copy_beginning(from, to, topic).await?;
+        for (topic, queue_id, queue) in unbegun_queues(&self.node, from, only) {
+            if let Some(offset) = self.starts.first_owed(from, &topic, queue).await? {
+                topics.entry(topic).or_default().push((queue_id, offset));
+            }
         }
-        // In batches, since an entry is applied as a whole.
-        for some in commits.chunks(COMMITS_MAX) {
-            let commits = some.to_vec();
-            self.node
-                .propose(Command::CommitOffsets { commits })
-                .await?;
+        for (topic, offsets) in &topics {
+            self.starts.copy_beginning(from, to, topic).await?;
+            self.mover.clear((to, topic), offsets).await?;
+            self.mover.set((to, topic), offsets).await?;
         }
         Ok(())
     }
@@ -336,12 +287,11 @@ impl OffsetService {
         caller: &Caller,
         is_periodic: bool,
     ) -> Option<stale::Doubt> {
-        let queue = (commit.group, commit.topic, commit.queue_id);
         let commits = || self.sessions.commits_offsets(commit.group);
         let stale = &self.commits.stale;
         stale.doubt_of_commit(
             &self.node,
-            (queue, commit.offset),
+            (commit.queue(), commit.offset),
             (caller.address, is_periodic),
             commits,
         )

@@ -85,7 +85,7 @@ impl OffsetService {
             .map(|(id, _)| *id);
         let deadline = Instant::now() + MASTER_TIMEOUT;
         match master {
-            Some(master) => self.peers.hand_over(master, &offsets, deadline).await,
+            Some(master) => self.mover.peers.hand_over(master, &offsets, deadline).await,
             None => self.commit_held(offsets).await.is_ok(),
         }
     }
@@ -115,7 +115,7 @@ impl OffsetService {
         if !self.commits.flush(node).await {
             return Err(Error::disk_full());
         }
-        valid.retain(|held| !self.commits.is_reset(node, &held.commit()));
+        valid.retain(|held| !self.commits.is_outdated(node, &held.commit()));
         // Checked right before the proposal, so that it is ordered with respect to deletions of topics.
         valid.retain(|held| held.is_current(&node.machine.state()));
         let commits: Vec<OffsetCommit> = valid.iter().map(|held| held.commit().into()).collect();

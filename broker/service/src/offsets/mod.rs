@@ -6,9 +6,10 @@ mod groups;
 mod hand_over;
 mod held;
 mod held_file;
+pub(crate) mod mover;
+pub(crate) mod moves;
 mod queues;
 mod reset;
-pub(crate) mod resets;
 pub(crate) mod stale;
 pub(crate) mod starts;
 mod table;
@@ -16,12 +17,12 @@ mod table;
 use std::{fmt::Debug, sync::Arc};
 
 use futures::future::BoxFuture;
-use raftmq_replica::long_poll::LongPoll;
 use tokio::{sync::Mutex, time::Instant};
 
-use self::{commits::OffsetCommits, starts::Starts};
+pub(crate) use self::reset::broadcasts;
 pub use self::{
-    groups::{CloneOffsets, CommitOffset, Committed, QueryOffset},
+    commits::Committed,
+    groups::{CloneOffsets, CommitOffset, QueryOffset},
     hand_over::AdoptOffsets,
     held::HeldOffset,
     queues::{Boundary, GetEarliestTime, GetMaxOffset, GetMinOffset, SearchOffset},
@@ -29,6 +30,7 @@ pub use self::{
     starts::{ForgetName, ListNames},
     table::{ListOffsets, OffsetRow, OffsetTable},
 };
+use self::{commits::OffsetCommits, mover::Mover, starts::Starts};
 use crate::{
     clients::{ClientService, session::Sessions},
     node::Node,
@@ -61,8 +63,7 @@ pub struct OffsetService {
     commits: Arc<OffsetCommits>,
     clients: Arc<ClientService>,
     sessions: Arc<Sessions>,
-    long_poll: Arc<LongPoll>,
-    peers: Arc<dyn OffsetPeers>,
+    mover: Arc<Mover>,
     starts: Arc<Starts>,
     stats: Arc<Stats>,
     /// The version of the held offsets that their file has. Locked while the file is written.
@@ -71,31 +72,28 @@ pub struct OffsetService {
 
 impl OffsetService {
     pub(crate) fn new(
-        node: Arc<Node>,
-        commits: Arc<OffsetCommits>,
+        mover: Arc<Mover>,
         clients: Arc<ClientService>,
         sessions: Arc<Sessions>,
-        long_poll: Arc<LongPoll>,
-        peers: Arc<dyn OffsetPeers>,
-        (starts, stats): (Arc<Starts>, Arc<Stats>),
+        starts: Arc<Starts>,
+        stats: Arc<Stats>,
     ) -> Self {
         Self {
-            node,
-            commits,
+            node: Arc::clone(&mover.node),
+            commits: Arc::clone(&mover.commits),
             clients,
             sessions,
-            long_poll,
-            peers,
+            mover,
             starts,
             stats,
             saved: Mutex::default(),
         }
     }
 
-    /// Writes gathered commits and adopts starts, for as long as the process runs.
+    /// Writes gathered commits, tends moves and adopts starts, for as long as the process runs.
     pub(crate) async fn run(self: Arc<Self>) {
         let commits = Arc::clone(&self.commits).run(Arc::clone(&self.node));
-        futures::future::join(commits, self.starts.run(&self)).await;
+        futures::future::join3(commits, self.mover.run(), self.starts.run(&self)).await;
     }
 
     /// Waits until all earlier commits are applied. A consumer that takes over a queue asks for the offset

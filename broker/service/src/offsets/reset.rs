@@ -1,26 +1,21 @@
-//! Resets a group to a time or an offset. The new offsets are committed, and the result of the next pull of each
-//! queue tells its consumer where to continue, whichever replica it pulls from. With `useServerSideResetOffset=false`
-//! consumers are notified at once and drop the messages they have fetched.
+//! Resets a group to a time or an offset. The new offsets are committed, and a move makes the consumer of each queue follow
+//! with its next pull. With `useServerSideResetOffset=false` consumers are notified at once instead.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use futures::future::join_all;
 use raftmq_remoting::{body::MessageQueue, code::version};
-use raftmq_state::{Command, CommitMode, OffsetCommit};
-use tokio::time::Instant;
+use raftmq_state::MoveKind;
 
-use super::OffsetService;
+use super::{OffsetService, mover::queue_offsets};
 use crate::{
     access::{Action, Authorized, Operation, Permission},
     catalog,
     channel::{Notification, OffsetsReset, QueueOffsets},
+    clients::session::Sessions,
     error::{Cause, Error},
     lookup,
     node::{Node, purged},
 };
-
-/// Timeout for telling the other members.
-const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Moves a group's offsets in a topic.
 #[derive(Debug)]
@@ -46,7 +41,7 @@ impl Operation for ResetOffsets<'_> {
     }
 }
 
-/// The leader of `term` tells another member of a reset, for the consumers that pull from there.
+/// The leader of `term` tells another member of a move that is not in the log, for the consumers that pull from there.
 #[derive(Debug)]
 pub struct AnnounceReset<'a> {
     pub group: &'a str,
@@ -92,89 +87,51 @@ impl OffsetService {
         if is_only_elsewhere {
             catalog::find_or_create_group(&self.node, group).await?;
         }
-        let is_marked = self.node.machine.state().claims.is_broadcasting(group);
-        let broadcasts = (is_marked || self.sessions.is_broadcasting(group))
-            && !self.sessions.has_clustering_member(group);
-        let commits = self.commits_of(&request, broadcasts).await?;
-        if commits.is_empty() {
+        let broadcasts = broadcasts(&self.node, &self.sessions, group);
+        let targets = self.targets_of(&request, broadcasts).await?;
+        if targets.is_empty() {
             return Ok(Vec::new());
         }
+        // Consumers know only the readable queues.
+        let readable = self.node.topic(topic, |config| config.read_queue_nums);
+        let mut shown = queue_offsets(&self.node, topic, &targets);
+        shown.retain(|(queue, _)| Some(queue.queue_id.unsigned_abs()) < readable);
         if broadcasts {
-            return self.reset_each_member(&request, self.shown(topic, &commits));
+            return self.reset_each_member(&request, shown);
         }
-        let offsets = self.move_group(&request, commits).await?;
+        self.commits.epochs.advance(&self.node, group).await?;
+        let by_pulls = self.node.config().server_side_reset;
+        if by_pulls {
+            // Also without members: after a restart or a lost connection, they pull before their next heartbeat.
+            let kind = match self.clients.consumers_of(group).await.is_empty() {
+                true => MoveKind::OfflineReset,
+                false => MoveKind::Reset,
+            };
+            self.mover.put((group, topic), kind, &targets).await?;
+        } else {
+            self.mover.clear((group, topic), &targets).await?;
+        }
+        self.mover.set((group, topic), &targets).await?;
+        if !by_pulls {
+            self.notify_consumers(&request, &shown);
+        }
         match request.queue_id {
             Some(queue_id) => self.starts.spare_queue(group, topic, queue_id).await?,
-            None => self.starts.forget_beginning(group, topic).await?,
+            None => self.starts.spare_topic(group, topic).await?,
         }
-        Ok(offsets)
-    }
-
-    /// Returns the offsets in the queues that consumers know of.
-    fn shown(&self, topic: &str, commits: &[OffsetCommit]) -> QueueOffsets {
-        let readable = self.node.topic(topic, |config| config.read_queue_nums);
-        let shown = commits.iter().filter(|one| Some(one.queue_id) < readable);
-        let offsets = shown.map(|commit| {
-            let queue = MessageQueue {
-                broker_name: self.node.config().broker_name.clone(),
-                queue_id: i32::try_from(commit.queue_id).unwrap_or(0),
-                topic: commit.topic.clone(),
-            };
-            (queue, i64::try_from(commit.offset).unwrap_or(i64::MAX))
-        });
-        offsets.collect()
-    }
-
-    /// Commits the offsets of a reset, and tells the group's consumers.
-    pub(super) async fn move_group(
-        &self,
-        reset: &ResetOffsets<'_>,
-        commits: Vec<OffsetCommit>,
-    ) -> Result<QueueOffsets, Error> {
-        let (group, topic) = (reset.group, reset.topic);
-        let offsets = self.shown(topic, &commits);
-        self.commits.epochs.advance(&self.node, group).await?;
-        let term = self.announced_in(group).await;
-        let announcement = term.map(|term| AnnounceReset {
-            group,
-            topic,
-            term,
-            offsets: &offsets,
-        });
-        if let Some(announcement) = &announcement {
-            // Before the commit: a member's own commit would undo it.
-            self.announce(announcement);
-        }
-        // Pending commits would undo the reset.
-        self.commits.flush(&self.node).await;
-        if let Err(error) = self.node.propose(Command::CommitOffsets { commits }).await {
-            // The tool gets an error. A member that was already told keeps its new offset.
-            for (queue_id, _) in by_queue_id(&offsets) {
-                self.commits.resets().forget(group, topic, queue_id);
-            }
-            return Err(error);
-        }
-        if let Some(announcement) = &announcement {
-            let deadline = Instant::now() + MEMBERS_TIMEOUT;
-            let tell = |member| self.peers.announce_reset(member, announcement, deadline);
-            join_all(self.node.other_members().into_iter().map(tell)).await;
-        }
-        if !self.node.config().server_side_reset {
-            self.notify_consumers(reset, &offsets);
-        }
-        Ok(offsets)
+        Ok(shown)
     }
 
     pub fn announce_reset(&self, request: Authorized<'_, AnnounceReset<'_>>) {
-        self.announce(&request);
+        self.mover.hear(&request);
     }
 
     /// Returns the new offset of each queue. Reads the log for a reset by time.
-    async fn commits_of(
+    async fn targets_of(
         &self,
         reset: &ResetOffsets<'_>,
         broadcasts: bool,
-    ) -> Result<Vec<OffsetCommit>, Error> {
+    ) -> Result<Vec<(u32, u64)>, Error> {
         let mut queues = queues(&self.node, reset)?;
         for queue in queues.iter_mut().filter(|_| broadcasts) {
             queue.committed = None;
@@ -192,43 +149,13 @@ impl OffsetService {
                 .map(to)
                 .collect::<Result<Vec<_>, Error>>()
         };
-        let mut commits = Vec::new();
-        for (queue_id, offset) in self.node.cold_reads.run(read).await?? {
-            if reset.offset.is_none() && reset.timestamp_ms.is_some() {
+        let targets = self.node.cold_reads.run(read).await??;
+        if reset.offset.is_none() && reset.timestamp_ms.is_some() {
+            for &(queue_id, offset) in &targets {
                 purged::check_complete(&self.node, reset.topic, queue_id, offset).await?;
             }
-            commits.push(OffsetCommit {
-                group: reset.group.to_owned(),
-                topic: reset.topic.to_owned(),
-                queue_id,
-                offset,
-                mode: CommitMode::Set,
-            });
         }
-        Ok(commits)
-    }
-
-    /// Returns the term in which the next pulls announce a reset; `None` if they do not. A group
-    /// without consumers starts at the committed offsets anyway.
-    async fn announced_in(&self, group: &str) -> Option<u64> {
-        let by_pulls = self.node.config().server_side_reset;
-        if !by_pulls || self.clients.consumers_of(group).await.is_empty() {
-            return None;
-        }
-        self.node.serving_term()
-    }
-
-    /// Announces the reset to the consumer of each queue in the result of its next pull.
-    fn announce(&self, reset: &AnnounceReset<'_>) {
-        let offsets = by_queue_id(reset.offsets);
-        self.commits
-            .resets()
-            .put(reset.group, reset.topic, &offsets, reset.term);
-        for (queue, _) in reset.offsets {
-            if let Some(number) = lookup::queue_number(&self.node, reset.topic, queue.queue_id) {
-                self.long_poll.wake_queue(number);
-            }
-        }
+        Ok(targets)
     }
 
     /// The members of a group that broadcasts keep their own offsets, so each of them is told and nothing is committed.
@@ -273,12 +200,11 @@ impl OffsetService {
     }
 }
 
-fn by_queue_id(offsets: &[(MessageQueue, i64)]) -> Vec<(u32, u64)> {
-    let offsets = offsets.iter().filter_map(|(queue, offset)| {
-        let queue_id = u32::try_from(queue.queue_id).ok()?;
-        Some((queue_id, u64::try_from(*offset).ok()?))
-    });
-    offsets.collect()
+/// Whether a group broadcasts, so that its members keep their own offsets and no move concerns them. After a failover they
+/// pull before their heartbeat; until then the mark in the log counts.
+pub(crate) fn broadcasts(node: &Node, sessions: &Sessions, group: &str) -> bool {
+    let is_marked = node.machine.state().claims.is_broadcasting(group);
+    (is_marked || sessions.is_broadcasting(group)) && !sessions.has_clustering_member(group)
 }
 
 fn queues(node: &Node, reset: &ResetOffsets<'_>) -> Result<Vec<Queue>, Error> {

@@ -28,6 +28,7 @@ use tokio::{
     time::Instant,
 };
 
+pub(crate) use self::late::forget_beginning;
 pub use self::roster::{ForgetName, ListNames};
 use super::OffsetService;
 use crate::{
@@ -124,8 +125,6 @@ fn version_of(state: &State) -> String {
 /// The other broker names, each with the client addresses of its members.
 type Names = Arc<BTreeMap<String, Vec<String>>>;
 type Answer = Arc<OnceCell<Told>>;
-/// A term, queue ids, and the start that the group goes back to.
-type Move = (u64, Vec<u32>, u64);
 
 /// What the other names say about one group and topic.
 #[derive(Clone, Debug, Default)]
@@ -154,8 +153,6 @@ struct Known {
     heard: BTreeMap<String, u64>,
     /// The names that have asked or answered.
     met: BTreeMap<String, roster::Met>,
-    /// By group and topic: a move back, of which a consumer has yet to be told.
-    moved: BTreeMap<(String, String), Move>,
     /// The names that have refused to answer in the last round.
     refusing: Vec<String>,
     /// A revision of the users, and their digest.
@@ -190,9 +187,19 @@ impl Starts {
         topic: &str,
         queue: u32,
     ) -> Result<Option<u64>, Error> {
+        Ok(self.owed(group, topic, queue).await?.0)
+    }
+
+    /// Also returns the earliest start that is known. Unit: ms since 1970.
+    async fn owed(
+        &self,
+        group: &str,
+        topic: &str,
+        queue: u32,
+    ) -> Result<(Option<u64>, Option<u64>), Error> {
         let node = &self.node;
         if node.machine.level() < LEVEL_DELIVERY {
-            return Ok(None);
+            return Ok((None, None));
         }
         let (own, adopted_ms) = {
             let state = node.machine.state();
@@ -217,7 +224,8 @@ impl Starts {
             let offsets = [by_place.transpose()?, by_time.transpose()?];
             Ok(offsets.into_iter().flatten().min())
         };
-        node.cold_reads.run(find).await?
+        let starts_ms = own.map(|own| own.time_ms).into_iter().chain(elsewhere_ms);
+        Ok((node.cold_reads.run(find).await??, starts_ms.min()))
     }
 
     /// Returns the address at which the log was restored, if a group begins soon after that. It may have consumed in the part
@@ -238,7 +246,7 @@ impl Starts {
     }
 
     /// Returns where a group without an offset begins if it does not ask for the oldest message; `None` if that is up
-    /// to its consumer. The second offset is that of the oldest message.
+    /// to its consumer. The second offset is that of the oldest message. Records a beginning that may pass messages.
     pub(crate) async fn begin_of(
         &self,
         group: &str,
@@ -250,11 +258,12 @@ impl Starts {
         if self.node.cold_reads.run(is_young).await?? {
             return Ok(Some((0, 0)));
         }
-        let Some(first) = self.first_owed(group, topic, queue).await? else {
-            return Ok(None);
-        };
+        let (first, start_ms) = self.owed(group, topic, queue).await?;
         let (min, _) = lookup::bounds_of(&self.node, queue).await?;
-        Ok(Some((first.max(min), min)))
+        if first.is_none_or(|first| first > min) {
+            Box::pin(self.note_beginning(group, topic, start_ms)).await;
+        }
+        Ok(first.map(|first| (first.max(min), min)))
     }
 
     /// Returns `None` if no name server answers.

@@ -52,7 +52,7 @@ use crate::{
     cluster::CatalogService,
     filter::FilterParser,
     node::Node,
-    offsets::{resets::Resets, starts::Starts},
+    offsets::{moves::PendingMoves, starts::Starts},
     pull::QueueReader,
     quotas::QuotaService,
     stats::Stats,
@@ -67,7 +67,7 @@ pub struct PopParts {
     pub long_poll: Arc<LongPoll>,
     pub clients: Arc<ClientService>,
     pub registry: Arc<dyn Registry>,
-    pub resets: Arc<Resets>,
+    pub resets: Arc<PendingMoves>,
     pub stats: Arc<Stats>,
     pub quotas: Arc<QuotaService>,
 }

@@ -128,12 +128,13 @@ impl Pop<'_> {
         }
     }
 
-    /// Whether a queue is worth a look. Drops the notice of a reset, which has already set the offset.
+    /// Whether a queue is worth a look. A pop begins at the committed offset, so it ends a move. One in the log ends when the
+    /// pop is applied.
     pub(super) fn visits(&self, parts: &PopParts, source: &Source) -> bool {
-        let term = || parts.node.serving_term();
-        parts
-            .resets
-            .take(term, self.queues.group, &source.topic, source.queue_id);
+        let queue = (self.queues.group, &*source.topic, source.queue_id);
+        if let Some(pending) = parts.resets.unlogged_of(&parts.node, queue) {
+            parts.resets.end_unlogged(&parts.node, queue, pending);
+        }
         !source.is_consumed
     }
 
@@ -171,18 +172,13 @@ pub(super) async fn begin_of(
         return Ok((None, min));
     }
     let owed = Box::pin(service.starts.begin_of(group, &source.topic, source.queue)).await?;
-    if owed.is_none() {
-        Box::pin(
-            service
-                .starts
-                .note_begun_at_end(group, &source.topic, false),
-        )
-        .await;
-    }
     // As in RocketMQ, a new group starts at the newest message.
     let newest = max.saturating_sub(u64::from(!source.is_hidden));
     let begin = owed.map_or(newest, |(first, _)| first.min(newest));
-    Ok((None, begin))
+    let state = node.machine.state();
+    let pending = state.moves.get(group, &source.topic, source.queue_id);
+    let latest = pending.map_or(begin, |pending| pending.target.max(min));
+    Ok((None, begin.min(latest)))
 }
 
 /// Whether the group holds orderly messages of the queue, which block further ones.

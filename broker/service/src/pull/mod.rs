@@ -4,8 +4,9 @@
 //! offsets in each record patched. A pull that finds nothing is parked until a message arrives.
 //!
 //! Every replica serves pulls, since it holds only committed messages. A replica behind the leader forwards what it
-//! cannot know (a new topic, an offset beyond its end) to the leader; it never resets a consumer's offset itself.
+//! cannot know (a new topic, an offset beyond its end) to the leader; it leaves redirects to the leader too.
 
+mod moves;
 mod place;
 pub(crate) mod read;
 mod request;
@@ -46,7 +47,7 @@ use crate::{
     node::Node,
     offsets::{
         commits::{Commit, OffsetCommits},
-        resets::Resets,
+        moves::PendingMoves,
     },
     quotas::{Allowance, Amount, QuotaService},
     stats::{Stats, pulls::Span, readers::Way},
@@ -75,7 +76,7 @@ pub struct PullParts {
     pub long_poll: Arc<LongPoll>,
     pub sessions: Arc<Sessions>,
     pub commits: Arc<OffsetCommits>,
-    pub resets: Arc<Resets>,
+    pub resets: Arc<PendingMoves>,
     pub stats: Arc<Stats>,
     pub quotas: Arc<QuotaService>,
 }
@@ -135,7 +136,7 @@ struct Call<'a, F> {
 /// Outcome of one look at a queue.
 enum Step<A> {
     Found(Found),
-    /// Answered without reading: by the leader, or because the group was reset.
+    /// Answered without reading: by the leader, or because the group was moved.
     Answered(Pulled<A>),
 }
 
@@ -188,7 +189,9 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             0 => None,
             bytes => Some(self.context.take(&node.metrics, Holder::Parked, bytes)?),
         };
-        if let Some(answer) = self.tell_of_reset(target).await {
+        if let Some(pending) = self.stored_move()
+            && let Some(answer) = Box::pin(self.meet_move(target, pending)).await
+        {
             return Ok(answer);
         }
         let is_exposed = self.is_exposed();
@@ -263,13 +266,13 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         let mut found = self.look(target).await?;
         if found.may_wait(node, offset) && !self.suspend.is_zero() {
             found = self.wait(target).await?;
-            if let Some(answer) = self.tell_of_reset_meanwhile(target) {
+            if let Some(answer) = self.redirect_parked(target) {
                 return Ok(Step::Answered(answer));
             }
         }
         if self.await_turn(&found, deadline).await? {
             found = self.look(target).await?;
-            if let Some(answer) = self.tell_of_reset_meanwhile(target) {
+            if let Some(answer) = self.redirect_parked(target) {
                 return Ok(Step::Answered(answer));
             }
         }
@@ -357,7 +360,7 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             let is_gone = context.channel.is_none() || context.is_abandoned();
             let stops = long_poll.is_closed()
                 || context.is_leaving()
-                || self.is_reset()
+                || self.pending_move().is_some()
                 || target.is_deleted(node, &self.pull);
             if !found.may_wait(node, self.pull.offset) || left.is_zero() || is_gone || stops {
                 return Ok(found);

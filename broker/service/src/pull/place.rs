@@ -1,8 +1,4 @@
-//! Where a consumer continues if not at the offset that it asks for: outside of its queue, or after a reset or a restore.
-//!
-//! After a reset, the leader ignores commits for the queue until it has told the consumer and seen its next pull:
-//! until then they are of offsets from before. Other members therefore forward their clients' pulls to the leader, but
-//! only while the leader has announced a reset.
+//! Where a consumer continues if not at the offset that it asks for: outside of its queue, or after a restore.
 
 use raftmq_remoting::name;
 use tokio::time::sleep;
@@ -61,58 +57,7 @@ impl<F: PullForwarder> Call<'_, F> {
         node.metrics.log.messages_skipped_total.inc_by(skipped);
     }
 
-    /// Returns the answer for a consumer that does not know yet that its group was reset.
-    pub(super) async fn tell_of_reset(&self, target: &Target) -> Option<Pulled<F::Answer>> {
-        if !self.is_reset() {
-            return None;
-        }
-        let ((queue, asked), resets) = (self.asked(), &self.parts.resets);
-        // One that commits less than it asks for may have messages in its cache.
-        let is_fresh = asked.offset == 0 || self.pull.commit == Some(asked.offset);
-        let tell = || {
-            resets.tell(
-                self.term(),
-                queue,
-                asked.client,
-                Some((asked.offset, is_fresh)),
-            )
-        };
-        if self.parts.node.is_serving() {
-            // The offset sent along with the pull is from before the reset, so it is not committed.
-            let found = Found::reset(&self.parts.node, target.queue, tell()?);
-            return Some(self.answer(target, found));
-        }
-        let Some(answer) = self.ask_leader().await else {
-            // No pull waits for messages here until the leader has been asked.
-            sleep(NO_LEADER_PAUSE).await;
-            return None;
-        };
-        // The leader has decided alike.
-        tell();
-        Some(answer)
-    }
-
-    /// The same for a pull that has waited.
-    pub(super) fn tell_of_reset_meanwhile(&self, target: &Target) -> Option<Pulled<F::Answer>> {
-        if !self.is_reset() {
-            return None;
-        }
-        let (queue, asked) = self.asked();
-        // A follower that had told it would end the reset with the next pull, before the leader does.
-        let offset = match self.parts.node.is_serving() {
-            true => self
-                .parts
-                .resets
-                .tell(self.term(), queue, asked.client, None),
-            false => self.parts.resets.offset(self.term(), queue),
-        };
-        Some(self.answer(
-            target,
-            Found::reset(&self.parts.node, target.queue, offset?),
-        ))
-    }
-
-    fn asked(&self) -> (GroupQueue<'_>, Asked) {
+    pub(super) fn asked(&self) -> (GroupQueue<'_>, Asked) {
         let asked = Asked {
             client: self.caller.address,
             offset: u64::try_from(self.pull.offset).unwrap_or(0),
@@ -188,16 +133,5 @@ impl<F: PullForwarder> Call<'_, F> {
             return Err(node.why_no_leader());
         }
         Ok(place.map(|place| self.answer(target, Found::reset(node, target.queue, place))))
-    }
-
-    /// Whether the group was reset and the consumer of this queue has not been told yet.
-    pub(super) fn is_reset(&self) -> bool {
-        let (Pull { group, topic, .. }, resets) = (self.pull, &self.parts.resets);
-        resets.is_waiting(|| Some(self.term()), group, topic, self.queue_id())
-    }
-
-    /// The current term. A reset announced by the leader of an earlier term no longer counts.
-    fn term(&self) -> u64 {
-        self.parts.node.consensus.role_now().term
     }
 }

@@ -108,7 +108,6 @@ impl Starts {
         // The next round tries again.
         let _ = self.propose(needless).await;
         let _ = self.forget_old_beginnings().await;
-        let _ = offsets.note_told_moves().await;
         let _ = self.keep_roster().await;
         let Some(names) = self.names().await else {
             return vec!["a name server".to_owned()];

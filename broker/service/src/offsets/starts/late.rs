@@ -1,4 +1,4 @@
-//! A group that begins at the end of a topic may be owed more: a broker name that could not be asked then, because it
+//! A group that does not begin with the oldest message may be owed more: a broker name that could not be asked then, because it
 //! was down or refused, may tell later that the group had begun there before. The group is then moved back.
 //!
 //! So each such beginning is in the key-value table, with the names that did answer, for as long as the messages that it
@@ -6,19 +6,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftmq_state::{Command, CommitMode, OffsetCommit, State, level::LEVEL_LATE_STARTS};
+use raftmq_state::{Command, MoveKind, State, level::LEVEL_LATE_STARTS};
 
 use super::{SLACK_MS, StartList, Starts};
-use crate::{
-    error::Error,
-    offsets::{OffsetService, ResetOffsets},
-};
+use crate::{error::Error, offsets::OffsetService};
 
 /// A key is a group and a topic. A value is a time, broker names, and the words below if they apply. Spaces separate them.
 const NAMESPACE: &str = "begun-at-end";
-/// The consumer has an offset of its own, and would undo a move that it is not told of.
-const PULLS: &str = "*pulls";
-/// The time is that of a start under another name, to which the group was moved back.
+/// The time is that of a start that was known, or to which the group was moved back.
 const MOVED: &str = "*moved";
 /// Precedes the name of the group whose offsets this one was cloned from, and whose starts count for it.
 const CLONE_OF: &str = "*clone:";
@@ -34,6 +29,11 @@ fn key_of(group: &str, topic: &str) -> String {
 fn forget(key: String) -> Command {
     let namespace = NAMESPACE.to_owned();
     Command::DeleteKv { namespace, key }
+}
+
+/// Returns the command after which no late start moves a group in a topic.
+pub(crate) fn forget_beginning(group: &str, topic: &str) -> Command {
+    forget(key_of(group, topic))
 }
 
 /// Unit: ms since 1970.
@@ -64,24 +64,23 @@ fn clones(state: &State) -> BTreeMap<String, Vec<String>> {
 }
 
 impl Starts {
-    /// Records that a group begins at the end of a topic. Its consumer does not wait for a log that is full or slow to
+    /// Records that a group begins at a known start, or else now. Its consumer does not wait for a log that is full or slow to
     /// recover, so a failure is only reported.
-    pub(crate) async fn note_begun_at_end(&self, group: &str, topic: &str, pulls: bool) {
-        let (node, key) = (&self.node, key_of(group, topic));
-        let is_wanted = {
-            let state = node.machine.state();
-            state.level() >= LEVEL_LATE_STARTS
-                && state.group(group).is_some()
-                && state.key_values.get(NAMESPACE, &key).is_none()
-        };
-        if !is_wanted || !node.is_serving() || !super::is_told(group, topic) {
+    pub(super) async fn note_beginning(&self, group: &str, topic: &str, start_ms: Option<u64>) {
+        let node = &self.node;
+        let is_wanted = node.machine.level() >= LEVEL_LATE_STARTS && super::is_told(group, topic);
+        if !is_wanted || !node.is_serving() || self.beginning(group, topic).is_some() {
             return;
         }
-        let mut words = vec![node.clock.now_ms().to_string()];
-        words.extend(self.ask_all(group, topic).await.answered);
-        words.extend(pulls.then(|| PULLS.to_owned()));
-        if let Err(error) = self.put_beginning(key, words.join(" ")).await {
-            tracing::warn!(group, topic, %error, "failed to record that a group begins at the end");
+        let value = if let Some(start_ms) = start_ms {
+            format!("{start_ms} {MOVED}")
+        } else {
+            let mut words = vec![node.clock.now_ms().to_string()];
+            words.extend(self.ask_all(group, topic).await.answered);
+            words.join(" ")
+        };
+        if let Err(error) = self.put_beginning(key_of(group, topic), value).await {
+            tracing::warn!(group, topic, %error, "failed to record where a group begins");
         }
     }
 
@@ -121,7 +120,7 @@ impl Starts {
         topic: &str,
     ) -> Result<(), Error> {
         let Some(mut value) = self.beginning(from, topic) else {
-            return self.forget_beginning(to, topic).await;
+            return self.spare_topic(to, topic).await;
         };
         if original_of(&value).is_none() {
             value = format!("{value} {CLONE_OF}{from}");
@@ -142,13 +141,13 @@ impl Starts {
     }
 
     /// For a group whose position was set on purpose.
-    pub(in crate::offsets) async fn forget_beginning(
+    pub(in crate::offsets) async fn spare_topic(
         &self,
         group: &str,
         topic: &str,
     ) -> Result<(), Error> {
         if self.beginning(group, topic).is_some() {
-            self.node.propose(forget(key_of(group, topic))).await?;
+            self.node.propose(forget_beginning(group, topic)).await?;
         }
         Ok(())
     }
@@ -182,7 +181,7 @@ impl Starts {
             let is_old = |(key, value): &(&str, &str)| {
                 let (group, topic) = key.split_once(' ').unwrap_or_default();
                 let is_gone = state.group(group).is_none() || state.topic(topic).is_none();
-                is_gone || time_of(value) < expired_ms
+                is_gone || time_of(value) < expired_ms && !state.may_outlive_log(topic)
             };
             let old = state.key_values.iter(NAMESPACE).filter(is_old);
             old.map(|(key, _)| forget(key.to_owned())).collect()
@@ -192,29 +191,7 @@ impl Starts {
 }
 
 impl OffsetService {
-    /// Records the moves of which the groups have been told. Until then, a new leader repeats them.
-    pub(super) async fn note_told_moves(&self) -> Result<(), Error> {
-        let moved = self.starts.known().moved.clone();
-        for (pair, (term, queues, start_ms)) in moved {
-            let (group, topic) = &pair;
-            let is_waiting = |id: &u32| {
-                self.commits
-                    .resets()
-                    .is_waiting(|| Some(term), group, topic, *id)
-            };
-            if self.node.serving_term() == Some(term) {
-                if queues.iter().any(is_waiting) {
-                    continue;
-                }
-                self.starts.note_moved(group, topic, start_ms).await?;
-            }
-            self.starts.known().moved.remove(&pair);
-        }
-        Ok(())
-    }
-
-    /// Moves back the groups that began at the end here, although they had begun under this name, which has told `list`
-    /// at `asked_ms`.
+    /// Moves back the groups that began later here than under this name, which has told `list` at `asked_ms`.
     pub(super) async fn honour_late_starts(
         &self,
         name: &str,
@@ -248,69 +225,38 @@ impl OffsetService {
         let Some(value) = self.starts.beginning(group, topic) else {
             return Ok(());
         };
-        let (begun_ms, pair) = (time_of(&value), (group.to_owned(), topic.to_owned()));
-        // There the group may have begun just after the answer, or this is the start that it was moved to. Neither is a
-        // reason for repeats.
+        // There the group may have begun just after the answer, or this is the start that it began at. Neither is a reason
+        // for repeats.
         let is_known = words_of(&value).any(|word| word == name || word == MOVED);
-        let is_earlier =
-            |time_ms: u64, is_known: bool| start_ms + if is_known { SLACK_MS } else { 0 } < time_ms;
-        let pending_ms = self
-            .starts
-            .known()
-            .moved
-            .get(&pair)
-            .map(|(.., time_ms)| *time_ms);
-        if !is_earlier(begun_ms, is_known)
-            || pending_ms.is_some_and(|time_ms| !is_earlier(time_ms, true))
-        {
+        let begun_ms = time_of(&value);
+        if start_ms + if is_known { SLACK_MS } else { 0 } >= begun_ms {
             return Ok(());
         }
-        let mut commits = self.passed(group, topic, (start_ms, begun_ms)).await?;
+        let mut targets = self.passed(group, topic, (start_ms, begun_ms)).await?;
         let reset = words_of(&value).filter_map(|word| word.strip_prefix(RESET)?.parse().ok());
         let reset: Vec<u32> = reset.collect();
-        commits.retain(|commit| !reset.contains(&commit.queue_id));
-        if commits.is_empty() {
-            return self.starts.note_moved(group, topic, start_ms).await;
+        targets.retain(|(queue_id, _)| !reset.contains(queue_id));
+        if !targets.is_empty() {
+            tracing::warn!(
+                group,
+                topic,
+                name,
+                "the group had begun under that broker name before it began here; it goes back to the messages that it has \
+                 passed"
+            );
+            self.commits.epochs.advance(&self.node, group).await?;
+            self.mover
+                .put((group, topic), MoveKind::Start, &targets)
+                .await?;
+            self.commits.flush(&self.node).await;
+            // Without an offset, a consumer is free to begin earlier still.
+            targets.retain(|&(queue_id, target)| {
+                let state = self.node.machine.state();
+                state.consumer_offset(group, topic, queue_id) > Some(target)
+            });
+            self.mover.set((group, topic), &targets).await?;
         }
-        tracing::warn!(
-            group,
-            topic,
-            name,
-            "the group began at the end here while that broker name could not be asked, where it had begun before; it \
-             goes back to the messages that it has passed"
-        );
-        let reset = ResetOffsets {
-            group,
-            topic,
-            queue_id: None,
-            offset: None,
-            timestamp_ms: i64::try_from(start_ms).ok(),
-            is_force: true,
-        };
-        let pulls = words_of(&value).any(|word| word == PULLS);
-        let Some(term) = self.node.serving_term().filter(|_| pulls) else {
-            self.move_group(&reset, commits).await?;
-            return self.starts.note_moved(group, topic, start_ms).await;
-        };
-        // Also if no member is known now: one may be cut off.
-        let offsets = Vec::from_iter(
-            commits
-                .iter()
-                .map(|commit| (commit.queue_id, commit.offset)),
-        );
-        self.commits.resets().put(group, topic, &offsets, term);
-        self.move_group(&reset, commits).await?;
-        // Nobody pulls from a hidden queue.
-        let shown = self.node.topic(topic, |config| config.read_queue_nums);
-        let queues = offsets.into_iter().map(|(id, _)| id);
-        let queues = queues
-            .filter(|id| shown.is_some_and(|shown| *id < shown))
-            .collect();
-        self.starts
-            .known()
-            .moved
-            .insert(pair, (term, queues, start_ms));
-        Ok(())
+        self.starts.note_moved(group, topic, start_ms).await
     }
 
     /// Returns the first offset of each queue that has got messages between two times, unless the group is before it.
@@ -319,7 +265,7 @@ impl OffsetService {
         group: &str,
         topic: &str,
         (start_ms, begun_ms): (u64, u64),
-    ) -> Result<Vec<OffsetCommit>, Error> {
+    ) -> Result<Vec<(u32, u64)>, Error> {
         let queues: Vec<(u32, u32, Option<u64>)> = {
             let state = self.node.machine.state();
             let found = state.topic(topic);
@@ -327,23 +273,17 @@ impl OffsetService {
             all.map(|(id, queue)| (id, queue.number, state.consumer_offset(group, topic, id)))
                 .collect()
         };
-        let (node, group, topic) = (Arc::clone(&self.node), group.to_owned(), topic.to_owned());
-        let find = move || -> Result<Vec<OffsetCommit>, Error> {
-            let mut commits = Vec::new();
+        let node = Arc::clone(&self.node);
+        let find = move || -> Result<Vec<(u32, u64)>, Error> {
+            let mut firsts = Vec::new();
             for (queue_id, number, committed) in queues {
                 let offset = node.offset_since(number, start_ms)?;
                 let is_passed = offset < node.offset_since(number, begun_ms + SLACK_MS)?;
                 if is_passed && committed.is_none_or(|committed| offset <= committed) {
-                    commits.push(OffsetCommit {
-                        group: group.clone(),
-                        topic: topic.clone(),
-                        queue_id,
-                        offset,
-                        mode: CommitMode::Set,
-                    });
+                    firsts.push((queue_id, offset));
                 }
             }
-            Ok(commits)
+            Ok(firsts)
         };
         self.node.cold_reads.run(find).await?
     }
