@@ -77,7 +77,9 @@ fn master_of(seed: u64) -> Option<BrokerRole> {
         Some("master-slave") if seed.is_multiple_of(2) => Some(BrokerRole::AsyncMaster),
         Some("master-slave") => Some(BrokerRole::SyncMaster),
         Some(other) => {
-            panic!("RAFTMQ_SIM_MODE is group, master-slave, delivery, positions or retention, not {other}")
+            panic!(
+                "RAFTMQ_SIM_MODE is group, master-slave, delivery, positions or retention, not {other}"
+            )
         }
     }
 }
