@@ -1,9 +1,9 @@
 """Where real consumers begin and continue: compared with RocketMQ 5.5.0, and across failovers."""
 
-import concurrent.futures
 import contextlib
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -58,17 +58,19 @@ def tell_all(broker, name_server, folder):
     for story in stories:
         story.prepare()
     age(broker, stories)
-    with members.running("client55", name_server, folder) as consumers:
-        with concurrent.futures.ThreadPoolExecutor(STORIES_AT_A_TIME) as pool:
-            list(pool.map(lambda story: story.tell(consumers), stories))
+    with members.running("client55", name_server, folder) as consumers, ThreadPoolExecutor(STORIES_AT_A_TIME) as pool:
+        list(pool.map(lambda story: story.tell(consumers), stories))
     return stories
 
 
 def test_a_group_gets_what_rocketmq_delivers_and_more_only_if_it_is_owed(tmp_path):
-    with rocketmq(tmp_path) as java_servers, configured.running_brokers(SETTINGS, count=1) as brokers:
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            theirs = pool.submit(tell_all, *java_servers, tmp_path / "theirs")
-            ours = tell_all(brokers.addresses()[0], brokers.name_server(), tmp_path / "ours")
+    with (
+        rocketmq(tmp_path) as java_servers,
+        configured.running_brokers(SETTINGS, count=1) as brokers,
+        ThreadPoolExecutor() as pool,
+    ):
+        theirs = pool.submit(tell_all, *java_servers, tmp_path / "theirs")
+        ours = tell_all(brokers.addresses()[0], brokers.name_server(), tmp_path / "ours")
     faults, both, more = [], 0, 0
     for own, other in zip(ours, theirs.result(), strict=True):
         for here, there in zip(own.seen, other.seen, strict=True):

@@ -1,7 +1,7 @@
 """Seeded stories of one consumer group, with real consumers, that run alike against RocketMQ and RaftMQ.
 
-Before each step the consumer has caught up and committed, so what it gets does not depend on timing. Probes show that: extra
-messages, sent until one of them arrives from each queue.
+Before each step the consumer has caught up and committed, so what it gets does not depend on timing. Probes show
+that: extra messages, sent until one of them arrives from each queue.
 """
 
 import itertools
@@ -21,7 +21,7 @@ PROBE_INTERVAL = 0.5
 
 
 class Story:
-    """`seen` has what the group has got between one reset and the next. `owed` has what was sent after its first commit."""
+    """`seen` has what the group got from one reset to the next, and `owed` what was sent after its first commit."""
 
     def __init__(self, seed, broker, name_server):
         self.random, self.name = random.Random(seed), f"story{seed}"

@@ -104,6 +104,7 @@ impl State {
 
     /// Applies commands with records from their bytes, and decodes the others.
     #[inline]
+    #[expect(clippy::too_many_lines, reason = "one list of all commands")]
     fn apply_command(
         &mut self,
         entry: &Entry<'_>,

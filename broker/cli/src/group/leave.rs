@@ -1,7 +1,7 @@
 //! Lets a group leave a topic.
 
 use clap::Args;
-use raftmq_remoting::{ResponseCode, request};
+use raftmq_remoting::{ResponseCode, name, request};
 use serde::Serialize;
 
 use super::lag::lag_of;
@@ -34,7 +34,7 @@ pub struct LeaveArgs {
 struct OffsetDeletion {
     group: String,
     topic: String,
-    /// Messages that the group has not finished, and is no longer owed.
+    /// Messages and retries of pops that the group has not finished, and is no longer owed.
     lag: i64,
     brokers: Vec<String>,
     /// False for a dry run, without `--yes`.
@@ -73,12 +73,17 @@ pub(super) async fn run(args: &LeaveArgs) -> Result<(), CliError> {
         let text = format!("group {group} has no offsets in topic {topic}");
         return Err(CliError::Failed(text));
     }
+    let (v1, v2) = (name::pop_retry_topic_v1, name::pop_retry_topic_v2);
+    let mut lag = 0;
+    for topic in [topic, &v1(topic, group), &v2(topic, group)] {
+        lag += lag_of(&mut context, &brokers, group, Some(topic))
+            .await?
+            .lag;
+    }
     let deletion = OffsetDeletion {
         group: group.clone(),
         topic: topic.clone(),
-        lag: lag_of(&mut context, &brokers, group, Some(topic))
-            .await?
-            .lag,
+        lag,
         brokers,
         deleted: args.yes,
     };
