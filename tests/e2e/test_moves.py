@@ -112,6 +112,9 @@ def test_the_last_reset_counts_although_the_member_has_gone(single, client):
 def test_a_tool_can_commit_after_the_reset_of_a_stopped_group(client):
     name = fill(client)
     reset(client, name, 10)
+    progress = {"commitOffset": 20, "isProgress": "true"}
+    client.ok(remoting.UPDATE_CONSUMER_OFFSET, delivery.queue(name, name, 0) | progress)
+    assert client.offset(name, name) == 10, "`raftmq consume` is no such tool"
     client.commit(name, name, 20)
     assert (client.offset(name, name), pull(client, name, 20)) == (20, b"20")
 
@@ -216,6 +219,17 @@ def test_an_earlier_start_counts_although_a_later_one_was_known():
             e2e.await_that("the move", 2 * SOON, lambda: new.offset("late", "late") == 0)
 
 
+def test_a_group_does_not_leave_a_topic_while_a_consumer_without_heartbeats_waits():
+    with broker_name("a") as brokers, Client(brokers) as client:
+        name = fill(client)
+        client.commit(name, name, 30)
+        client.await_route(name)
+        fields = {"queueOffset": 30, "maxMsgNums": 1, "sysFlag": 6, "subscription": "*", "suspendTimeoutMillis": 60_000}
+        client.write(remoting.PULL_MESSAGE, delivery.queue(name, name, 0) | fields)
+        e2e.await_that("the pull to wait", SOON, lambda: brokers.metric("n1", "raftmq_parked_pulls"))
+        assert "still waits" in delivery.command(brokers, "group", "delete-offsets", name, name, "--yes").stderr
+
+
 def test_a_group_leaves_a_topic_under_all_names_or_none():
     def leave(*words):
         done = delivery.command(first, "group", "delete-offsets", "billing", "Old", *words, "-o", "json")
@@ -233,7 +247,9 @@ def test_a_group_leaves_a_topic_under_all_names_or_none():
                 client.commit("billing", topic, 0)
             there.heartbeat("billing", ["Old", "New"])
             e2e.await_that("the refusal", SOON, lambda: "subscribes to Old" in leave())
-            assert "subscribes to Old" in leave("--yes")
+            with Client(second) as deployed:
+                deployed.heartbeat("billing", ["New"])
+                assert "subscribes to Old" in leave("--yes")
         here.pop("billing", "Old", invisible_ms=100)
         e2e.await_that("the retry", SOON, lambda: "%RETRY%billing_Old" in topics(here))
         e2e.await_that("the name", 2 * SOON, lambda: here.ok(21107, {})[0].get("brokerNames"))

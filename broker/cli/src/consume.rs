@@ -272,7 +272,8 @@ impl Progress {
                 queue_id: *queue_id,
                 serialize: SerializeType::Json,
             };
-            let request = queue.commit_request(*offset);
+            // So that it does not undo a reset that this consumer has yet to follow.
+            let request = queue.commit_request(*offset).with_ext("isProgress", true);
             context
                 .cluster
                 .ask_leader(broker, &request)

@@ -165,6 +165,7 @@ impl Services {
         let metadata = Arc::new(MetadataService::new(
             remover,
             Arc::clone(&sessions),
+            Arc::clone(&stats),
             Arc::clone(&registry),
             Arc::clone(&catalog),
         ));

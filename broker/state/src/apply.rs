@@ -2,6 +2,7 @@
 //! All others are rare and are decoded into owned commands.
 
 use bytes::Bytes;
+use raftmq_remoting::body::TopicConfig;
 use raftmq_remoting::message::MessageView;
 
 use crate::State;
@@ -185,6 +186,7 @@ impl State {
         }
     }
 
+    #[expect(clippy::too_many_lines, reason = "one list of all commands")]
     fn apply_metadata(
         &mut self,
         entry: &Entry<'_>,
@@ -210,8 +212,12 @@ impl State {
             Command::PutTopic {
                 config,
                 only_if_absent,
-            } => self.topics.put(config, only_if_absent, now_ms, out),
-            Command::ChangeTopic { config } => self.topics.change(config, now_ms, out),
+            } => self.configure_topic(config, |topics, config| {
+                topics.put(config, only_if_absent, now_ms, out)
+            }),
+            Command::ChangeTopic { config } => {
+                self.configure_topic(config, |topics, config| topics.change(config, now_ms, out))
+            }
             Command::PutGroup {
                 config,
                 only_if_absent,
@@ -273,6 +279,20 @@ impl State {
             self.catalog.intend(Intent::Follow);
         }
         self.level.raise(level)
+    }
+
+    /// Lets `put` create or change a topic.
+    fn configure_topic(
+        &mut self,
+        config: TopicConfig,
+        put: impl FnOnce(&mut TopicTable, TopicConfig) -> Result<(), Reject>,
+    ) -> Result<(), Reject> {
+        let topic = config.topic_name.clone();
+        let had = self.topics.queue_count_of(&topic);
+        put(&mut self.topics, config)?;
+        let added = had..self.topics.queue_count_of(&topic);
+        self.moves.extend_deletions(&topic, added);
+        Ok(())
     }
 
     pub(crate) fn delete_topic(&mut self, topic: &str, now_ms: u64, out: &mut Output) {

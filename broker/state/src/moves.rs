@@ -6,6 +6,8 @@
 
 mod change;
 
+use std::ops::Range;
+
 use bytes::BufMut;
 
 pub use self::change::MoveChange;
@@ -147,6 +149,28 @@ impl Moves {
         }
     }
 
+    /// Sends the groups of a deleted topic to the beginning of the queues that the next one has in addition.
+    pub(crate) fn extend_deletions(&mut self, topic: &str, queue_ids: Range<u32>) {
+        if queue_ids.is_empty() {
+            return;
+        }
+        let of_deletion = self.pending.nested().iter().filter_map(|(group, topics)| {
+            let mut all = topics.get(topic)?.values();
+            Some((
+                group.clone(),
+                *all.find(|one| one.kind == MoveKind::Deletion)?,
+            ))
+        });
+        let fitting = Vec::from_iter(of_deletion.take(MOVES_MAX / queue_ids.len()));
+        for (group, deletion) in fitting {
+            for queue_id in queue_ids.clone() {
+                self.last_id += 1;
+                let id = self.last_id;
+                self.put((&group, topic, queue_id), Move { id, ..deletion });
+            }
+        }
+    }
+
     /// A start never replaces a reset, or a lower target. Any other move replaces what is there.
     fn put(&mut self, (group, topic, queue_id): (&str, &str, u32), new: Move) {
         let kept = match self.get(group, topic, queue_id) {
@@ -202,7 +226,7 @@ impl State {
     /// Returns the moves that deleting a topic leaves for its groups, which includes those in `pending`. Their consumers
     /// still have offsets of this topic, which would be valid in the next one as soon as that has enough messages.
     pub fn moves_of_deletion(&self, topic: &str, pending: &Moves) -> Vec<MoveChange> {
-        let queues = self.topic(topic).map_or(0, |topic| topic.queues.len());
+        let queues = self.topics.queue_count_of(topic);
         let mut groups = Vec::from_iter(self.offsets.groups_of_topic(topic));
         groups.extend(pending.pending.groups_of_topic(topic));
         groups.sort_unstable();
@@ -211,9 +235,9 @@ impl State {
             group: group.to_owned(),
             topic: topic.to_owned(),
             kind: MoveKind::Deletion,
-            targets: (0..).take(queues).map(|queue_id| (queue_id, 0)).collect(),
+            targets: (0..queues).map(|queue_id| (queue_id, 0)).collect(),
         };
-        let fitting = MOVES_MAX.checked_div(queues).unwrap_or(0);
+        let fitting = MOVES_MAX.checked_div(queues as usize).unwrap_or(0);
         groups.into_iter().take(fitting).map(put).collect()
     }
 

@@ -164,6 +164,12 @@ impl TopicTable {
         self.queue(topic, queue_id).ok().or_else(lite)
     }
 
+    /// Number of queues of a topic, the hidden ones included; 0 if it does not exist.
+    pub(crate) fn queue_count_of(&self, topic: &str) -> u32 {
+        // Fits: there are at most `QUEUES_PER_TOPIC_MAX`.
+        self.get(topic).map_or(0, |topic| topic.queues.len() as u32)
+    }
+
     pub(crate) fn has_queue(&self, topic: &str, queue_id: u32) -> bool {
         self.queue(topic, queue_id).is_ok()
     }

@@ -61,9 +61,15 @@ pub(super) async fn update(broker: &Broker, request: &Request) -> Handled {
     if request.command.is_oneway() {
         return update_one_way(broker, &request.caller, &request.command);
     }
-    let commit = request.authorize(commit_of(&request.command.ext_fields)?)?;
+    let (fields, offsets) = (&request.command.ext_fields, &broker.services.offsets);
+    let commit = request.authorize(commit_of(fields)?)?;
+    // Not part of RocketMQ's protocol.
+    let outcome = match fields.get("isProgress") == Some("true") {
+        true => offsets.commit_progress(commit).await?,
+        false => offsets.commit(commit).await?,
+    };
     let response = success(request);
-    Ok(match broker.services.offsets.commit(commit).await? {
+    Ok(match outcome {
         Committed::Applied => response,
         Committed::Held => response.with_remark("held by this slave until it has a master"),
         Committed::Superseded => response.with_remark("Offset has been previously reset"),

@@ -15,7 +15,7 @@ use raftmq_remoting::body::{ConsumerData, HeartbeatData, SubscriptionData};
 use raftmq_state::limits::{CLIENT_ID_BYTES_MAX, NAME_BYTES_MAX};
 use tokio::time::Instant;
 
-use super::subscriptions::digest_of;
+use super::subscriptions::Wish;
 use crate::channel::ClientChannel;
 
 /// Silence after which a client is dropped. Source: RocketMQ's channel expiry, 120 s; heartbeats come every
@@ -99,8 +99,8 @@ pub struct ConsumerGroup {
     remoting_clients: usize,
     /// When a member last said that it does not broadcast.
     clustered: Option<Instant>,
-    /// A digest of the subscriptions of each member that has named any.
-    wishes: BTreeMap<ClientKey, u64>,
+    /// The subscriptions of each member that has named any.
+    wishes: BTreeMap<ClientKey, Wish>,
 }
 
 #[derive(Debug, Default)]
@@ -211,7 +211,7 @@ impl ConsumerGroup {
         let mut wishes = self.wishes.values();
         wishes
             .next()
-            .is_some_and(|first| wishes.any(|other| other != first))
+            .is_some_and(|first| wishes.any(|other| other.digest != first.digest))
     }
 
     /// Returns whether the client is new.
@@ -225,8 +225,11 @@ impl ConsumerGroup {
     /// Applies `data`, and returns whether members or subscriptions changed. `with_topics`: the heartbeat
     /// carries the subscriptions.
     fn update(&mut self, data: &ConsumerData, client: Client, with_topics: bool) -> bool {
-        if let Some(digest) = with_topics.then(|| digest_of(data)).flatten() {
-            self.wishes.insert(client.key(), digest);
+        if with_topics {
+            match Wish::of(data) {
+                Some(wish) => self.wishes.insert(client.key(), wish),
+                None => self.wishes.remove(&client.key()),
+            };
         }
         // Members that pull depend on what the group says here.
         if client.is_grpc() && !self.is_all_grpc && self.remoting_clients > 0 {
@@ -435,8 +438,8 @@ impl Sessions {
 
     /// Whether a member of a consumer group subscribes to a topic, by any protocol.
     pub(crate) fn subscribes(&self, group: &str, topic: &str) -> bool {
-        self.with_group(group, |group| group.subscriptions.contains_key(topic))
-            .unwrap_or(false)
+        let has = |group: &ConsumerGroup| group.wishes.values().any(|wish| wish.has(topic));
+        self.with_group(group, has).unwrap_or(false)
     }
 
     /// Whether the members of a consumer group commit their offsets to the broker.

@@ -53,8 +53,36 @@ pub(crate) fn stored(state: &State, group: &str, topic: &str) -> Option<Subscrip
     })
 }
 
-/// Returns a number that is equal for consumers that want the same messages; `None` if this one names no topic.
-pub(super) fn digest_of(consumer: &ConsumerData) -> Option<u64> {
+/// What one member subscribes to, as hashes.
+#[derive(Clone, Debug)]
+pub(super) struct Wish {
+    /// Equal for members that want the same messages.
+    pub digest: u64,
+    topics: Box<[u64]>,
+}
+
+impl Wish {
+    /// Returns `None` if the consumer names no topic.
+    pub(super) fn of(consumer: &ConsumerData) -> Option<Self> {
+        let named = consumer.subscription_data_set.iter();
+        Some(Self {
+            digest: digest_of(consumer)?,
+            topics: named.map(|one| hash_of(&one.topic)).collect(),
+        })
+    }
+
+    pub(super) fn has(&self, topic: &str) -> bool {
+        self.topics.contains(&hash_of(topic))
+    }
+}
+
+fn hash_of(topic: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    topic.hash(&mut hasher);
+    hasher.finish()
+}
+
+fn digest_of(consumer: &ConsumerData) -> Option<u64> {
     let named = consumer.subscription_data_set.iter();
     let wishes = named
         .filter(|one| !name::is_retry_topic(&one.topic))

@@ -1,5 +1,7 @@
 //! Lets a group leave one topic, so that it is no longer owed its messages.
 
+use std::time::Duration;
+
 use raftmq_state::{ClaimChange, Command, level::LEVEL_MOVES};
 
 use super::{MetadataService, removal::retry_topics_of_pair};
@@ -8,6 +10,7 @@ use crate::{
     clients::subscriptions,
     error::{Cause, Error},
     offsets::starts::forget_beginning,
+    stats::readers::Way,
 };
 
 /// Deletes what this broker name has about a group in a topic: offsets, popped messages and their retries.
@@ -47,10 +50,12 @@ impl MetadataService {
     ) -> Result<bool, Error> {
         let (node, group, topic) = (&self.node, request.group, request.topic);
         node.require_level(LEVEL_MOVES, "deleting the offsets of one topic needs")?;
-        if self.sessions.subscribes(group, topic) {
+        // Not every consumer sends heartbeats, and none does right after a restart.
+        let waits = |way| self.stats.readers.reads(group, topic, way, Duration::ZERO);
+        if self.sessions.subscribes(group, topic) || waits(Way::Pull) || waits(Way::Pop) {
             let text = format!(
-                "a member of group {group} subscribes to {topic}, and would commit its offsets again: stop it first, or \
-                 change its subscription"
+                "a member of group {group} subscribes to {topic}, or still waits for its messages: stop it first, or change \
+                 its subscription"
             );
             return Err(Error::new(Cause::Conflict, text));
         }

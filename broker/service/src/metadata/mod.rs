@@ -28,7 +28,7 @@ pub use self::{
 };
 use crate::{
     catalog::Registry, clients::session::Sessions, cluster::CatalogService, node::Node,
-    offsets::commits::OffsetCommits,
+    offsets::commits::OffsetCommits, stats::Stats,
 };
 
 /// Manages topics and consumer groups.
@@ -39,6 +39,7 @@ pub struct MetadataService {
     registry: Arc<dyn Registry>,
     catalog: Arc<CatalogService>,
     sessions: Arc<Sessions>,
+    stats: Arc<Stats>,
     remover: Remover,
 }
 
@@ -46,6 +47,7 @@ impl MetadataService {
     pub(crate) fn new(
         remover: Remover,
         sessions: Arc<Sessions>,
+        stats: Arc<Stats>,
         registry: Arc<dyn Registry>,
         catalog: Arc<CatalogService>,
     ) -> Self {
@@ -54,6 +56,7 @@ impl MetadataService {
             commits: Arc::clone(&remover.commits),
             remover,
             sessions,
+            stats,
             catalog,
             registry,
         }

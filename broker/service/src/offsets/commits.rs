@@ -289,9 +289,16 @@ impl OffsetCommits {
         Ok(Some(Committed::Held))
     }
 
-    /// Writes a commit at once, for a client that waits for the outcome.
-    pub(super) async fn commit(&self, node: &Node, commit: Commit<'_>) -> Result<Committed, Error> {
-        if let Some(pending) = self.moves.stored(node, commit.queue())
+    /// Writes a commit at once, for a client that waits for the outcome. `is_progress`: whether that is a consumer, which
+    /// only reports how far it is.
+    pub(super) async fn commit(
+        &self,
+        node: &Node,
+        commit: Commit<'_>,
+        is_progress: bool,
+    ) -> Result<Committed, Error> {
+        if !is_progress
+            && let Some(pending) = self.moves.stored(node, commit.queue())
             && pending.to.kind.yields_to_tools()
             && node.is_serving()
         {

@@ -171,6 +171,22 @@ impl OffsetService {
         &self,
         request: Authorized<'_, CommitOffset<'_>>,
     ) -> Result<Committed, Error> {
+        self.commit_now(request, false).await
+    }
+
+    /// The same for a consumer that says that it is one. Unlike a tool, it replaces no move.
+    pub async fn commit_progress(
+        &self,
+        request: Authorized<'_, CommitOffset<'_>>,
+    ) -> Result<Committed, Error> {
+        self.commit_now(request, true).await
+    }
+
+    async fn commit_now(
+        &self,
+        request: Authorized<'_, CommitOffset<'_>>,
+        is_progress: bool,
+    ) -> Result<Committed, Error> {
         let (commit, _) = self.check(&request)?;
         let is_of_tool = || !self.sessions.has_consumers(commit.group);
         if let Some(doubt) = self.doubt(&commit, request.caller(), false)
@@ -187,7 +203,7 @@ impl OffsetService {
                         reset the group";
             return Err(Error::new(Cause::Conflict, text));
         }
-        self.commits.commit(&self.node, commit).await
+        self.commits.commit(&self.node, commit, is_progress).await
     }
 
     /// Commits an offset without waiting. Clients do so every five seconds; these commits are collected briefly and

@@ -47,8 +47,12 @@ impl<F: PullForwarder> Call<'_, F> {
             if answer.is_none() {
                 // The move stays, and the next leader redirects the consumer.
                 sleep(NO_LEADER_PAUSE).await;
-            } else if !pending.is_logged && moves.redirects.follows(queue, pending, asked) {
-                moves.end_unlogged(node, queue, pending);
+            } else if !pending.is_logged {
+                match moves.redirects.follows(queue, pending, asked) {
+                    true => moves.end_unlogged(node, queue, pending),
+                    // The copy may outlast the leader's move, and a forwarded pull does not wait for messages.
+                    false => sleep(NO_LEADER_PAUSE).await,
+                }
             }
             return answer;
         }

@@ -122,6 +122,15 @@ fn a_deleted_topic_sends_its_groups_to_the_beginning_of_the_next() {
 }
 
 #[test]
+fn the_next_topic_of_a_name_is_read_from_the_beginning_in_its_further_queues_too() {
+    let mut replica = replica();
+    replica.apply(3, &[delete_topic("T"), put_topic("T", 3, 3), end(u64::MAX)]);
+    replica.apply(4, &[put_topic("T", 4, 4)]);
+    let are_pending = [0, 1, 2, 3].map(|id| pending(&replica, id).is_some());
+    assert_eq!(are_pending, [false, true, true, true]);
+}
+
+#[test]
 fn below_its_level_a_deleted_topic_leaves_no_move() {
     let mut replica = Replica::with_topics();
     let level = LEVEL_MOVES - 1;
