@@ -172,6 +172,35 @@ def test_a_pop_goes_to_the_beginning_of_a_topic_that_was_created_again():
         assert len(client.pop(name, name)) == 30
 
 
+def test_a_group_that_has_come_to_the_next_topic_is_owed_it_before_its_first_commit():
+    with broker_name("a") as brokers, Client(brokers) as client:
+        name = fill(client)
+        client.commit(name, name, 20)
+        client.ok(DELETE_TOPIC, {"topic": name})
+        fill(client, name=name)
+        age(client)
+        assert pull(client, name, 0) == b"00"
+        assert client.offset(name, name) == 0
+        client.await_lag(name, 30)
+
+
+def test_of_two_starts_that_are_seconds_apart_the_earlier_counts():
+    with broker_name("a") as first, broker_name("b", first) as second, broker_name("c", first) as third:
+        clients = [Client(brokers) for brokers in (first, second, third)]
+        with clients[0] as late, clients[1] as early, clients[2] as here:
+            for client in clients:
+                client.topic("close")
+                client.group("close")
+            # A round asks the names in their order, so it hears of the later start first.
+            early.commit("close", "close", 0)
+            time.sleep(1)
+            here.send("close", b"between")
+            time.sleep(1)
+            late.commit("close", "close", 0)
+            age(here)
+            here.await_lag("close", 1)
+
+
 def test_a_reset_from_before_level_15_reaches_a_follower_and_then_the_log():
     with configured.running_brokers({"raftFeatureLevelMax": 14}, configured.share_name_server) as brokers:
         with Client(brokers) as client:

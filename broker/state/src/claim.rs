@@ -200,6 +200,20 @@ impl Claims {
         self.adopted.len() < ADOPTED_STARTS_MAX / 2
     }
 
+    /// Records that a group is owed a topic since its former one was deleted. Such a start needs no offset, like that of a
+    /// broker name that is gone.
+    pub(crate) fn start_again(&mut self, group: &str, topic: &str, time_ms: u64) {
+        let has_room = self.adopted.len() < ADOPTED_STARTS_MAX;
+        if self
+            .adopted(group, topic)
+            .map_or(has_room, |known| time_ms < known.time_ms)
+        {
+            let start = AdoptedStart::new("(former topic)", time_ms);
+            self.adopted.insert(group, topic, 0, start);
+            self.revision += 1;
+        }
+    }
+
     pub(crate) fn remove_topic(&mut self, topic: &str) {
         self.own.remove_topic(topic);
         self.adopted.remove_topic(topic);

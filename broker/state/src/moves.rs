@@ -273,6 +273,23 @@ impl State {
                 queue.is_some() || *kind == MoveKind::Deletion
             });
         }
+        if let MoveChange::End {
+            group,
+            topic,
+            queue_ids,
+            up_to_id,
+        } = &change
+        {
+            let mut ended = queue_ids
+                .iter()
+                .filter_map(|id| self.moves.get(group, topic, *id));
+            // The group is still there, so it is owed the next topic even if this consumer never gets to commit.
+            if let Some(one) =
+                ended.find(|one| one.kind == MoveKind::Deletion && one.id <= *up_to_id)
+            {
+                self.claims.start_again(group, topic, one.time_ms);
+            }
+        }
         self.moves.apply(&change, now_ms);
         Ok(())
     }

@@ -17,6 +17,8 @@ struct QueueDues {
     passed: u64,
     /// When the queue was reset, and to which offset. Who begins to read after that gets nothing before it.
     reset: Option<(Instant, u64)>,
+    /// Whether a reset is under way, and when the last one or the deletion of the topic was done.
+    moved: (bool, Option<Instant>),
 }
 
 #[derive(Debug, Default)]
@@ -86,7 +88,7 @@ impl Dues {
     /// Call it before a reset is requested: what was received so far does not count for it.
     pub(super) fn begin_reset(&mut self, queue: Queue) {
         let dues = self.queues.entry(queue).or_default();
-        (dues.passed, dues.reset) = (0, None);
+        (dues.passed, dues.reset, dues.moved.0) = (0, None, true);
         for id in dues.messages.values() {
             self.received.remove(id);
         }
@@ -96,8 +98,14 @@ impl Dues {
     /// `is_final`: whether no member can commit an older offset once it has followed the reset.
     pub(super) fn end_reset(&mut self, queue: Queue, target: u64, is_final: bool) {
         let dues = self.queues.entry(queue).or_default();
-        dues.from = Some(target);
+        (dues.from, dues.moved) = (Some(target), (false, Some(Instant::now())));
         dues.reset = is_final.then(|| (Instant::now(), target));
+    }
+
+    /// Whether a queue may have been moved after this moment.
+    pub(super) fn is_moved_since(&self, queue: Queue, since: Instant) -> bool {
+        let moved = self.queues.get(&queue).map(|dues| dues.moved);
+        moved.is_some_and(|(is_under_way, done)| is_under_way || done >= Some(since))
     }
 
     /// Returns the first message that the group must still get, in words.

@@ -45,6 +45,14 @@ pub(super) enum Start {
     Time(u64),
 }
 
+/// Where a reader is about to pull.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Position {
+    pub offset: u64,
+    /// When a broker last told it where to go on; `None` if it has chosen by itself, and was not served yet.
+    pub told: Option<Instant>,
+}
+
 #[derive(Debug)]
 pub(super) struct Facts {
     pub start: Start,
@@ -55,6 +63,8 @@ pub(super) struct Facts {
     /// Whether the application takes no messages.
     pub is_stuck: bool,
     pub dues: Dues,
+    /// By queue and reader.
+    pub positions: BTreeMap<(Queue, u64), Position>,
     /// What has happened, for the report of a problem.
     pub steps: Vec<String>,
 }
@@ -77,6 +87,7 @@ impl Group {
             crashed: Vec::new(),
             is_stuck: false,
             dues: Dues::default(),
+            positions: BTreeMap::new(),
             steps: Vec::new(),
         });
         Self {

@@ -11,7 +11,7 @@ use raftmq_remoting::sys_flag::{PULL_COMMIT_OFFSET, PULL_SUBSCRIPTION, PULL_SUSP
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use tokio::time::{Instant, sleep};
 
-use super::group::{Group, Kind, Start};
+use super::group::{Group, Kind, Position, Start};
 use super::world::Queue;
 use crate::sim::client::Client;
 use crate::sim::delivery::{about, commit, number};
@@ -39,10 +39,12 @@ struct Learned {
 pub(super) struct Reader {
     group: Arc<Group>,
     queue: Queue,
+    number: u64,
     client: Client,
     random: Random,
     /// The follower or leader that it pulls from, if it does not follow the leader.
     replica: Option<String>,
+    /// When it last asked for its offset, or was redirected.
     since: Instant,
     /// Where the next pull begins; `None` until the broker was asked.
     position: Option<u64>,
@@ -57,12 +59,20 @@ pub(super) struct Reader {
     followed: u32,
 }
 
+impl Drop for Reader {
+    fn drop(&mut self) {
+        let key = (self.queue, self.number);
+        self.group.facts().positions.remove(&key);
+    }
+}
+
 impl Reader {
     pub(super) fn new(group: Arc<Group>, queue: Queue, mut random: Random) -> Self {
         let replicas = &group.world.replicas;
         let replica = &replicas[random.below(replicas.len() as u64) as usize];
         Self {
             replica: (queue.0 == 0 && random.once_in(4)).then(|| replica.clone()),
+            number: group.world.number(),
             client: group.world.client(),
             since: Instant::now(),
             position: None,
@@ -186,6 +196,27 @@ impl Reader {
         number(&world.ask(&mut self.client, name, search).await?, "offset")
     }
 
+    fn publish(&self, offset: u64, is_told: bool) {
+        let told = is_told.then_some(self.since);
+        let position = Position { offset, told };
+        let key = (self.queue, self.number);
+        self.group.facts().positions.insert(key, position);
+    }
+
+    /// One pull ends a move for the whole group. A member that has the same queue during a rebalance keeps its position.
+    fn excuse_rivals(&self) {
+        let (mut facts, queue) = (self.group.facts(), self.queue);
+        let all = facts.positions.range((queue, 0)..=(queue, u64::MAX));
+        let rivals = all.filter(|((_, number), _)| *number != self.number);
+        let is_unaware = |told| facts.dues.is_moved_since(queue, told);
+        let unaware = rivals.filter(|(_, rival)| rival.told.is_none_or(is_unaware));
+        let offsets = Vec::from_iter(unaware.map(|(_, rival)| rival.offset));
+        for offset in offsets {
+            facts.dues.chosen(queue, offset);
+            self.group.world.count("Overlap");
+        }
+    }
+
     /// Returns `None` after an error.
     async fn pull(&mut self, is_dropped: &AtomicBool) -> Option<()> {
         let is_lite = self.group.kind.is_lite();
@@ -193,6 +224,8 @@ impl Reader {
             Some(offset) => offset,
             None => self.begin().await?,
         };
+        let is_told = self.stored.is_some() || self.position.is_some();
+        self.publish(offset, is_told);
         // A lite pull consumer keeps its position only once a pull has been answered.
         self.position = self.position.or((!is_lite).then_some(offset));
         let stored = self.stored.map(|stored| stored.offset);
@@ -211,6 +244,9 @@ impl Reader {
         self.followed = self.redirects;
         let answer = self.client.call(&broker, request).await.ok()?;
         let next = number(&answer, "nextBeginOffset")?;
+        if ResponseCode(answer.code) != ResponseCode::PULL_OFFSET_MOVED {
+            self.excuse_rivals();
+        }
         let is_lost = self.random.once_in(LOST_ONE_IN);
         let (name, code) = (&self.group.name, answer.code);
         tracing::debug!(name, queue = ?self.queue, offset, commit, code, next, is_lost, "pull");
@@ -236,7 +272,7 @@ impl Reader {
     async fn follow(&mut self, offset: u64, is_dropped: &AtomicBool) {
         self.group.world.count("Redirect");
         if self.group.kind.is_lite() {
-            self.redirects += 1;
+            (self.redirects, self.since) = (self.redirects + 1, Instant::now());
             return;
         }
         self.cache.clear();

@@ -229,7 +229,8 @@ impl Story {
         }
     }
 
-    /// A group that has offsets under each broker name is owed the whole new topic.
+    /// A group that has offsets under each broker name must get all of these queues. It is owed later ones from its next
+    /// commit on.
     async fn create_topic_again(&mut self) {
         let (topic, names) = (self.group.name.clone(), self.names());
         if self.committed_names().await != names {
@@ -237,6 +238,9 @@ impl Story {
         }
         self.note("Recreate", "");
         self.group.facts().dues = super::dues::Dues::default();
+        for queue in self.queues() {
+            self.group.facts().dues.begin_reset(queue);
+        }
         for name in &names {
             let delete = request::delete_topic(&topic);
             self.world.insist(&mut self.client, *name, delete).await;
@@ -245,7 +249,9 @@ impl Story {
             let create = put_topic(&topic, self.queue_count(name));
             self.world.insist(&mut self.client, name, create).await;
         }
-        self.group.facts().dues.wants_new = true;
+        for queue in self.queues() {
+            self.group.facts().dues.end_reset(queue, 0, false);
+        }
         self.produce().await;
         self.produce().await;
     }

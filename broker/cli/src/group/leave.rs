@@ -116,6 +116,10 @@ async fn ask(
             "broker {broker} cannot delete the offsets of one topic: that needs RaftMQ 0.4.0 or later"
         )));
     }
+    if answered.code() == ResponseCode::SYSTEM_ERROR {
+        let reason = answered.command.remark.unwrap_or_default();
+        return Err(CliError::Failed(format!("{broker} refuses: {reason}")));
+    }
     Ok(answered.success()?.command.ext_fields.text("hasStarted") == "true")
 }
 

@@ -131,6 +131,17 @@ fn the_next_topic_of_a_name_is_read_from_the_beginning_in_its_further_queues_too
 }
 
 #[test]
+fn a_group_is_owed_the_next_topic_once_a_consumer_has_come_to_it() {
+    let mut replica = replica();
+    replica.apply(3, &[delete_topic("T"), put_topic("T", 2, 2)]);
+    replica.apply(4, &[end(0)]);
+    assert!(!replica.state.has_started("g", "T"));
+    replica.apply(5, &[end(1)]);
+    let start = replica.state.claims.adopted("g", "T");
+    assert_eq!(start.map(|start| start.time_ms), Some(3));
+}
+
+#[test]
 fn below_its_level_a_deleted_topic_leaves_no_move() {
     let mut replica = Replica::with_topics();
     let level = LEVEL_MOVES - 1;

@@ -266,7 +266,16 @@ impl Starts {
         let news = list.starts.iter().filter_map(|(group, topic, age_ms)| {
             let time_ms = age_ms.map_or(unknown_ms, |age_ms| asked_ms.saturating_sub(age_ms));
             let known = state.claims.adopted(group, topic);
-            let is_earlier = known.is_none_or(|known| time_ms + SLACK_MS < known.time_ms);
+            // The same start comes with a slightly different time in each answer.
+            let is_earlier = known.is_none_or(|known| {
+                time_ms
+                    + if known.broker_name == name {
+                        SLACK_MS
+                    } else {
+                        0
+                    }
+                    < known.time_ms
+            });
             let start = || {
                 (
                     group.clone(),
