@@ -200,12 +200,13 @@ def free_ports(count):
         candidates = list(PORTS)
         random.shuffle(candidates)
         for port in candidates:
+            # Reserved first: trying a port of another script would keep its server from binding it.
+            if not e2e.reserve(port):
+                continue
             listener = stack.enter_context(socket.socket())
             try:
                 listener.bind(("127.0.0.1", port))
             except OSError:
-                continue
-            if not e2e.reserve(port):
                 continue
             held.append(port)
             if len(held) == count:
