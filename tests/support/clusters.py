@@ -22,6 +22,15 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
     return report
 
 
+@pytest.fixture(scope="module", autouse=True)
+def ports_of_module() -> Iterator[None]:
+    """Frees the ports that a module's servers have reserved. One run would otherwise use up nearly all of them."""
+    before = len(e2e.RESERVED)
+    yield
+    while len(e2e.RESERVED) > before:
+        e2e.RESERVED.pop().close()
+
+
 @pytest.fixture
 def local_cluster() -> Iterator[e2e.Cluster]:
     """`raftmq local`: a name server and three brokers that are ready."""
