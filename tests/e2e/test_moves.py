@@ -137,6 +137,7 @@ def test_a_consumer_goes_to_the_beginning_of_a_topic_that_was_created_again(clie
     client.commit(name, name, 20)
     client.ok(DELETE_TOPIC, {"topic": name})
     fill(client, name=name)
+    age(client)
     assert commit_as_consumer(client, name, 20) == 0
     assert [pull(client, name, 20, commit=20), pull(client, name, 0)] == [0, b"00"]
 

@@ -180,6 +180,11 @@ impl Claims {
         self.adopted.nested().keys().map(String::as_str)
     }
 
+    /// The groups with an adopted start in a topic, sorted.
+    pub(crate) fn adopted_groups_of(&self, topic: &str) -> impl Iterator<Item = &str> {
+        self.adopted.groups_of_topic(topic)
+    }
+
     /// The topics in which a group has an adopted start, sorted.
     pub fn adopted_topics(&self, group: &str) -> impl Iterator<Item = &str> {
         self.adopted.topics_of_group(group)

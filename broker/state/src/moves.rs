@@ -228,6 +228,7 @@ impl State {
     pub fn moves_of_deletion(&self, topic: &str, pending: &Moves) -> Vec<MoveChange> {
         let queues = self.topics.queue_count_of(topic);
         let mut groups = Vec::from_iter(self.offsets.groups_of_topic(topic));
+        groups.extend(self.claims.adopted_groups_of(topic));
         groups.extend(pending.pending.groups_of_topic(topic));
         groups.sort_unstable();
         groups.dedup();

@@ -142,6 +142,10 @@ impl OffsetService {
         if committed.is_some() || !request.zero_if_young {
             return Ok(committed);
         }
+        let pending = self.commits.moves.get(&self.node, (group, topic, queue_id));
+        if pending.is_some_and(|pending| pending.to.kind == MoveKind::Deletion) {
+            return Ok(Some(0));
+        }
         let Some((owed, oldest)) = self.starts.begin_of(group, topic, queue).await? else {
             return Ok(None);
         };

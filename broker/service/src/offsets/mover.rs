@@ -169,14 +169,15 @@ impl Mover {
     /// Logs moves when the feature level rises, and drops those that are over, for as long as the process runs.
     pub(super) async fn run(&self) {
         let (node, moves) = (&self.node, &self.commits.moves);
+        let is_low = || node.machine.level() < LEVEL_MOVES;
         loop {
-            let is_low = node.machine.level() < LEVEL_MOVES;
-            sleep(node.until_tick(if is_low { INTERVALS.1 } else { INTERVALS.0 })).await;
+            sleep(node.until_tick(if is_low() { INTERVALS.1 } else { INTERVALS.0 })).await;
             let stored = |queue: (&str, &str, u32)| moves.stored(node, queue);
             moves.redirects.forget_ended(stored);
             let before_ms = node.clock.now_ms().saturating_sub(DELETION_MS);
             let mut outcome = moves.log_unlogged(node).await;
-            if node.is_serving() && (is_low || node.machine.state().moves.has_expired(before_ms)) {
+            if node.is_serving() && (is_low() || node.machine.state().moves.has_expired(before_ms))
+            {
                 let expire = MoveChange::Expire { before_ms };
                 outcome = outcome.and(self.store(&expire).await);
             }

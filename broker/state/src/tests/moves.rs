@@ -136,9 +136,24 @@ fn a_group_is_owed_the_next_topic_once_a_consumer_has_come_to_it() {
     replica.apply(3, &[delete_topic("T"), put_topic("T", 2, 2)]);
     replica.apply(4, &[end(0)]);
     assert!(!replica.state.has_started("g", "T"));
-    replica.apply(5, &[end(1)]);
+    let followed = replica.state.moves.get("g", "T", 0).unwrap();
+    replica.apply(5, &[end(followed.id)]);
     let start = replica.state.claims.adopted("g", "T");
     assert_eq!(start.map(|start| start.time_ms), Some(3));
+}
+
+#[test]
+fn a_group_that_has_not_committed_in_the_next_topic_is_sent_to_the_one_after_it() {
+    let mut replica = replica();
+    let again = [delete_topic("T"), put_topic("T", 1, 1)];
+    replica.apply(3, &again);
+    replica.apply(
+        4,
+        &[end(u64::MAX), logged(MoveChange::Expire { before_ms: 4 })],
+    );
+    assert!(replica.state.moves.is_empty());
+    replica.apply(5, &again);
+    assert_eq!(pending(&replica, 0), Some((MoveKind::Deletion, 0)));
 }
 
 #[test]
