@@ -2,7 +2,7 @@
 """build_times.py [COMMIT...] [--package NAME] [--rounds N] [--keep FOLDER]: how long the broker takes to build.
 
 For each commit, by default the current one, it times a release build from scratch, dependencies included, then rebuilds
-after a change of `broker/src` and after one of the crate below it, `broker/replica`, and last a rebuild of the broker's
+after a change of `broker/src` and after one of the crate below it, `replica`, and last a rebuild of the broker's
 tests in the dev profile. Each commit is built in a temporary folder. A build from scratch takes about ten minutes on
 two cores. The result is the median of the rounds. --keep saves the program of each commit as FOLDER/PACKAGE-COMMIT, for
 the scripts that compare two programs.
@@ -19,7 +19,7 @@ import tempfile
 import time
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[1]
-COLUMNS = ["from nothing", "after broker/src", "after broker/replica", "its tests after broker/src"]
+COLUMNS = ["from nothing", "after broker/src", "after replica", "its tests after broker/src"]
 
 
 def build(tree, *command):
@@ -54,7 +54,7 @@ def measure(commit, package, rounds, keep):
         if keep:
             shutil.copy2(tree / "target/release" / package, keep / f"{package}-{commit}")
         for _ in range(rounds):
-            for column, name in ((1, "broker/src/lib.rs"), (2, "broker/replica/src/lib.rs")):
+            for column, name in ((1, "broker/src/lib.rs"), (2, "broker/replication/replica/src/lib.rs")):
                 if (tree / name).exists():
                     touch(tree, name)
                     times[column].append(build(tree, *release))

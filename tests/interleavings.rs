@@ -1,7 +1,7 @@
 //! Hand-offs between the broker's tasks and threads, in many interleavings: at each access to shared state, a seed
 //! decides which thread continues. The tested code is the broker's own, with shuttle's atomics in place of the standard
 //! library's. Each test also runs with planted mistakes that must be detected. The hand-offs of the store are in
-//! `broker/store/src/interleavings_tests.rs`.
+//! `broker/storage/store/src/interleavings_tests.rs`.
 
 #![allow(
     clippy::unwrap_used,
@@ -9,7 +9,7 @@
     reason = "a test program: whatever is not as expected ends it"
 )]
 
-#[path = "../broker/replica/src/checkpoint/jobs.rs"]
+#[path = "../broker/replication/replica/src/checkpoint/jobs.rs"]
 mod jobs;
 
 /// The synchronization primitives that `jobs` uses.

@@ -21,7 +21,7 @@ import tempfile
 import tomllib
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[1]
-PROCESS = ("broker", "broker/frontend", "broker/service")
+PROCESS = ("broker", "broker/frontends/frontend", "broker/services/service")
 USE = re.compile(r"^\s*(?:pub(?:\([^)]*\))?\s+)?use\s+([^;]+);", re.MULTILINE)
 INLINE_PATH = re.compile(r"\b((?:crate|super|self)(?:::\w+)+)")
 IMPL = re.compile(r"impl(?:<.*?>)? (?:.* for )?&?(?:\w+::)*([A-Z]\w*)")

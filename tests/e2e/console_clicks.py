@@ -14,7 +14,7 @@ import cluster as e2e
 import console
 import pages
 
-ROUTER = "broker/console/src/page/mod.rs"
+ROUTER = "broker/frontends/console/src/page/mod.rs"
 # Addresses that pages request by themselves.
 OF_PAGES = {"/live", "/frame", "/assets/{name}"}
 # test_trace.py uses this form, which needs a user.

@@ -18,7 +18,7 @@ import pytest
 import cluster as e2e
 
 with pytest.MonkeyPatch.context() as patch:
-    patch.syspath_prepend(e2e.REPOSITORY / "broker/proto/proto")
+    patch.syspath_prepend(e2e.REPOSITORY / "broker/protocols/proto/proto")
     definition = grpc.protos("apache/rocketmq/v2/definition.proto")
     service, stubs = grpc.protos_and_services("apache/rocketmq/v2/service.proto")
 

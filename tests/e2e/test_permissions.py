@@ -127,7 +127,7 @@ def test_every_request_takes_its_rights_and_no_more(address):
 
 def test_no_other_request_is_served(address):
     """Among the others are those that members send to each other."""
-    sources = "".join(path.read_text() for path in (e2e.REPOSITORY / "broker").glob("*/src/**/*.rs"))
+    sources = "".join(path.read_text() for path in (e2e.REPOSITORY / "broker").glob("*/*/src/**/*.rs"))
     found = re.findall(r"= (\d+), \w+;", sources) + re.findall(r"RequestCode\((-?\d[\d_]*)\)", sources)
     known, walked = set(map(int, found)), {row.request.code for row in permissions.ROWS}
     assert walked < known

@@ -26,7 +26,7 @@ NAMESPACE = "upgrade"
 EARLIER = "raftmq:earlier"
 
 # The feature level to which this release raises a group.
-LEVEL = int(re.search(r"const LEVEL_MAX: u8 = (\d+);", (e2e.REPOSITORY / "broker/state/src/level.rs").read_text())[1])
+LEVEL = int(re.search(r"const LEVEL_MAX: u8 = (\d+);", (e2e.REPOSITORY / "broker/storage/state/src/level.rs").read_text())[1])
 
 # Timeout of a roll. Unit: seconds.
 ROLL_TIMEOUT = 240

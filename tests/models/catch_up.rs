@@ -1,5 +1,5 @@
 //! A follower that restarts with less than its leader counts as acknowledged (`VoteGuard::admit` in
-//! `broker/replica/src/raft/guard.rs`), and openraft's progress of that follower (`progress/entry/update.rs` of
+//! `broker/replication/replica/src/raft/guard.rs`), and openraft's progress of that follower (`progress/entry/update.rs` of
 //! 0.10.0-alpha.37). The follower catches up in the same term, and accepts no entry while it lacks what it acknowledged
 //! and may vote.
 //!

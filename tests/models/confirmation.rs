@@ -1,4 +1,4 @@
-//! Confirmation of leadership (`broker/replica/src/raft/confirm.rs`) and what `Role::serving` adds to it: an answer
+//! Confirmation of leadership (`broker/replication/replica/src/raft/confirm.rs`) and what `Role::serving` adds to it: an answer
 //! from a node's state reflects everything that any client saw before the question.
 //!
 //! Node 0 is asked. Its knowledge of its own role may be arbitrarily old. A client can see an entry as soon as any node

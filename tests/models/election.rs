@@ -1,4 +1,4 @@
-//! An election after a refused connection (`broker/replica/src/raft/dead_leader.rs`): a node that believes the leader
+//! An election after a refused connection (`broker/replication/replica/src/raft/dead_leader.rs`): a node that believes the leader
 //! dead becomes a candidate at once, and the others vote although they heard from the leader a moment ago. In this
 //! model any node may become a candidate at any time, whether the leader is alive or not: a wrong guess must cost no
 //! more than an election. Votes are durable and may be counted long after they were given; nodes restart.

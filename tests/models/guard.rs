@@ -1,4 +1,4 @@
-//! The guard of a node that lost the end of its log (`broker/replica/src/raft/guard.rs`): when it votes again, and
+//! The guard of a node that lost the end of its log (`broker/replication/replica/src/raft/guard.rs`): when it votes again, and
 //! which candidates it votes for before that.
 //!
 //! Acknowledgements may be in flight for any time, even after their sender has lost what it acknowledged. A node may

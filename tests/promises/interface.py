@@ -171,8 +171,14 @@ def routes(version: Version) -> Iterator[str]:
         yield from methods("secured broker", BROKERS[0].http, samples.SECURED_BROKER_PATHS)
 
 
+def crate(version: Version, name: str) -> Path:
+    """Returns the folder of a crate. Releases differ in how deep it lies."""
+    (manifest,) = version.source.glob(f"broker/**/{name}/Cargo.toml")
+    return manifest.parent
+
+
 def remoting_requests(version: Version) -> Iterator[str]:
-    codes = re.findall(r"= (\d+), \w+;", (version.source / "broker/remoting/src/code.rs").read_text())
+    codes = re.findall(r"= (\d+), \w+;", (crate(version, "remoting") / "src/code.rs").read_text())
     with version.deployment.running(SECOND_RUN):
         for server, address in (("broker", version.deployment.leader("pair")), ("namesrv", NAME_SERVER)):
             with contextlib.closing(remoting.Connection(address, e2e.LEADER_TIMEOUT)) as connection:
@@ -200,7 +206,7 @@ def is_served(channel: grpc.Channel, path: str) -> bool:
 
 def definition(version: Version, name: str) -> Any:
     compiled = version.deployment.folder / f"{name}.pb"
-    protoc.main(["protoc", f"-I{version.source}/broker/api/proto", f"-o{compiled}", f"raftmq/admin/v1/{name}.proto"])
+    protoc.main(["protoc", f"-I{crate(version, 'api')}/proto", f"-o{compiled}", f"raftmq/admin/v1/{name}.proto"])
     (file,) = FileDescriptorSet.FromString(compiled.read_bytes()).file
     return file
 

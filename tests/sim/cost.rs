@@ -273,10 +273,10 @@ mod tests {
                      1: alloc::vec::Vec::push
                           at /rustc/library/alloc/src/vec.rs:1:1
                      2: raftmq_store::tail::Tail::push
-                          at ./broker/store/src/tail.rs:7:9
+                          at ./broker/storage/store/src/tail.rs:7:9
                      3: raftmq_service::produce::send
                      4: tokio::runtime::task::poll";
-        let named = "broker/store/src/tail.rs:7:9 < raftmq_service::produce::send";
+        let named = "broker/storage/store/src/tail.rs:7:9 < raftmq_service::produce::send";
         assert_eq!(places(trace), named);
     }
 

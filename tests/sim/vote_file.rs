@@ -1,5 +1,5 @@
 //! Reads the broker's vote file from the changes of a disk: votes, and whether the node withholds its vote. The format
-//! is defined in `broker/store/src/vote.rs`.
+//! is defined in `broker/storage/store/src/vote.rs`.
 
 use super::disk::{Change, FileId};
 

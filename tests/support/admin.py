@@ -15,7 +15,7 @@ PROTO = "raftmq/admin/v1/admin.proto"
 def generated_modules() -> Any:
     """Returns the modules with the messages and with the stubs."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.syspath_prepend(e2e.REPOSITORY / "broker/api/proto")
+        patch.syspath_prepend(e2e.REPOSITORY / "broker/protocols/api/proto")
         return grpc.protos_and_services(PROTO)
 
 

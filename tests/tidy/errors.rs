@@ -8,7 +8,10 @@ use crate::source::SourceFile;
 
 const PAGE: &str = "broker/docs/errors.md";
 /// Crates that answer clients.
-const SERVERS: [&str; 2] = ["broker/frontend/src/", "broker/namesrv/src/"];
+const SERVERS: [&str; 2] = [
+    "broker/frontends/frontend/src/",
+    "broker/frontends/namesrv/src/",
+];
 const NAME: &str = "ResponseCode::";
 
 /// Returns codes without a row, rows without a code, and rows with a wrong number.
@@ -68,7 +71,7 @@ fn codes_of_row(line: &str) -> Vec<(i32, &str)> {
 fn an_answer_that_the_page_does_not_explain_is_found() {
     let page = |text| SourceFile::planted(PAGE, text);
     let code = SourceFile::planted(
-        "broker/frontend/src/a.rs",
+        "broker/frontends/frontend/src/a.rs",
         "Refusal::new(ResponseCode::SYSTEM_BUSY, x)\nok(ResponseCode::SUCCESS, ResponseCode(3))\n",
     );
     let problems = |text| check_answers(&[page(text), code.clone()]).len();

@@ -4,7 +4,7 @@
 use crate::source::SourceFile;
 
 /// The table of all keys.
-const TABLE: &str = "broker/config/src/keys.rs";
+const TABLE: &str = "broker/common/config/src/keys.rs";
 
 /// It names a file with further keys, so it is read before any field is set.
 const READ_BY_NAME: &str = "tls.config.file";

@@ -10,16 +10,24 @@ fn problems(check: fn(&[SourceFile]) -> Vec<String>, path: &str, text: &str) -> 
 fn an_upward_dependency_is_found() {
     let text = "[dependencies]\nraftmq-store.workspace = true\nraftmq-remoting.workspace = true\n";
     assert_eq!(
-        problems(check_manifests, "broker/state/Cargo.toml", text),
+        problems(check_manifests, "broker/storage/state/Cargo.toml", text),
         1
     );
     assert_eq!(problems(check_manifests, "broker/Cargo.toml", text), 0);
     assert_eq!(
-        problems(check_words, "broker/store/Cargo.toml", "tokio = \"1\"\n"),
+        problems(
+            check_words,
+            "broker/storage/store/Cargo.toml",
+            "tokio = \"1\"\n"
+        ),
         1
     );
     assert_eq!(
-        problems(check_words, "broker/store/Cargo.toml", "# no tokio\n"),
+        problems(
+            check_words,
+            "broker/storage/store/Cargo.toml",
+            "# no tokio\n"
+        ),
         0
     );
 }
@@ -27,12 +35,15 @@ fn an_upward_dependency_is_found() {
 #[test]
 fn a_banned_word_is_found_in_code_and_not_in_comments() {
     let text = "//! Head.\n// no tokio here\nuse tokio::sync;\n";
-    assert_eq!(problems(check_words, "broker/remoting/src/a.rs", text), 1);
+    assert_eq!(
+        problems(check_words, "broker/protocols/remoting/src/a.rs", text),
+        1
+    );
     assert_eq!(problems(check_words, "broker/src/a.rs", text), 0);
     assert_eq!(
         problems(
             check_words,
-            "broker/state/src/a.rs",
+            "broker/storage/state/src/a.rs",
             "let n = rand::random();\n"
         ),
         1
@@ -62,7 +73,7 @@ fn a_seam_is_found_outside_its_place_and_an_unused_allowance_too() {
             "{text}"
         );
     }
-    let allowed = "broker/store/src/disk.rs";
+    let allowed = "broker/storage/store/src/disk.rs";
     assert_eq!(problems(check_seams, allowed, "use std::fs;"), 0);
     assert_eq!(problems(check_seams, allowed, "use std::io;"), 1);
 }
@@ -90,7 +101,7 @@ fn a_file_that_no_module_declares_is_found() {
         let file = SourceFile::planted(path, "//! Head.\n");
         assert_none(&check_modules(&[lib.clone(), file]));
     }
-    for path in ["broker/host/src/clock.rs", "broker/src/raft/wire.rs"] {
+    for path in ["broker/common/host/src/clock.rs", "broker/src/raft/wire.rs"] {
         let file = SourceFile::planted(path, "//! Head.\n");
         assert_eq!(check_modules(&[lib.clone(), file]).len(), 1, "{path}");
     }
@@ -120,7 +131,7 @@ fn a_page_names_files_relative_to_the_folder_that_it_documents() {
 #[test]
 fn an_incomplete_lint_file_and_a_stray_top_level_name_are_found() {
     let top = SourceFile::planted(".clippy.toml", "a = 1\nb = 2\n");
-    let nested = SourceFile::planted("broker/state/.clippy.toml", "a = 1\n");
+    let nested = SourceFile::planted("broker/storage/state/.clippy.toml", "a = 1\n");
     assert_eq!(check_lint_files(&[top, nested]).len(), 1);
     assert_eq!(
         check_top_level(&["broker".to_owned(), "scripts".to_owned()]).len(),

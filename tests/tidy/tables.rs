@@ -7,18 +7,18 @@ use crate::source::SourceFile;
 
 /// Each of our crates, with those of our crates that it may use.
 pub(crate) const CRATES: [(&str, &[&str]); 27] = [
-    ("broker/filter", &[]),
-    ("broker/remoting", &[]),
-    ("broker/auth", &["raftmq-remoting"]),
-    ("broker/state", &["raftmq-remoting"]),
-    ("broker/store", &[]),
-    ("broker/api", &[]),
-    ("broker/proto", &[]),
-    ("broker/host", &["raftmq-remoting", "raftmq-store"]),
-    ("broker/config", &["raftmq-auth", "raftmq-host"]),
-    ("broker/telemetry", &[]),
+    ("broker/common/filter", &[]),
+    ("broker/protocols/remoting", &[]),
+    ("broker/common/auth", &["raftmq-remoting"]),
+    ("broker/storage/state", &["raftmq-remoting"]),
+    ("broker/storage/store", &[]),
+    ("broker/protocols/api", &[]),
+    ("broker/protocols/proto", &[]),
+    ("broker/common/host", &["raftmq-remoting", "raftmq-store"]),
+    ("broker/common/config", &["raftmq-auth", "raftmq-host"]),
+    ("broker/common/telemetry", &[]),
     (
-        "broker/namesrv",
+        "broker/frontends/namesrv",
         &[
             "raftmq-auth",
             "raftmq-config",
@@ -29,7 +29,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/client",
+        "broker/common/client",
         &[
             "raftmq-auth",
             "raftmq-host",
@@ -39,7 +39,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/bench",
+        "broker/commands/bench",
         &[
             "raftmq-auth",
             "raftmq-cli",
@@ -50,7 +50,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/cli",
+        "broker/commands/cli",
         &[
             "raftmq-auth",
             "raftmq-client",
@@ -61,7 +61,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/replica",
+        "broker/replication/replica",
         &[
             "raftmq-config",
             "raftmq-host",
@@ -72,7 +72,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/archive",
+        "broker/replication/archive",
         &[
             "raftmq-config",
             "raftmq-host",
@@ -83,7 +83,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/import",
+        "broker/replication/import",
         &[
             "raftmq-remoting",
             "raftmq-replica",
@@ -92,7 +92,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/service",
+        "broker/services/service",
         &[
             "raftmq-archive",
             "raftmq-auth",
@@ -107,7 +107,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/console",
+        "broker/frontends/console",
         &[
             "raftmq-auth",
             "raftmq-client",
@@ -121,7 +121,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/frontend",
+        "broker/frontends/frontend",
         &[
             "raftmq-api",
             "raftmq-auth",
@@ -139,7 +139,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/grpc",
+        "broker/frontends/grpc",
         &[
             "raftmq-auth",
             "raftmq-config",
@@ -154,7 +154,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/tools",
+        "broker/commands/tools",
         &[
             "raftmq-api",
             "raftmq-archive",
@@ -173,7 +173,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/tls",
+        "broker/common/tls",
         &[
             "raftmq-auth",
             "raftmq-config",
@@ -228,17 +228,17 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
 
 /// Synchronous crates, which know no network, consensus or cluster.
 pub(crate) const SYNCHRONOUS: [&str; 5] = [
-    "broker/auth/",
-    "broker/filter/",
-    "broker/remoting/",
-    "broker/state/",
-    "broker/store/",
+    "broker/common/auth/",
+    "broker/common/filter/",
+    "broker/protocols/remoting/",
+    "broker/storage/state/",
+    "broker/storage/store/",
 ];
 
 /// Words that must not occur in files below these folders, including tests and manifests.
 pub(crate) const BANNED_WORDS: [(&[&str], &[&str], &str); 6] = [
     (
-        &["broker/service/"],
+        &["broker/services/service/"],
         &[
             "RemotingCommand",
             "RequestCode",
@@ -251,7 +251,7 @@ pub(crate) const BANNED_WORDS: [(&[&str], &[&str], &str); 6] = [
         "services know no frames, response codes or connections",
     ),
     (
-        &["broker/frontend/src/handler/"],
+        &["broker/frontends/frontend/src/handler/"],
         &["machine", "proposer", "cold_reads", "consensus"],
         "a handler decodes, calls a service and encodes: data is reached only through an authorized operation",
     ),
@@ -261,7 +261,7 @@ pub(crate) const BANNED_WORDS: [(&[&str], &[&str], &str); 6] = [
         "this crate is synchronous and knows no network, consensus or cluster",
     ),
     (
-        &["broker/state/"],
+        &["broker/storage/state/"],
         &["rand", "fastrand", "getrandom", "uuid"],
         "the state machine is a function of its log: no randomness",
     ),
@@ -317,19 +317,19 @@ pub(crate) struct Seam {
 pub(crate) const SEAMS: [Seam; 7] = [
     Seam {
         name: "machine",
-        within: "broker/console/src/page/",
+        within: "broker/frontends/console/src/page/",
         allowed: &[],
     },
     Seam {
         name: "machine",
-        within: "broker/grpc/",
+        within: "broker/frontends/grpc/",
         allowed: &[],
     },
     Seam {
         name: "machine",
-        within: "broker/frontend/",
+        within: "broker/frontends/frontend/",
         allowed: &[(
-            "broker/frontend/src/console/mod.rs",
+            "broker/frontends/frontend/src/console/mod.rs",
             "the console reads the state itself",
         )],
     },
@@ -338,7 +338,7 @@ pub(crate) const SEAMS: [Seam; 7] = [
         within: "",
         allowed: &[
             (
-                "broker/replica/src/raft/",
+                "broker/replication/replica/src/raft/",
                 "the one place that knows the consensus library",
             ),
             (
@@ -351,45 +351,54 @@ pub(crate) const SEAMS: [Seam; 7] = [
         name: "std::fs",
         within: "broker/",
         allowed: &[
-            ("broker/store/src/disk.rs", "the real disk"),
+            ("broker/storage/store/src/disk.rs", "the real disk"),
             (
-                "broker/frontend/src/port_keeper/listen_port.rs",
+                "broker/frontends/frontend/src/port_keeper/listen_port.rs",
                 "the files beside the keeper's socket",
             ),
             (
-                "broker/archive/src/cloud.rs",
+                "broker/replication/archive/src/cloud.rs",
                 "the real bucket may be a folder",
             ),
-            ("broker/host/src/memory.rs", "reads /proc"),
-            ("broker/host/src/net/hosts.rs", "part of the real network"),
+            ("broker/common/host/src/memory.rs", "reads /proc"),
             (
-                "broker/host/src/net/sockets.rs",
+                "broker/common/host/src/net/hosts.rs",
+                "part of the real network",
+            ),
+            (
+                "broker/common/host/src/net/sockets.rs",
                 "who may use a Unix socket",
             ),
-            ("broker/host/src/usage.rs", "reads /proc"),
+            ("broker/common/host/src/usage.rs", "reads /proc"),
             (
-                "broker/bench/",
+                "broker/commands/bench/",
                 "writes what was sent to a file, reads /proc",
             ),
             (
-                "broker/cli/",
+                "broker/commands/cli/",
                 "keeps the contexts of a person, writes pages of the manual",
             ),
             (
-                "broker/config/",
+                "broker/common/config/",
                 "reads the configuration before there is a disk",
             ),
-            ("broker/import/", "reads the files of RocketMQ"),
+            ("broker/replication/import/", "reads the files of RocketMQ"),
             (
-                "broker/namesrv/src/kv_config.rs",
+                "broker/frontends/namesrv/src/kv_config.rs",
                 "a small file of the name server, not of the log",
             ),
-            ("broker/namesrv/src/layout_file.rs", "another such file"),
-            ("broker/tls/src/pem.rs", "reads certificates and keys"),
+            (
+                "broker/frontends/namesrv/src/layout_file.rs",
+                "another such file",
+            ),
+            (
+                "broker/common/tls/src/pem.rs",
+                "reads certificates and keys",
+            ),
             ("broker/src/cli/port_keeper.rs", "removes a stale socket"),
             ("broker/src/cli/proxy.rs", "reads the proxy's configuration"),
             (
-                "broker/tools/",
+                "broker/commands/tools/",
                 "writes configuration for child processes, reads /proc",
             ),
         ],
