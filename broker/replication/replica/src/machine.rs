@@ -109,7 +109,7 @@ pub struct Machine {
     state: RwLock<State>,
     index: Arc<QueueIndex>,
     log: Arc<CommitLog>,
-    long_poll: Arc<LongPoll>,
+    pub(crate) long_poll: Arc<LongPoll>,
     /// Counts changes of topics and groups; the registrar and the caches of handlers watch it.
     metadata_version: watch::Sender<u64>,
     topic_changes: Mutex<TopicChanges>,

@@ -19,6 +19,7 @@
 //! | 14 | a batch in order that is repeated in part keeps its rest |
 //! | 15 | commands 36-37 and checkpoint version 15 (moves of groups); a deleted topic leaves moves |
 //! | 16 | the attribute `resize.wait`; units in durations of attributes; key-values `lost`; between broker names, their levels |
+//! | 17 | between members, whether a pull waits at a follower |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -40,7 +41,7 @@ use crate::output::Reject;
 pub const LEVEL_MIN: u8 = 1;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 16;
+pub const LEVEL_MAX: u8 = 17;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub const LEVEL_GRPC: u8 = 6;
@@ -75,6 +76,9 @@ pub const LEVEL_ROUTE_WAIT: u8 = 16;
 
 /// Level from which the messages that groups have lost are counted in the log.
 pub const LEVEL_LOSSES: u8 = 16;
+
+/// Level whose releases tell their leader whether a pull waits for the next commit. They do so at any level of the group.
+pub const LEVEL_LAZY_COMMITS: u8 = 17;
 
 impl Tag {
     /// The level that this command belongs to.

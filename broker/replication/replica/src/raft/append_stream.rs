@@ -26,15 +26,11 @@ use crate::alarm::Alarm;
 /// Longest wait for a write, and then for its answer, before the connection counts as dead. A healthy
 /// follower answers within a disk sync.
 pub(super) const APPEND_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request waits that carries only a commit index: the next entries carry it too. Otherwise each
-/// entry of a busy group would cost two requests.
+/// How long a request waits that carries only a commit index, if a pull waits at the follower. The next entries carry
+/// it too; otherwise each entry of a busy group would cost two requests.
 pub(super) const COMMIT_PAUSE: Duration = Duration::from_millis(1);
-/// The same while the group is busy: longer than the proposer takes for the next entry.
-pub(super) const BUSY_COMMIT_PAUSE: Duration = Duration::from_millis(5);
-/// A group is busy once entries have followed a commit within [`BUSY_COMMIT_PAUSE`] this often in a row.
-pub(super) const BUSY_STREAK: u32 = 16;
-/// What a longer gap takes off the streak, which counts up to twice [`BUSY_STREAK`]: a hiccup does not end it.
-const GAP_COST: u32 = BUSY_STREAK / 2;
+/// The same if none waits there. A follower's state is at most this much older than it could be.
+pub(super) const LAZY_COMMIT_PAUSE: Duration = Duration::from_millis(25);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 type Answers = BoxStream<'static, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
@@ -157,7 +153,9 @@ impl Exchange {
                 frame = self.connection.reader.expect(Kind::AppendResult), if self.unanswered > 0 => {
                     self.unanswered -= 1;
                     self.restart_deadline();
-                    return wire::decode_append_result(frame?).map(Some);
+                    let answer = wire::decode_append_result(frame?)?;
+                    self.requests.is_unwatched = answer.is_unwatched;
+                    return Ok(Some(answer.result));
                 }
                 () = &mut self.retired => return Err(io::Error::other("the connection is replaced")),
                 () = self.overdue.at(self.deadline) => return Err(io::ErrorKind::TimedOut.into()),
@@ -194,13 +192,11 @@ type Input = Peekable<BoxStream<'static, Request>>;
 /// same commit index or a higher one, and openraft takes the answer to one as the answer to all before it.
 struct Requests {
     input: Input,
-    /// A request without entries, and when it leaves.
+    /// A request without entries, and since when the follower has not been told of a commit.
     held: Option<(Request, Instant)>,
     due: Alarm,
-    /// When the first such request came after the last entries.
-    committed_at: Option<Instant>,
-    /// See [`BUSY_STREAK`].
-    streak: u32,
+    /// What the follower said last: that no client waits there.
+    is_unwatched: bool,
 }
 
 impl Requests {
@@ -209,8 +205,7 @@ impl Requests {
             input,
             held: None,
             due: Alarm::default(),
-            committed_at: None,
-            streak: 0,
+            is_unwatched: false,
         }
     }
 
@@ -220,37 +215,25 @@ impl Requests {
 
     /// This method is cancel safe.
     async fn next(&mut self) -> Option<Request> {
+        let pause = match self.is_unwatched {
+            true => LAZY_COMMIT_PAUSE,
+            false => COMMIT_PAUSE,
+        };
         loop {
-            let due = self.held.as_ref().map(|(_, due)| *due);
+            let since = self.held.as_ref().map(|(_, since)| *since);
             let request = tokio::select! {
                 biased;
                 request = self.input.next() => request,
-                () = self.due.at(due) => None,
+                () = self.due.at(since.map(|since| since + pause)) => None,
             };
             let held = self.held.take();
             let Some(request) = request else {
                 return held.map(|(request, _)| request);
             };
             if !request.entries.is_empty() {
-                match self
-                    .committed_at
-                    .take()
-                    .map(|at| at.elapsed() < BUSY_COMMIT_PAUSE)
-                {
-                    Some(true) => self.streak = (2 * BUSY_STREAK).min(self.streak + 1),
-                    Some(false) => self.streak = self.streak.saturating_sub(GAP_COST),
-                    None => {}
-                }
                 return Some(request);
             }
-            let now = Instant::now();
-            self.committed_at.get_or_insert(now);
-            let pause = if self.streak < BUSY_STREAK {
-                COMMIT_PAUSE
-            } else {
-                BUSY_COMMIT_PAUSE
-            };
-            self.held = Some((request, due.unwrap_or(now + pause)));
+            self.held = Some((request, since.unwrap_or_else(Instant::now)));
         }
     }
 }

@@ -156,7 +156,7 @@ pub fn raft_frame_examples() -> Vec<Vec<u8>> {
         }),
         Err(AppendError::HigherVote(vote)),
     ] {
-        wire::put_append_result(&mut out, &result);
+        wire::put_append_result(&mut out, &result.into());
         frames.push(out.split().freeze());
     }
     // If this frame could not be encoded, the test that counts the kinds would fail.

@@ -203,6 +203,7 @@ impl Consensus {
             heard: heard.clone(),
             log: Arc::clone(&log),
             checkpoints: Arc::clone(&parts.checkpoints),
+            pulls: Arc::clone(&parts.machine.long_poll),
             room: parts.room,
             metrics: Arc::clone(&parts.metrics),
         };

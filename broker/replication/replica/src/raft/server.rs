@@ -10,6 +10,7 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendError},
 };
 use raftmq_host::framing::frame_io::Refusals;
+use raftmq_state::level::LEVEL_LAZY_COMMITS;
 use raftmq_store::{CommitLog, RangeSource};
 use raftmq_telemetry::health::node_name;
 use tokio::{
@@ -34,12 +35,13 @@ use super::{
     runtime::timed,
     snapshot_intake::{SnapshotIntake, Taken},
     types::{LogId, TypeConfig, Vote},
-    wire::{self, Channel, Hello, Kind},
+    wire::{self, AppendAnswer, Channel, Hello, Kind},
 };
 use crate::{
     checkpoint::Checkpoints,
     config::GroupFormation,
     disk_guard::{RoomLimits, room},
+    long_poll::LongPoll,
     metrics::Metrics,
     net::{Accepted, Listener},
 };
@@ -75,6 +77,7 @@ pub(crate) struct RaftServer {
     pub heard: Pulse,
     pub log: Arc<CommitLog>,
     pub checkpoints: Arc<Checkpoints>,
+    pub pulls: Arc<LongPoll>,
     pub room: RoomLimits,
     pub metrics: Arc<Metrics>,
 }
@@ -244,7 +247,11 @@ impl RaftServer {
                     }
                     (None, Ok(_)) | (_, Err(_)) => {}
                 }
-                wire::put_append_result(&mut answers, &result);
+                let answer = AppendAnswer {
+                    result,
+                    is_unwatched: hello.level >= LEVEL_LAZY_COMMITS && self.pulls.parked() == 0,
+                };
+                wire::put_append_result(&mut answers, &answer);
             }
             writer.send(&answers).await?;
             answers.clear();
@@ -440,6 +447,6 @@ async fn refuse_append(connection: PeerConnection, own: Vote) -> Result<(), io::
         return Err(io::Error::other("the leader's term is later than it said"));
     }
     let mut answer = BytesMut::new();
-    wire::put_append_result(&mut answer, &Err(AppendError::HigherVote(own)));
+    wire::put_append_result(&mut answer, &Err(AppendError::HigherVote(own)).into());
     writer.send(&answer).await
 }

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 
 use super::{
-    super::append_stream::{APPEND_ANSWER_TIMEOUT, BUSY_COMMIT_PAUSE, BUSY_STREAK, COMMIT_PAUSE},
+    super::append_stream::{APPEND_ANSWER_TIMEOUT, COMMIT_PAUSE, LAZY_COMMIT_PAUSE},
     super::handshakes::SPARE_MAX,
     *,
 };
@@ -53,6 +53,10 @@ fn committed(index: u64) -> AppendEntriesRequest<TypeConfig> {
 /// A follower that answers each request at once with its last entry, or else with the commit index, and reads no
 /// other before that is written. It waits for `pause` before each answer.
 async fn follow(net: &MemoryNet, pause: Duration) {
+    follow_as(net, pause, false).await;
+}
+
+async fn follow_as(net: &MemoryNet, pause: Duration, is_unwatched: bool) {
     let mut listener = net.bind(FOLLOWER.parse().unwrap()).await.unwrap();
     tokio::spawn(async move {
         while let Ok(accepted) = listener.accept().await {
@@ -64,7 +68,14 @@ async fn follow(net: &MemoryNet, pause: Duration) {
                     let last = request.entries.last().map(|entry| entry.log_id);
                     let last = last.or(request.leader_commit);
                     sleep(pause).await;
-                    wire::put_append_result(&mut out, &Ok(last));
+                    let result = Ok(last);
+                    wire::put_append_result(
+                        &mut out,
+                        &wire::AppendAnswer {
+                            result,
+                            is_unwatched,
+                        },
+                    );
                     connection.writer.send(&out).await?;
                     out.clear();
                 }
@@ -120,22 +131,19 @@ async fn what_is_committed_is_told_with_the_next_entries_or_alone_after_a_moment
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_group_sends_one_request_for_each_entry() {
-    let net = MemoryNet::default();
-    follow(&net, Duration::ZERO).await;
-    let mut client = client(&net);
-    for (pause, commits) in [(3 * COMMIT_PAUSE, BUSY_STREAK), (2 * BUSY_COMMIT_PAUSE, 99)] {
+async fn a_follower_is_told_of_each_commit_only_if_a_pull_waits_there() {
+    for (is_unwatched, commits) in [(true, 1), (false, 100)] {
+        let net = MemoryNet::default();
+        follow_as(&net, Duration::ZERO, is_unwatched).await;
+        let mut client = client(&net);
         let rounds = stream::iter(0..100).then(move |index| async move {
-            sleep(pause).await;
+            sleep(LAZY_COMMIT_PAUSE / 2).await;
             stream::iter([request(index, 10), committed(index)])
         });
         let option = RPCOption::new(Duration::from_secs(1));
         let answers = client.stream_append(Box::pin(rounds.flatten()), option);
         // The last commit is told in any case.
-        assert_eq!(
-            answers.await.unwrap().count().await,
-            100 + commits as usize + 1
-        );
+        assert_eq!(answers.await.unwrap().count().await, 100 + commits);
     }
 }
 

@@ -448,11 +448,29 @@ pub(crate) fn decode_append(
     decode().ok_or_else(|| malformed("append"))
 }
 
+/// The answer to one append request.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct AppendAnswer {
+    pub result: AppendResult<TypeConfig>,
+    /// Whether the follower has accepted the request, and no client waits there for the next commit. Only a leader that
+    /// supports `LEVEL_LAZY_COMMITS` may be told so.
+    pub is_unwatched: bool,
+}
+
+impl From<AppendResult<TypeConfig>> for AppendAnswer {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        Self {
+            result,
+            is_unwatched: false,
+        }
+    }
+}
+
 /// Appends the frame of the answer to one append request.
-pub(crate) fn put_append_result(out: &mut BytesMut, result: &AppendResult<TypeConfig>) {
-    put_frame(out, Kind::AppendResult, |out| match result {
+pub(crate) fn put_append_result(out: &mut BytesMut, answer: &AppendAnswer) {
+    put_frame(out, Kind::AppendResult, |out| match &answer.result {
         Ok(matched) => {
-            out.put_u8(0);
+            out.put_u8(if answer.is_unwatched { 3 } else { 0 });
             put_log_id(out, matched.as_ref());
         }
         // The frame has no room for the hint. Without one, the leader searches for the last entry that matches.
@@ -468,17 +486,22 @@ pub(crate) fn put_append_result(out: &mut BytesMut, result: &AppendResult<TypeCo
 }
 
 /// Decodes the answer to an append request from the body of its frame.
-pub(crate) fn decode_append_result(mut body: Bytes) -> Result<AppendResult<TypeConfig>, io::Error> {
+pub(crate) fn decode_append_result(mut body: Bytes) -> Result<AppendAnswer, io::Error> {
     let body = &mut body;
     let mut decode = || {
-        Some(match body.try_get_u8().ok()? {
-            0 => Ok(get_log_id(body)?),
+        let kind = body.try_get_u8().ok()?;
+        let result = match kind {
+            0 | 3 => Ok(get_log_id(body)?),
             1 => Err(AppendError::Conflict {
                 log_id: get_log_id(body)??,
                 hint: None,
             }),
             2 => Err(AppendError::HigherVote(get_vote(body)?)),
             _ => return None,
+        };
+        Some(AppendAnswer {
+            result,
+            is_unwatched: kind == 3,
         })
     };
     decode().ok_or_else(|| malformed("append result"))

@@ -60,10 +60,17 @@ fn append_results_survive_the_wire() {
         }),
         Err(AppendError::HigherVote(vote())),
     ] {
-        let mut frame = BytesMut::new();
-        put_append_result(&mut frame, &result);
+        let is_unwatched = result == Ok(Some(id));
+        let (answer, mut frame) = (
+            AppendAnswer {
+                result,
+                is_unwatched,
+            },
+            BytesMut::new(),
+        );
+        put_append_result(&mut frame, &answer);
         let body = body_of(&frame, Kind::AppendResult);
-        assert_eq!(decode_append_result(body).unwrap(), result);
+        assert_eq!(decode_append_result(body).unwrap(), answer);
     }
 }
 
