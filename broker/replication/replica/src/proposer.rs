@@ -1,15 +1,18 @@
 //! The proposer: one task that gathers commands from the handlers into Raft entries.
 //!
 //! On an idle node a command leaves at once. Under load the next entry fills while others are in flight
-//! (`queue.rs`), or while many clients are about to send again (`linger.rs`). The store timestamp of
-//! a batch is set here.
+//! (`queue.rs`), or until its turn (`linger.rs`). The store timestamp of a batch is set here.
 
 mod linger;
+mod pace;
 mod queue;
 
-use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
-    atomic::{AtomicUsize, Ordering},
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
 
 use raftmq_state::{EncodedCommand, PayloadBuilder, Reply};
@@ -21,7 +24,7 @@ use tokio::{
 };
 
 use self::{
-    linger::COMMANDS_LARGE,
+    linger::{COMMANDS_LARGE, Source},
     queue::{Batch, Queue, Step, Waiting},
 };
 use crate::{
@@ -82,6 +85,9 @@ type Done = Box<dyn FnOnce(Outcome) + Send>;
 pub struct Proposal {
     command: EncodedCommand,
     term: Option<u64>,
+    source: Source,
+    /// Requests of clients that it answers, at least 1.
+    requests: usize,
     done: Done,
 }
 
@@ -96,13 +102,60 @@ impl Proposal {
         Self {
             command,
             term,
+            source: Source::Urgent(None),
+            requests: 1,
             done,
         }
     }
 
+    /// Names the client that has sent it. It may then wait a few milliseconds for others, if that does not slow the client.
+    #[must_use]
+    pub fn of_client(mut self, address: SocketAddr) -> Self {
+        self.source = Source::Client(address.into());
+        self
+    }
+
     /// Queues it by itself.
     pub fn submit(self, proposer: &Proposer) {
-        proposer.submit_in(self.term, 1, self.command, self.done);
+        let pushed = proposer.change(|queue, since| queue.push(Waiting::new(self, since)));
+        fail(pushed.err());
+    }
+
+    /// Returns a proposal with the future of its outcome.
+    fn awaited(command: EncodedCommand) -> (Self, impl Future<Output = Outcome>) {
+        let (sender, receiver) = oneshot::channel();
+        // The caller may have given up; the command is applied all the same.
+        let proposal = Self::new(command, None, |outcome| drop(sender.send(outcome)));
+        let outcome = async { receiver.await.unwrap_or(Err(SubmitError::Unknown)) };
+        (proposal, outcome)
+    }
+}
+
+/// A place in the next entry, which waits for about a millisecond until this is used or dropped.
+#[derive(Debug)]
+pub struct Reservation {
+    proposer: Arc<Proposer>,
+    /// Number of the last entry before it.
+    after: u64,
+}
+
+impl Reservation {
+    /// Like [`Proposer::propose`]. If the entry has left already, the command goes into the next.
+    ///
+    /// # Errors
+    /// See [`SubmitError`].
+    pub async fn propose(self, command: EncodedCommand) -> Result<Reply, SubmitError> {
+        let (mut proposal, outcome) = Proposal::awaited(command);
+        proposal.source = Source::Reserved;
+        proposal.submit(&self.proposer);
+        drop(self);
+        outcome.await.map(|applied| applied.reply)
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.proposer.change(|queue, _| queue.release(self.after));
     }
 }
 
@@ -157,7 +210,7 @@ impl Proposer {
     /// Queues `command`. `done` runs exactly once. It must not block, and may run before this
     /// method returns (when the command is refused).
     pub fn submit(&self, command: EncodedCommand, done: impl FnOnce(Outcome) + Send + 'static) {
-        self.submit_in(None, 1, command, Box::new(done));
+        Proposal::new(command, None, done).submit(self);
     }
 
     /// Queues commands for one entry, so that all of them are applied or none. Raft may refuse an entry and accept the next.
@@ -165,18 +218,12 @@ impl Proposer {
         fail(self.change(|queue, since| queue.push_together(proposals, since)));
     }
 
-    fn submit_in(&self, term: Option<u64>, requests: usize, command: EncodedCommand, done: Done) {
-        let pushed = self.change(|queue, since| {
-            queue.push(Waiting {
-                command,
-                term,
-                requests,
-                joins_previous: false,
-                done,
-                since,
-            })
-        });
-        fail(pushed.err());
+    /// Reserves a place in the next entry, for a command that another task is about to propose.
+    pub fn reserve(self: &Arc<Self>) -> Reservation {
+        // The task need not wake: it asks the queue again before it proposes.
+        let after = self.queue().reserve(Instant::now());
+        let proposer = Arc::clone(self);
+        Reservation { proposer, after }
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -225,7 +272,7 @@ impl Proposer {
     /// # Errors
     /// See [`SubmitError`].
     pub async fn propose_entry(&self, command: EncodedCommand) -> Outcome {
-        self.propose_in(None, 1, command).await
+        self.propose_in(None, command).await
     }
 
     /// Like [`propose`](Self::propose), but proposes only while this node leads in `term`.
@@ -237,7 +284,7 @@ impl Proposer {
         command: EncodedCommand,
         term: u64,
     ) -> Result<Reply, SubmitError> {
-        let applied = self.propose_in(Some(term), 1, command).await;
+        let applied = self.propose_in(Some(term), command).await;
         applied.map(|applied| applied.reply)
     }
 
@@ -251,23 +298,46 @@ impl Proposer {
         command: EncodedCommand,
         requests: usize,
     ) -> Result<Reply, SubmitError> {
-        let applied = self.propose_in(None, requests.max(1), command).await;
-        applied.map(|applied| applied.reply)
+        self.propose_from(Source::Urgent(None), command, requests)
+            .await
     }
 
-    async fn propose_in(
+    /// Like [`propose_shared`](Self::propose_shared), for requests of this client. Unless it `is_urgent`, the
+    /// command may wait as with [`Proposal::of_client`].
+    ///
+    /// # Errors
+    /// See [`SubmitError`].
+    pub async fn propose_for(
         &self,
-        term: Option<u64>,
-        requests: usize,
+        client: SocketAddr,
+        is_urgent: bool,
         command: EncodedCommand,
-    ) -> Outcome {
-        let (sender, receiver) = oneshot::channel();
-        let done = move |outcome| {
-            // The caller may have given up; the command is applied all the same.
-            let _ = sender.send(outcome);
+        requests: usize,
+    ) -> Result<Reply, SubmitError> {
+        let source = match is_urgent {
+            true => Source::Urgent(Some(client.into())),
+            false => Source::Client(client.into()),
         };
-        self.submit_in(term, requests, command, Box::new(done));
-        receiver.await.unwrap_or(Err(SubmitError::Unknown))
+        self.propose_from(source, command, requests).await
+    }
+
+    async fn propose_from(
+        &self,
+        source: Source,
+        command: EncodedCommand,
+        requests: usize,
+    ) -> Result<Reply, SubmitError> {
+        let (mut proposal, outcome) = Proposal::awaited(command);
+        (proposal.source, proposal.requests) = (source, requests.max(1));
+        proposal.submit(self);
+        outcome.await.map(|applied| applied.reply)
+    }
+
+    async fn propose_in(&self, term: Option<u64>, command: EncodedCommand) -> Outcome {
+        let (mut proposal, outcome) = Proposal::awaited(command);
+        proposal.term = term;
+        proposal.submit(self);
+        outcome.await
     }
 
     /// Returns whether no command waits for an entry or an outcome.

@@ -10,6 +10,7 @@
 
 pub mod access;
 pub mod archive;
+mod arrivals;
 pub mod auth;
 pub mod catalog;
 pub mod channel;

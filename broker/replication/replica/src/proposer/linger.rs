@@ -1,49 +1,57 @@
 //! Decides when the waiting commands leave as an entry. No clock, no I/O: times are arguments.
 //!
-//! An entry costs the group a sync on each node and a dozen wake-ups, however few commands it has. So unless it is
-//! full, or the node is nearly idle, it waits for two things, each for at most [`WAIT_MAX`]:
+//! An entry costs a sync, two packets and several wake-ups on each broker, however few commands it has. If commands leave
+//! as they come, they share entries only once the processors are full. A fixed delay would fix that, but it divides the
+//! rate of every client that waits for each answer.
 //!
-//! - **The entries before it.** The disks are busy with those anyway. A large one counts until the worker that
-//!   answers it has nothing else to do, so entries grow when the processor is short.
-//! - **The clients that were just answered**, if they send one message after another. They come back one by one, and
-//!   an entry that leaves with the first makes the others wait for two syncs. Clients that send at their own pace
-//!   would only be delayed. They give themselves away by coming late, or without having been answered.
+//! The rule: **while commands overlap, entries are [`SPACING`] apart, unless that would hold somebody up.** That is the
+//! broker itself, or a client in lockstep with its answers (`pace.rs`).
+//!
+//! Unless it is full, an entry also waits for what is about to happen, for at most [`WAIT_MAX`]:
+//!
+//! - **Clients in lockstep that were just answered.** They come back one by one, and an entry that leaves with the first
+//!   makes the others wait for two syncs.
+//! - **The entries before it.** The disks are busy with those anyway. A large one counts until the worker that answers it
+//!   has nothing else to do, so entries grow when the processor is short.
+//! - **Commands for which a place is reserved**, such as the pop that takes a message of this entry.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use super::ENTRY_BYTES;
+use super::{
+    ENTRY_BYTES,
+    pace::{ClientId, Paces},
+};
 
+/// The least time between two entries that hold nobody up. The timer of the runtime adds up to a millisecond.
+const SPACING: Duration = Duration::from_millis(2);
 /// How long an entry waits for clients: this much, and [`WAIT_EACH`] for each command. Entries in flight get half
-/// of that, or of the time that the last one took. The timer of the runtime may add a millisecond.
+/// of that, or of the time that the last one took.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 /// Time for one response and the next request on a slow machine.
 const WAIT_EACH: Duration = Duration::from_micros(75);
-/// The longest wait of either kind.
+/// The longest wait of any kind.
 const WAIT_MAX: Duration = Duration::from_millis(4);
-/// With fewer commands under way there is little to save, so an entry does not wait.
+/// With fewer commands under way, an entry waits neither for clients nor for other entries: there is little to save.
 const COMMANDS_MIN: usize = 4;
 /// Size from which an entry is waited for until its worker has caught up. Finding that out costs a wake-up.
 pub(super) const COMMANDS_LARGE: usize = 16;
 /// An entry with this many commands counts as full: its own cost is small beside theirs.
 const COMMANDS_FULL: usize = 256;
-/// One in this many commands may come unexpectedly, such as consumer offsets among sends.
-const UNEXPECTED_SHARE: usize = 8;
-/// The credit that a useless wait for clients costs. A useful one earns 1.
-const MISS_COST: u8 = 4;
-/// The credit after a pause.
-const CREDIT_MIN: u8 = 3 * MISS_COST;
-/// The highest credit: on a busy machine even nearby clients are late now and then.
-const CREDIT_MAX: u8 = 8 * MISS_COST;
-/// The first pause in waiting for clients, in which they are counted. A short burst ends within it. Unit: entries.
-const PAUSE_MIN: u32 = 8;
-/// The longest pause. Each is four times as long as the one before. Unit: entries.
-const PAUSE_MAX: u32 = 2048;
-/// Time without entries after which nothing is known about the clients.
-const IDLE: Duration = Duration::from_millis(100);
 
-/// Counts the commands that wait, are in flight, or are expected.
+/// Who waits for a command, which decides whether it may be delayed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    /// Somebody who must not be held up: the broker itself, or a client such as an ordered consumer.
+    Urgent(Option<ClientId>),
+    /// A client, which may be in lockstep.
+    Client(ClientId),
+    /// It fills a reserved place, and leaves with the command that has prompted it.
+    Reserved,
+}
+
+/// Counts the commands that wait, are in flight, or are expected. A command counts as the requests that it answers.
 #[derive(Debug, Default)]
 pub(super) struct Linger {
     commands: usize,
@@ -55,76 +63,58 @@ pub(super) struct Linger {
     left_at: Option<Instant>,
     /// How long the last entry took, from its proposal to its outcome.
     commit_time: Duration,
-    clients: Clients,
+    /// Whether a command has arrived while another was under way: of the last entry, and of the next.
+    overlaps: [bool; 2],
+    /// Whether a waiting command holds somebody up.
+    is_urgent: bool,
+    paces: Paces,
+    returning: Returning,
+    /// The reserved places of the next entry that are still empty, and when the first was reserved.
+    reserved: Option<(usize, Instant)>,
 }
 
-/// What is known about the senders of the commands.
-#[derive(Debug)]
-struct Clients {
-    /// Commands that were answered and have not been followed by new ones.
-    missing: usize,
+/// The commands that clients in lockstep are about to send.
+#[derive(Debug, Default)]
+struct Returning {
+    by_client: BTreeMap<ClientId, usize>,
+    commands: usize,
     /// When the next entry began to wait for them.
     since: Option<Instant>,
-    /// Commands that the last entry has waited for in vain.
-    late: usize,
-    /// Commands that arrived since the last entry while none was missing.
-    unexpected: usize,
-    credit: u8,
-    /// Length of the last pause, and what is left of it. Unit: entries.
-    pause: u32,
-    pause_left: u32,
 }
 
-impl Default for Clients {
-    fn default() -> Self {
-        Self {
-            missing: 0,
-            since: None,
-            late: 0,
-            unexpected: 0,
-            credit: CREDIT_MIN,
-            pause: PAUSE_MIN,
-            pause_left: PAUSE_MIN,
-        }
-    }
-}
-
-impl Clients {
-    /// Learns from an entry of a busy node whether waiting for them is of use.
-    fn judge(&mut self, commands: usize, is_full: bool) {
-        if self.pause_left > 0 {
-            if self.pause_left > PAUSE_MIN {
-                self.missing = 0;
+impl Returning {
+    fn arrived(&mut self, client: ClientId, commands: usize) {
+        if let Some(expected) = self.by_client.get_mut(&client) {
+            let commands = commands.min(*expected);
+            *expected -= commands;
+            self.commands -= commands;
+            if *expected == 0 {
+                self.by_client.remove(&client);
             }
-            self.pause_left -= 1;
-            return;
-        }
-        let were_expected = self.unexpected <= self.late + commands / UNEXPECTED_SHARE;
-        self.late = if is_full { 0 } else { self.missing };
-        self.missing -= self.late;
-        if is_full || (were_expected && self.late == 0) {
-            self.credit = CREDIT_MAX.min(self.credit + 1);
-            if self.credit == CREDIT_MAX {
-                self.pause = PAUSE_MIN;
-            }
-        } else if self.credit > MISS_COST {
-            self.credit -= MISS_COST;
-        } else {
-            self.credit = CREDIT_MIN;
-            self.pause = PAUSE_MAX.min(4 * self.pause);
-            self.pause_left = self.pause;
         }
     }
 }
 
 impl Linger {
     /// Records new commands of this total size.
-    pub(super) fn arrived(&mut self, commands: usize, bytes: usize) {
+    pub(super) fn arrived(&mut self, source: Source, commands: usize, bytes: usize, now: Instant) {
+        match source {
+            Source::Urgent(client) => {
+                self.is_urgent = true;
+                // Its next commands may well depend on this one.
+                if let Some(client) = client {
+                    self.returning.arrived(client, usize::MAX);
+                }
+            }
+            Source::Client(client) => {
+                self.is_urgent |= self.paces.sent(client, commands, self.soon(), now);
+                self.returning.arrived(client, commands);
+            }
+            Source::Reserved => {}
+        }
+        self.overlaps[1] |= source != Source::Reserved && self.commands + self.in_flight > 0;
         self.commands += commands;
         self.bytes += bytes;
-        let expected = commands.min(self.clients.missing);
-        self.clients.missing -= expected;
-        self.clients.unexpected += commands - expected;
     }
 
     /// Records that waiting commands of this total size were given up.
@@ -133,30 +123,55 @@ impl Linger {
         self.bytes -= bytes;
     }
 
+    /// Reserves a place in the next entry.
+    pub(super) fn reserve(&mut self, now: Instant) {
+        self.reserved.get_or_insert((0, now)).0 += 1;
+    }
+
+    /// Records that a reserved place of the next entry is filled or given up.
+    pub(super) fn release(&mut self) {
+        if let Some((places, _)) = &mut self.reserved {
+            *places -= 1;
+        }
+    }
+
     /// Records that waiting commands leave as an entry.
     pub(super) fn left(&mut self, commands: usize, bytes: usize, now: Instant) {
-        if self.left_at.is_some_and(|last| now >= last + IDLE) {
-            self.clients = Clients::default();
-        } else if self.under_way() >= COMMANDS_MIN {
-            let is_full = self.is_full();
-            self.clients.judge(commands, is_full);
+        if self.returns_by().is_some_and(|due| due <= now) {
+            self.returning = Returning::default();
         }
-        self.clients.unexpected = 0;
-        self.clients.since = (self.clients.missing > 0).then_some(now);
+        self.paces.sweep(now);
         self.commands -= commands;
         self.bytes -= bytes;
         self.in_flight += commands;
         self.left_at = Some(now);
+        self.overlaps = [self.overlaps[1], false];
+        // What did not fit into the entry has waited already.
+        self.is_urgent = self.commands > 0;
+        self.reserved = None;
     }
 
     /// Records that the commands of an entry are being answered, `commit_time` after it left.
-    pub(super) fn answered(&mut self, commands: usize, commit_time: Duration, now: Instant) {
-        self.commit_time = commit_time;
-        self.in_flight -= commands;
-        self.clients.missing += commands;
+    pub(super) fn answered(
+        &mut self,
+        sources: &[(Source, usize)],
+        commit_time: Duration,
+        now: Instant,
+    ) {
+        let (soon, awaited) = (self.soon(), time_for(self.under_way()));
         // The wait of a command that has arrived does not begin again.
-        if self.commands == 0 || self.clients.since.is_none() {
-            self.clients.since = Some(now);
+        if self.commands == 0 || self.returning.commands == 0 {
+            self.returning.since = Some(now);
+        }
+        self.commit_time = commit_time;
+        for &(source, commands) in sources {
+            self.in_flight -= commands;
+            if let Source::Client(client) = source
+                && self.paces.answered(client, commands, soon, now) <= awaited
+            {
+                *self.returning.by_client.entry(client).or_default() += commands;
+                self.returning.commands += commands;
+            }
         }
     }
 
@@ -172,19 +187,18 @@ impl Linger {
 
     /// Returns until when the next entry waits; `None` if it may leave now.
     pub(super) fn until(&self, now: Instant) -> Option<Instant> {
-        if self.under_way() < COMMANDS_MIN || self.is_full() {
+        if self.is_full() {
             return None;
         }
-        let (since, wait) = if self.clients.missing > 0 && self.clients.pause_left == 0 {
-            (self.clients.since?, time_for(self.under_way()))
-        } else if self.in_flight + self.answering > 0 {
-            // Two at a time keep a disk busy.
-            let time = time_for(self.in_flight + self.answering).max(self.commit_time);
-            (self.left_at?, time / 2)
-        } else {
-            return None;
+        let is_spaced = !self.is_urgent && self.overlaps.contains(&true);
+        let spaced = self.left_at.filter(|_| is_spaced).map(|at| at + SPACING);
+        let reserved = self.reserved.filter(|(places, _)| *places > 0);
+        let reserved = reserved.map(|(_, since)| since + WAIT_MIN);
+        let busy = match self.under_way() >= COMMANDS_MIN {
+            true => self.returns_by().or_else(|| self.half_done_by()),
+            false => None,
         };
-        Some(since + wait.min(WAIT_MAX)).filter(|until| now < *until)
+        spaced.max(reserved).max(busy).filter(|until| now < *until)
     }
 
     /// Returns whether the waiting commands fill an entry.
@@ -192,13 +206,37 @@ impl Linger {
         self.commands >= COMMANDS_FULL || self.bytes >= ENTRY_BYTES
     }
 
+    /// Returns when the clients in lockstep should all be back, if any is missing.
+    fn returns_by(&self) -> Option<Instant> {
+        let since = self.returning.since?;
+        (self.returning.commands > 0).then(|| since + time_for(self.under_way()))
+    }
+
+    /// Returns when the entries in flight should be half done, if there are any. Two at a time keep a disk busy.
+    fn half_done_by(&self) -> Option<Instant> {
+        let commands = self.in_flight + self.answering;
+        let time = round_trips(commands).max(self.commit_time) / 2;
+        (commands > 0).then_some(self.left_at? + time.min(WAIT_MAX))
+    }
+
+    /// Returns the time within which a client in lockstep follows its answers.
+    fn soon(&self) -> Duration {
+        time_for(self.under_way()).max(SPACING)
+    }
+
     fn under_way(&self) -> usize {
-        self.commands + self.in_flight + self.clients.missing
+        self.commands + self.in_flight + self.returning.commands
     }
 }
 
-fn time_for(commands: usize) -> Duration {
+/// Returns how long it takes to answer this many commands and to read as many new ones.
+fn round_trips(commands: usize) -> Duration {
     WAIT_MIN + WAIT_EACH * u32::try_from(commands).unwrap_or(u32::MAX)
+}
+
+/// Returns how long an entry waits for that.
+fn time_for(commands: usize) -> Duration {
+    round_trips(commands).min(WAIT_MAX)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{
     Done, ENTRY_BYTES, Proposal, SubmitError,
-    linger::{COMMANDS_LARGE, Linger},
+    linger::{COMMANDS_LARGE, Linger, Source},
 };
 
 /// Number of commands at which an entry is closed; bounds how long one apply holds the state lock.
@@ -27,12 +27,27 @@ pub(super) struct Waiting {
     pub command: EncodedCommand,
     /// The only term in which it may be proposed; `None` = any.
     pub term: Option<u64>,
+    pub source: Source,
     /// Requests of clients that it answers, at least 1. [`Linger`] counts each as a command.
     pub requests: usize,
     /// Whether it must be in the same entry as the command before it.
     pub joins_previous: bool,
     pub done: Done,
     pub since: Instant,
+}
+
+impl Waiting {
+    pub(super) fn new(proposal: Proposal, since: Instant) -> Self {
+        Self {
+            command: proposal.command,
+            term: proposal.term,
+            source: proposal.source,
+            requests: proposal.requests,
+            joins_previous: false,
+            done: proposal.done,
+            since,
+        }
+    }
 }
 
 /// The commands of one entry.
@@ -46,7 +61,8 @@ pub(super) struct Batch {
 
 struct InFlight {
     number: u64,
-    requests: usize,
+    /// The source of each command, and the requests that it answers.
+    sources: Vec<(Source, usize)>,
     bytes: usize,
     /// Empty once the entry was given up. It still counts until Raft reports its outcome.
     dones: Vec<Done>,
@@ -98,7 +114,8 @@ impl Queue {
             return Err((waiting.done, SubmitError::Stopped));
         }
         self.bytes += bytes;
-        self.linger.arrived(waiting.requests, bytes);
+        self.linger
+            .arrived(waiting.source, waiting.requests, bytes, waiting.since);
         self.waiting.push_back(waiting);
         Ok(())
     }
@@ -118,16 +135,26 @@ impl Queue {
         let term = proposals.iter().filter_map(|one| one.term).min();
         let push = |(position, one): (usize, Proposal)| {
             let waiting = Waiting {
-                command: one.command,
                 term,
-                requests: 1,
                 joins_previous: position > 0,
-                done: one.done,
-                since,
+                ..Waiting::new(one, since)
             };
             self.push(waiting).err()
         };
         proposals.into_iter().enumerate().filter_map(push).collect()
+    }
+
+    /// Reserves a place in the next entry. Returns what [`Self::release`] needs.
+    pub(super) fn reserve(&mut self, now: Instant) -> u64 {
+        self.linger.reserve(now);
+        self.batches
+    }
+
+    /// Ends a reservation, unless its entry has left.
+    pub(super) fn release(&mut self, after: u64) {
+        if after == self.batches {
+            self.linger.release();
+        }
     }
 
     /// Returns the task's next step.
@@ -194,7 +221,9 @@ impl Queue {
             count += 1;
             bytes += next.command.len();
         }
-        let requests: usize = self.waiting.range(..count).map(|next| next.requests).sum();
+        let sources = self.waiting.range(..count);
+        let sources = Vec::from_iter(sources.map(|next| (next.source, next.requests)));
+        let requests = sources.iter().map(|(_, requests)| requests).sum();
         let taken = self.waiting.drain(..count);
         let (commands, dones) = taken.map(|taken| (taken.command, taken.done)).unzip();
         if self.waiting.is_empty() {
@@ -205,7 +234,7 @@ impl Queue {
         let number = self.batches;
         self.in_flight.push_back(InFlight {
             number,
-            requests,
+            sources,
             bytes,
             dones,
             since,
@@ -230,7 +259,7 @@ impl Queue {
         };
         self.bytes -= entry.bytes;
         self.linger
-            .answered(entry.requests, now - entry.left_at, now);
+            .answered(&entry.sources, now - entry.left_at, now);
         if entry.dones.len() >= COMMANDS_LARGE {
             self.linger.worker_began(entry.dones.len());
         }
@@ -312,6 +341,7 @@ mod tests {
         let waiting = Waiting {
             command: command.encode(),
             term,
+            source: Source::Urgent(None),
             requests: 1,
             joins_previous: false,
             done: Box::new(|_| {}),
@@ -342,6 +372,7 @@ mod tests {
         let shared = Waiting {
             command: Command::RaiseLevel { level: 2 }.encode(),
             term: None,
+            source: Source::Urgent(None),
             requests: 32,
             joins_previous: false,
             done: Box::new(|_| {}),
@@ -352,6 +383,29 @@ mod tests {
         push(&mut queue, 1, None, now);
         assert!(matches!(queue.plan(now), Step::LingerUntil(_)));
         assert_eq!(queue.finish(number, now).len(), 1);
+    }
+
+    #[test]
+    fn an_entry_waits_for_its_reserved_places_but_not_for_long() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        let (first, second) = (queue.reserve(now), queue.reserve(now));
+        push(&mut queue, 1, None, now);
+        queue.release(first);
+        let Step::LingerUntil(until) = queue.plan(now) else {
+            unreachable!("a place is still reserved");
+        };
+        assert_eq!(until - now, Duration::from_millis(1));
+        assert_eq!(queue.plan(until), Step::Propose);
+        let number = queue.take(until).unwrap().number;
+        queue.finish(number, until);
+        // A reservation that has missed its entry does not end one in the next.
+        let third = queue.reserve(until);
+        push(&mut queue, 1, None, until);
+        queue.release(second);
+        assert!(matches!(queue.plan(until), Step::LingerUntil(_)));
+        queue.release(third);
+        assert!(queue.replan(until));
+        assert_eq!(queue.plan(until), Step::Propose);
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod table;
 mod tokens;
 
 use std::{
+    net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -64,31 +65,48 @@ pub(crate) struct Ticket {
     /// The only term in which it holds.
     term: Option<u64>,
     claim: Option<(Arc<Dedup>, Box<Keys>)>,
+    client: Option<SocketAddr>,
 }
 
 impl Ticket {
+    /// See [`Proposal::of_client`].
+    pub(crate) fn of_client(mut self, client: Option<SocketAddr>) -> Self {
+        self.client = client;
+        self
+    }
+
     /// Returns the proposal of the command. The proposer calls `done`.
     pub(crate) fn proposal(
         mut self,
         command: EncodedCommand,
         done: impl FnOnce(Outcome) + Send + 'static,
     ) -> Proposal {
-        Proposal::new(command, self.term, move |outcome| {
+        let client = self.client;
+        let proposal = Proposal::new(command, self.term, move |outcome| {
             // A command that is or may be in the log keeps its claim, until the indexer has seen it or the term ends.
             if matches!(outcome, Ok(_) | Err(SubmitError::Unknown)) {
                 self.claim = None;
             }
             drop(self);
             done(outcome);
-        })
+        });
+        match client {
+            Some(address) => proposal.of_client(address),
+            None => proposal,
+        }
     }
 
-    pub(crate) async fn propose(self, node: &Node, command: EncodedCommand) -> Outcome {
+    /// Queues the command at once, and returns the future of its outcome.
+    pub(crate) fn submit(
+        self,
+        node: &Node,
+        command: EncodedCommand,
+    ) -> impl Future<Output = Outcome> + use<> {
         let (sender, receiver) = oneshot::channel();
         // The caller may have given up; the command is applied all the same.
         self.proposal(command, |outcome| drop(sender.send(outcome)))
             .submit(&node.proposer);
-        receiver.await.unwrap_or(Err(SubmitError::Unknown))
+        async { receiver.await.unwrap_or(Err(SubmitError::Unknown)) }
     }
 }
 
@@ -145,6 +163,7 @@ impl Dedup {
         Ticket {
             term: Some(term),
             claim: Some((Arc::clone(self), keys)),
+            client: None,
         }
     }
 

@@ -41,6 +41,7 @@ use raftmq_telemetry::{metrics::Metrics, status::RaftRole};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
+    arrivals::Arrivals,
     error::{Cause, Error},
     node::{
         disk_queue::DiskQueue,
@@ -93,6 +94,7 @@ pub struct Node {
     pub(crate) sizes: sizes::Sizes,
     pub(crate) startup: startup::Startup,
     pub(crate) opened: opened::Opened,
+    pub(crate) arrivals: Arrivals,
     branch: Mutex<branch::KnownBranch>,
     /// Which messages the other voters have purged.
     peer_logs: PeerLogs,
@@ -137,6 +139,7 @@ impl Node {
             sizes: sizes::Sizes::default(),
             startup: startup::Startup::default(),
             opened: opened::Opened::default(),
+            arrivals: Arrivals::default(),
             branch: Mutex::default(),
             peer_logs: PeerLogs::default(),
             started: Instant::now(),

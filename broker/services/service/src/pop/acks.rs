@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -78,16 +79,16 @@ impl Acks {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn submit(self: &Arc<Self>, receipt: Receipt<'_>, done: Done) {
+    pub(super) fn submit(self: &Arc<Self>, client: SocketAddr, receipt: Receipt<'_>, done: Done) {
         let origin = Origin::of(receipt);
         let begun = self.open().add(&origin, receipt.queue_offset, done);
         if let Some(id) = begun {
-            tokio::spawn(Arc::clone(self).write(id));
+            tokio::spawn(Arc::clone(self).write(id, client));
         }
     }
 
     /// Checks a burst, proposes its valid acknowledgements, and answers all.
-    async fn write(self: Arc<Self>, id: u64) {
+    async fn write(self: Arc<Self>, id: u64, client: SocketAddr) {
         let Some(Burst { origin, acks }) = self.open().bursts.remove(&id) else {
             return;
         };
@@ -120,7 +121,9 @@ impl Acks {
             places,
         };
         let acks = Places::of(offsets).into_iter().map(ack_of).collect();
-        let result = propose_acks(node, receipt.group, acks, dones.len()).await;
+        // An ordered consumer gets its next messages only after this.
+        let client = (client, receipt.is_ordered);
+        let result = propose_acks(node, client, receipt.group, acks, dones.len()).await;
         if result.is_ok() && receipt.is_ordered {
             // The next messages of the queue may be available now.
             self.waits.wake(receipt.group, receipt.topic);

@@ -9,6 +9,7 @@ mod acks;
 mod ahead;
 mod assignment;
 mod checks;
+mod early;
 mod leases;
 pub mod lite;
 mod modes;

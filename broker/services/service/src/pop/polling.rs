@@ -1,6 +1,6 @@
 //! Pops and notifications, which wait until there are messages.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 
 use raftmq_state::lite::queue_name;
 use tokio::{
@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     access::Authorized,
+    arrivals::Arrival,
     context::Context,
     error::{Cause, Error},
     lookup::bounds_of,
@@ -81,6 +82,7 @@ impl PopService {
         };
         let _parked = self.parts.reader.parked();
         let mut role = node.consensus.role();
+        let mut arrival = None;
         loop {
             role.borrow_and_update();
             // Registered before the look, so that a message arriving in between wakes it.
@@ -91,10 +93,16 @@ impl PopService {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             let looked_ms = node.clock.now_ms();
-            match self
-                .take_in_turn(context, pop, Some(&waiter.wake), left)
-                .await
-            {
+            let mut taken = Ok(None);
+            if let Some(arrival) = arrival.take() {
+                taken = Box::pin(self.take_early(context, pop, &waiter.wake, arrival)).await;
+            }
+            if let Ok(None) = taken {
+                taken = self
+                    .take_in_turn(context, pop, Some(&waiter.wake), left)
+                    .await;
+            }
+            match taken {
                 Ok(Some(popped)) => return Ok(Polled::Found(popped)),
                 Ok(None) if left.is_zero() => break,
                 Ok(None) => {}
@@ -109,10 +117,25 @@ impl PopService {
                 // An error means that Raft has ended, and the role stays as it was.
                 changed = role.changed() => if changed.is_err() { break },
                 () = context.leaving() => {}
+                next = self.next_arrival(pop) => arrival = next,
                 () = sleep(left.min(look_again(node, pop, looked_ms))) => {}
             }
         }
         Ok(Polled::Nothing)
+    }
+
+    /// Waits for a message that this pop may take before it is stored.
+    async fn next_arrival(&self, pop: &Pop<'_>) -> Option<Arrival> {
+        if !self.may_take_early(pop) {
+            return pending().await;
+        }
+        let Queues {
+            group,
+            topic,
+            queue_id,
+        } = pop.queues;
+        let arrivals = &self.parts.node.arrivals;
+        arrivals.listen(group, topic, queue_id).next().await
     }
 
     /// Takes messages once the quotas allow it. The wait comes first, so that it costs none of their invisible time.

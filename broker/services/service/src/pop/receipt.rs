@@ -3,7 +3,7 @@
 //! A receipt identifies a message by queue, offset and pop time. Acknowledging one that is no longer in flight
 //! succeeds, as in RocketMQ: a client that retries after an unknown outcome had usually succeeded the first time.
 
-use std::mem;
+use std::{mem, net::SocketAddr};
 
 use raftmq_remoting::{
     name,
@@ -152,7 +152,9 @@ impl PopService {
         request: Authorized<'_, AckMessage<'_>>,
         done: impl FnOnce(Result<(), Error>) + Send + 'static,
     ) {
-        self.acks.submit(request.into_inner().0, Box::new(done));
+        let client = request.caller().address;
+        self.acks
+            .submit(client, request.into_inner().0, Box::new(done));
     }
 
     /// Unknown queues and offsets beyond the end of a queue are ignored, as in RocketMQ.
@@ -161,15 +163,17 @@ impl PopService {
         check_level(node)?;
         // A request normally has one group; several are processed one after the other.
         for of_group in request.0.chunk_by(|one, other| one.group == other.group) {
+            let is_ordered = of_group.iter().any(|ack| ack.is_ordered);
+            let client = request.caller().address;
             let mut acks = Vec::new();
             for ack in of_group {
                 acks.extend(acks_of(node, ack).await?);
                 if acks.len() >= COMMAND_ACKS_MAX {
-                    propose_acks(node, ack.group, mem::take(&mut acks), 1).await?;
+                    propose_acks(node, (client, true), ack.group, mem::take(&mut acks), 1).await?;
                 }
             }
             if let Some(last) = of_group.last().filter(|_| !acks.is_empty()) {
-                propose_acks(node, last.group, acks, 1).await?;
+                propose_acks(node, (client, is_ordered), last.group, acks, 1).await?;
             }
             for ack in of_group {
                 if ack.is_ordered {
@@ -370,9 +374,11 @@ async fn bounds(node: &Node, topic: &str, queue_id: i32) -> Result<(i64, i64), E
     Ok((signed(min), signed(max)))
 }
 
-/// Proposes the acknowledgements of this many `requests` as one command.
+/// Proposes the acknowledgements of this many `requests` as one command. It is urgent if more work of the client waits
+/// for it.
 pub(super) async fn propose_acks(
     node: &Node,
+    (client, is_urgent): (SocketAddr, bool),
     group: &str,
     acks: Vec<PopAck>,
     requests: usize,
@@ -387,7 +393,11 @@ pub(super) async fn propose_acks(
     let count = places.sum();
     let group = group.to_owned();
     let command = PopCommand::Ack { group, acks }.encode();
-    if let Reply::Rejected { reason } = node.proposer.propose_shared(command, requests).await? {
+    let reply = node
+        .proposer
+        .propose_for(client, is_urgent, command, requests)
+        .await?;
+    if let Reply::Rejected { reason } = reply {
         return Err(Error::rejected(reason, ""));
     }
     acked.inc_by(count);

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use raftmq_host::budget::NoRoom;
 use raftmq_remoting::{name, pop::PopSource};
-use raftmq_replica::long_poll::TagFilter;
+use raftmq_replica::{long_poll::TagFilter, proposer::Reservation};
 use raftmq_state::{
     Command, CommitMode, OffsetCommit, Places, Pop as PopCommand, PopPart, PopTake, Reject, Reply,
     level::LEVEL_TRACE,
@@ -52,26 +52,72 @@ const ROOM_TIMEOUT: Duration = Duration::from_millis(500);
 const CREATION_PAUSE_MS: u64 = 1_000;
 
 /// The messages chosen from one queue.
-struct Chosen<'a> {
+pub(super) struct Chosen<'a> {
     source: Source,
     part: PopPart,
     /// Offset at which the look began.
     begin: u64,
     offsets: Vec<u64>,
-    body: Bytes,
+    pub body: Bytes,
     _guard: QueueGuard<'a>,
+}
+
+impl<'a> Chosen<'a> {
+    /// One message whose record has not been read yet.
+    pub(super) fn unread(
+        source: Source,
+        part: PopPart,
+        offset: u64,
+        guard: QueueGuard<'a>,
+    ) -> Self {
+        Self {
+            source,
+            part,
+            begin: offset,
+            offsets: vec![offset],
+            body: Bytes::new(),
+            _guard: guard,
+        }
+    }
 }
 
 /// The messages chosen so far.
 #[derive(Default)]
-struct Batch<'a> {
-    chosen: Vec<Chosen<'a>>,
+pub(super) struct Batch<'a> {
+    pub chosen: Vec<Chosen<'a>>,
     messages: usize,
     bytes: usize,
     /// Messages left after the chosen ones.
-    rest: u64,
+    pub rest: u64,
     /// Whether there is more to look at once the offsets have moved.
     is_moving: bool,
+}
+
+impl<'a> Batch<'a> {
+    pub(super) fn of(chosen: Chosen<'a>) -> Self {
+        Self {
+            messages: chosen.offsets.len(),
+            chosen: vec![chosen],
+            ..Self::default()
+        }
+    }
+
+    /// Whether a delay of its entry would lower the rate of the consumer, which has more to do than this.
+    fn is_urgent(&self, pop: &Pop<'_>) -> bool {
+        pop.order.is_some() || self.messages >= pop.messages_max || self.rest > 0 || self.is_moving
+    }
+}
+
+/// Whether nobody would get the messages: the client has disconnected, or its forwarding replica has given up.
+pub(super) fn is_unwanted(context: &Context) -> bool {
+    let deadline = context.deadline;
+    deadline.is_some_and(|deadline| deadline <= Instant::now()) || context.is_abandoned()
+}
+
+/// Reserves the memory for the messages of a pop.
+pub(super) async fn reserve(node: &Node, context: &Context, bytes: usize) -> Result<(), NoRoom> {
+    let room = timeout(ROOM_TIMEOUT, context.reserve(&node.metrics, bytes)).await;
+    room.unwrap_or(Err(NoRoom::Busy))
 }
 
 impl PopService {
@@ -104,10 +150,7 @@ impl PopService {
                 }
                 choose(self, context, pop, source, guard, is_last, &mut batch).await?;
             }
-            // Take nothing for a client that has disconnected, or whose forwarding replica has given up.
-            let deadline = context.deadline;
-            let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
-            if batch.chosen.is_empty() && !batch.is_moving || is_late || context.is_abandoned() {
+            if batch.chosen.is_empty() && !batch.is_moving || is_unwanted(context) {
                 break;
             }
             if batch.chosen.is_empty() {
@@ -117,7 +160,7 @@ impl PopService {
             let wanted = batch.messages;
             self.show_to_tools(pop.queues.group).await;
             let popped_ms = node.clock.now_ms();
-            propose_take(node, pop, popped_ms, &mut batch).await?;
+            propose_take(node, pop, popped_ms, &mut batch, None).await?;
             if batch.messages > 0 {
                 return Ok(Some(deliver(parts, pop, popped_ms, batch)));
             }
@@ -264,8 +307,7 @@ async fn read(
             batch.rest += found.max - begin;
             return Ok(None);
         }
-        let room = timeout(ROOM_TIMEOUT, context.reserve(&node.metrics, bytes)).await;
-        room.unwrap_or(Err(NoRoom::Busy))?;
+        reserve(node, context, bytes).await?;
         found.read(node).await?;
     }
     // A new group that begins with the oldest message has a claim to the purged ones too.
@@ -328,11 +370,12 @@ async fn back_to_end(node: &Node, pop: &Pop<'_>, source: &Source, end: u64) -> R
 }
 
 /// Proposes to take the chosen messages, and keeps those that the group was given.
-async fn propose_take(
+pub(super) async fn propose_take(
     node: &Node,
     pop: &Pop<'_>,
     popped_ms: u64,
     batch: &mut Batch<'_>,
+    place: Option<Reservation>,
 ) -> Result<(), Error> {
     let take = PopCommand::Take(PopTake {
         group: pop.queues.group.to_owned(),
@@ -352,7 +395,16 @@ async fn propose_take(
     if node.machine.level() >= LEVEL_TRACE {
         command.set_consumer(pop.caller.address);
     }
-    let taken = match node.proposer.propose(command).await? {
+    let (client, is_urgent) = (pop.caller.address, batch.is_urgent(pop));
+    let reply = match place {
+        Some(place) => place.propose(command).await?,
+        None => {
+            node.proposer
+                .propose_for(client, is_urgent, command, 1)
+                .await?
+        }
+    };
+    let taken = match reply {
         Reply::Popped { taken } => taken,
         Reply::Rejected {
             reason: Reject::LimitReached,
@@ -375,7 +427,7 @@ async fn propose_take(
 }
 
 /// Builds the result from the messages that the group was given, and counts them.
-fn deliver(parts: &PopParts, pop: &Pop<'_>, popped_ms: u64, batch: Batch<'_>) -> Popped {
+pub(super) fn deliver(parts: &PopParts, pop: &Pop<'_>, popped_ms: u64, batch: Batch<'_>) -> Popped {
     let (node, group, topic) = (&parts.node, pop.queues.group, pop.queues.topic);
     let mut popped = Popped {
         popped_ms,

@@ -1,10 +1,13 @@
 //! Messages that are checked and encoded, ready for the log.
 
+use std::net::SocketAddr;
+
 use raftmq_remoting::{message::MessageRecord, name};
 use raftmq_state::EncodedCommand;
 
 use super::checks::illegal;
 use crate::{
+    arrivals::Announcement,
     dedup::Keys,
     error::Error,
     node::Node,
@@ -28,6 +31,10 @@ pub struct Prepared {
     pub(super) summary: Summary,
     /// Set if it is not stored when it repeats another send.
     pub(super) keys: Option<Box<Keys>>,
+    /// The address of its producer.
+    pub(super) client: Option<SocketAddr>,
+    /// The queue of its topic that gets it at once, if it is a single message.
+    pub(super) arrives_in: Option<u32>,
 }
 
 impl Prepared {
@@ -36,7 +43,19 @@ impl Prepared {
             command,
             summary,
             keys: None,
+            client: None,
+            arrives_in: None,
         }
+    }
+
+    /// Reserves places in the next entry for the pops that wait for this message.
+    pub(super) fn announce(&self, node: &Node) -> Announcement {
+        let (topic, bytes) = (self.summary.topic.as_str(), self.summary.bytes);
+        let announce = |queue_id| {
+            node.arrivals
+                .announce(&node.proposer, (topic, queue_id), bytes)
+        };
+        self.arrives_in.map(announce).unwrap_or_default()
     }
 }
 
@@ -81,6 +100,7 @@ pub(super) fn prepare_record(
     };
     let command = command.map_err(illegal)?;
     let mut prepared = prepared(command, &record, (topic, queue_id), unique_key);
+    prepared.arrives_in = (record.topic == prepared.summary.topic).then_some(record.queue_id);
     prepared.summary.recall_handle = recall_handle(node, &record);
     Ok(prepared)
 }

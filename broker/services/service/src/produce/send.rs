@@ -12,7 +12,7 @@ use raftmq_remoting::{
     name,
     properties::{PROPERTY_REAL_QUEUE_ID, PROPERTY_REAL_TOPIC, PROPERTY_UNIQ_KEY},
 };
-use raftmq_replica::proposer::{Outcome, Proposal, SubmitError};
+use raftmq_replica::proposer::{Outcome, Proposal, Proposer, SubmitError};
 use raftmq_state::{Reject, Reply};
 use tokio::time::Instant;
 
@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     access::{Authorized, Caller, Listener, Operation},
+    arrivals::Announcement,
     catalog::ensure_topic_for_send,
     cluster::layout::{self, Sender},
     dedup::{self, Keys, Ticket, Verdict},
@@ -44,6 +45,22 @@ fn is_paused_instead(message: &SendMessage<'_>) -> bool {
     message.is_one_way || message.reconsume_times > 0 && name::is_retry_topic(message.topic)
 }
 
+/// Messages of one call that are to share an entry.
+#[derive(Default)]
+struct Together {
+    proposals: Vec<Proposal>,
+    announcements: Vec<Announcement>,
+    bytes: usize,
+}
+
+impl Together {
+    fn submit(&mut self, proposer: &Proposer) {
+        let entry = mem::take(self);
+        proposer.submit_together(entry.proposals);
+        entry.announcements.into_iter().for_each(Announcement::send);
+    }
+}
+
 impl ProduceService {
     /// Stores a message. Creates its topic first, if that is missing and auto-creation is allowed.
     pub async fn send(&self, request: Authorized<'_, SendMessage<'_>>) -> Result<Sent, Error> {
@@ -57,22 +74,33 @@ impl ProduceService {
         attempt: Option<Attempt>,
     ) -> Result<Sent, Error> {
         let started = Instant::now();
-        let Prepared {
-            mut command,
-            summary,
-            keys,
-        } = self.prepare_with_topics(&request, request.caller()).await?;
+        let mut prepared = self.prepare_with_topics(&request, request.caller()).await?;
         let ticket = match self
             .dedup
-            .decide(&mut command, keys, attempt, started, || {})
+            .decide(
+                &mut prepared.command,
+                prepared.keys.take(),
+                attempt,
+                started,
+                || {},
+            )
             .await?
         {
             Verdict::New(ticket) => ticket,
             Verdict::Repeat(originals) => {
-                return Box::pin(self.repeated(summary, originals, started)).await;
+                return Box::pin(self.repeated(prepared.summary, originals, started)).await;
             }
         };
-        let outcome = ticket.propose(&self.node, command).await;
+        let announcement = prepared.announce(&self.node);
+        let Prepared {
+            command,
+            summary,
+            client,
+            ..
+        } = prepared;
+        let outcome = ticket.of_client(client).submit(&self.node, command);
+        announcement.send();
+        let outcome = outcome.await;
         let wanted = Wanted::of(summary.replicas, &outcome, started);
         let mut result = self.complete(summary, outcome);
         if let (Ok(sent), Some(wanted)) = (&mut result, wanted) {
@@ -100,8 +128,12 @@ impl ProduceService {
     ) {
         let service = O::as_ref(owner);
         match service.dedup.admit_new(prepared.keys.take()) {
-            Ok(ticket) => Self::proposal(owner, prepared, ticket, started, done)
-                .submit(&service.node.proposer),
+            Ok(ticket) => {
+                let announcement = prepared.announce(&service.node);
+                Self::proposal(owner, prepared, ticket, started, done)
+                    .submit(&service.node.proposer);
+                announcement.send();
+            }
             Err(keys) => {
                 prepared.keys = Some(keys);
                 let owner = Arc::clone(owner);
@@ -128,18 +160,17 @@ impl ProduceService {
         started: Instant,
     ) {
         let service = O::as_ref(owner);
-        let (proposer, mut entry, mut bytes) = (&service.node.proposer, Vec::new(), 0);
+        let (proposer, mut entry) = (&service.node.proposer, Together::default());
         // Each message has the whole time for its verdict, until one gets none.
         let mut decided = started;
         for (position, (mut prepared, done)) in messages.into_iter().enumerate() {
-            if bytes >= TOGETHER_BYTES {
-                proposer.submit_together(mem::take(&mut entry));
-                bytes = 0;
+            if entry.bytes >= TOGETHER_BYTES {
+                entry.submit(proposer);
             }
             let (command, keys) = (&mut prepared.command, prepared.keys.take());
             let attempt = attempt.map(|attempt| attempt.of_part(position));
             // The pending key may be that of an earlier message here, or of a call that waits for one of those.
-            let on_pending = || proposer.submit_together(mem::take(&mut entry));
+            let on_pending = || entry.submit(proposer);
             let verdict = service
                 .dedup
                 .decide(command, keys, attempt, decided, on_pending)
@@ -149,8 +180,11 @@ impl ProduceService {
             }
             match verdict {
                 Ok(Verdict::New(ticket)) => {
-                    bytes += prepared.command.len();
-                    entry.push(Self::proposal(owner, prepared, ticket, started, done));
+                    entry.bytes += prepared.command.len();
+                    entry.announcements.push(prepared.announce(&service.node));
+                    entry
+                        .proposals
+                        .push(Self::proposal(owner, prepared, ticket, started, done));
                 }
                 Ok(Verdict::Repeat(originals)) => {
                     let repeated = service.repeated(prepared.summary, originals, started);
@@ -159,7 +193,7 @@ impl ProduceService {
                 Err(error) => done(owner, Err(error)),
             }
         }
-        proposer.submit_together(entry);
+        entry.submit(proposer);
     }
 
     fn proposal<O: AsRef<Self> + Send + Sync + 'static>(
@@ -170,14 +204,17 @@ impl ProduceService {
         done: impl FnOnce(&Arc<O>, Result<Sent, Error>) + Send + 'static,
     ) -> Proposal {
         let Prepared {
-            command, summary, ..
+            command,
+            summary,
+            client,
+            ..
         } = prepared;
         let finish = move |owner: &Arc<O>, result| {
             O::as_ref(owner).observe(&result, started);
             done(owner, result);
         };
         let owner = Arc::clone(owner);
-        ticket.proposal(command, move |outcome| {
+        ticket.of_client(client).proposal(command, move |outcome| {
             let service = O::as_ref(&owner);
             let wanted = Wanted::of(summary.replicas, &outcome, started);
             match (service.complete(summary, outcome), wanted) {
@@ -337,6 +374,7 @@ impl ProduceService {
         };
         if let Preparation::Ready(prepared) = &mut preparation {
             prepared.summary.replicas = replicas;
+            prepared.client = Some(peer);
             if has_window {
                 prepared.keys = Keys::of(request.topic, &prepared.command)?;
             }

@@ -105,7 +105,7 @@ impl TransactionService {
             _ => "rolled_back",
         };
         let outcome = match verdict {
-            Ok(Verdict::New(ticket)) => ticket.propose(node, prepared.command).await,
+            Ok(Verdict::New(ticket)) => ticket.submit(node, prepared.command).await,
             // A producer that repeats a send leaves two half messages, and a check may commit the second.
             Ok(Verdict::Repeat(_)) => {
                 node.proposer
