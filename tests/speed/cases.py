@@ -3,7 +3,8 @@
 import dataclasses
 
 OURS, EARLIER = "raftmq", "earlier"
-SYSTEMS = (OURS, EARLIER, "nats", "nats-synced", "kafka", "kafka-synced")
+ROCKETMQ = "rocketmq"
+SYSTEMS = (OURS, EARLIER, "nats", "nats-synced", "kafka", "kafka-synced", ROCKETMQ)
 
 # A load ends early once a replica has stored this much, so that a run with its warm-up stays below 12 GB. Unit: bytes.
 STORED_MAX = 1_700_000_000
@@ -22,6 +23,8 @@ class Case:
     batch: int = 1
     # Messages a second. With a rate, a consumer reads along, and latency is from end to end.
     rate: int = 0
+    # Whether that consumer acknowledges each message.
+    acknowledges: bool = False
     queues: int = 8
     # Unread messages in the topic at the start.
     backlog: int = 0
@@ -39,10 +42,18 @@ class Case:
         return STORED_MAX // (self.size + OVERHEAD)
 
     def suits(self, system: str) -> bool:
-        return system in (OURS, EARLIER) or not self.backlog
+        if system in (OURS, EARLIER):
+            return True
+        if self.acknowledges:
+            # Kafka's consumers commit offsets instead.
+            return not system.startswith("kafka")
+        return system != ROCKETMQ and not self.backlog
 
 
 _BASE = Case("32 queues, 64 connections, 100,000 unread", 64, 8, size=128, queues=32, backlog=100_000)
+
+# The fixed rates, with the names of their cases.
+EVERYDAY = {f"rate-{rate}": rate for rate in (100, 1000, 10_000)}
 
 CASES = {
     "one": Case("1 sender, 1 KiB", 1),
@@ -53,6 +64,10 @@ CASES = {
     "pop": Case("pop and acknowledge, 1 KiB", 8, backlog=120_000, pops=True),
     "catch-up": Case("a backlog in 800 queues, 1 KiB", 4, queues=4, backlog=300_000, pulled_topics=200),
     "latency": Case("end to end at 2,000/s, 1 KiB", 1, 1024, rate=2000),
+    **{
+        name: Case(f"{rate:,}/s, each acknowledged, 1 KiB", 1, 1024, rate=rate, acknowledges=True)
+        for name, rate in EVERYDAY.items()
+    },
     "base": _BASE,
     "queues": dataclasses.replace(_BASE, title="ten times the queues", queues=320),
     "connections": dataclasses.replace(_BASE, title="ten times the connections", connections=640),

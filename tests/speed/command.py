@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 import cluster as e2e
 import disks
 from speed import report
-from speed.cases import CASES, EARLIER, IDLE, PRODUCTION, SOAK, STEADY, SYSTEMS
+from speed.cases import CASES, EARLIER, IDLE, PRODUCTION, ROCKETMQ, SOAK, STEADY, SYSTEMS
 from speed.results import BARE, Results
 from speed.rounds import Rounds
 from speed.sites import CLOUD, DISK_CAP, LOCAL
@@ -39,6 +39,8 @@ def complete(parser: argparse.ArgumentParser, options: argparse.Namespace) -> No
         parser.error("--cases, --targets, --profile and --json need --systems")
     if EARLIER in options.systems and not options.beside:
         parser.error(f"the system {EARLIER} needs --beside")
+    if ROCKETMQ in options.systems and options.profile == CLOUD:
+        parser.error(f"the system {ROCKETMQ} does not run in the cloud profile")
     for name, least in (("steady_seconds", 1), ("soak_seconds", 60), ("soak_rate", 100), ("kill_interval", 20)):
         if getattr(options, name) < least:
             parser.error(f"--{name.replace('_', '-')} is at least {least}")

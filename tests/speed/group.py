@@ -1,31 +1,23 @@
 """Three RaftMQ brokers under `raftmq bench`. A group serves one run, so it does nothing out of turn."""
 
 import concurrent.futures
-import json
+import functools
 import os
-import subprocess
 import time
 from collections.abc import Mapping
 from typing import Any
 
 import cluster as e2e
 import configured
-from speed import usage
+from speed import everyday, usage
 from speed.cases import Case
+from speed.everyday import TIMEOUT, sends
 from speed.results import Figures, figures_of
 from speed.sites import Site
 
 TOPIC = "speed"
-# How much longer than planned a load may take, and the longest fill. Unit: seconds.
-TIMEOUT = 60
 # Time after the start until brokers count as idle. Unit: seconds.
 SETTLE = 3
-
-
-def sends(case: Case) -> list[object]:
-    """Returns the arguments of `raftmq bench` for the producers of a case."""
-    shape = ["-c", case.connections, "-i", case.in_flight, "--size", case.size, "--batch", case.batch]
-    return ["produce", *shape, "--queues", case.queues, *(["--rate", case.rate, "--stamp"] if case.rate else [])]
 
 
 class Group:
@@ -55,6 +47,7 @@ class Group:
     def prepare(self, brokers: configured.Brokers) -> None:
         """Completes the settings before the start."""
         configured.share_name_server(brokers)
+        brokers.all_serve_grpc = True
 
     def measure(self, case: Case, seconds: int) -> Figures:
         """Runs a case after a warm-up."""
@@ -69,6 +62,10 @@ class Group:
             self.bench(1, *pops, "-m", warm_up)
             # The warm-up takes a few more than it is asked to.
             return self.metered(seconds, *pops, "-m", case.backlog - 2 * warm_up)
+        if case.acknowledges:
+            grpc = ["--grpc", self.brokers.all_nodes[self.leader]["grpcAddress"]]
+            entries = functools.partial(self.metric, "raftmq_raft_committed_index")
+            return everyday.measure(self.bench, case, (self.site.warm_up_seconds, seconds), self.pids, grpc, entries)
         if case.rate:
             return self._end_to_end(case, seconds)
         load = [*sends(case), "-m", case.messages_max]
@@ -91,13 +88,7 @@ class Group:
 
     def bench(self, seconds: int, *arguments: object) -> dict[str, Any]:
         """Runs `raftmq bench`, and returns its report."""
-        line = [e2e.binary(), "bench", *map(str, arguments), "-n", self.brokers.name_server(), "-t", TOPIC]
-        line += ["-s", str(seconds), "--interval", "0", "--format", "json"]
-        done = subprocess.run(line, capture_output=True, text=True, timeout=seconds + TIMEOUT, check=False)
-        report: dict[str, Any] = json.loads(done.stdout or "{}")
-        if done.returncode != 0 or not report["messages"]:
-            raise e2e.Broken(f"bench {arguments[0]}: {done.stdout}{done.stderr}")
-        return report
+        return everyday.bench(self.brokers.name_server(), TOPIC, seconds, *arguments)
 
     def metered(self, seconds: int, *arguments: object) -> Figures:
         """Runs `raftmq bench`, and also returns what its messages have cost."""
@@ -113,6 +104,7 @@ class Group:
             **figures_of(report),
             **costs,
             "generator_us": 1e6 * report["processes"][0]["cpuSeconds"] / messages,
+            "entries": used["entries"] / messages,
             "raft_us": 1e6 * used["raft"] / messages,
             "raft_percent": 100 * used["raft"] / used["leader"],
             "log_mb_s": used["log"] / report["seconds"] / 1e6,
@@ -140,6 +132,7 @@ class Group:
             "device": usage.device_bytes(self.volumes),
             "raft": usage.thread_seconds(leader, "raft"),
             "leader": usage.cpu_seconds(leader),
+            "entries": self.metric("raftmq_raft_committed_index"),
             "log": self.metric("raftmq_log_end_physical_offset"),
         }
 

@@ -36,4 +36,4 @@ class Nats(Peer):
     def measure(self, case: Case, seconds: int) -> Figures:
         """Asynchronous senders share a connection, where the library merges their writes. That is also its batch."""
         clients = case.connections if case.in_flight == 1 else 1
-        return self.run(case, seconds, clients=clients, inFlight=case.window // clients)
+        return self.run(case, seconds, clients=clients, inFlight=case.window // clients, acks=case.acknowledges)

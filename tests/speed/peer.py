@@ -3,7 +3,7 @@
 The generator reads one JSON object a line, answers each with one, and exits if a message fails. `do` is one of:
 
     open   creates `topic` and connects `clients`, each with `inFlight` messages of `size` bytes. With a `rate`, a
-           consumer reads along. Answers with the `version`.
+           consumer reads along, which with `acks` acknowledges each message. Answers with the `version`.
     run    sends for `seconds`, but at most `messages`. Answers like `raftmq bench --format json`.
     close  disconnects, and deletes the topic.
 """

@@ -10,6 +10,7 @@ COLUMNS = {
     "p99": "p99",
     "p99.9": "p99.9",
     "cpu_us": "µs/msg",
+    "entries": "entries",
     "generator_us": "client µs",
     "jit_us": "JIT µs",
     "raft_us": "Raft µs",
@@ -21,7 +22,8 @@ COLUMNS = {
 LEGEND = """\
 Figures are medians of the rounds. µs/msg: CPU time of all three servers; client: of the generator; JIT: the part of
 both that went into compiling, near 0 once JVMs are warm; Raft: of the leader's Raft thread, also as its share of the
-leader. disk B: what reached one server's device during the run, for a message; disk/log: for a byte of the log.
+leader. entries: log entries for a message.
+disk B: what reached one server's device during the run, for a message; disk/log: for a byte of the log.
 ratio: RaftMQ's rate divided by that of the row (lowest-highest round)."""
 
 

@@ -12,11 +12,12 @@ from collections.abc import Callable
 
 import cluster as e2e
 from speed import bare, production, soak, steady, usage
-from speed.cases import CASES, EARLIER, IDLE, OURS, PRODUCTION, SOAK, STEADY, Case
+from speed.cases import CASES, EARLIER, IDLE, OURS, PRODUCTION, ROCKETMQ, SOAK, STEADY, Case
 from speed.group import Group
 from speed.kafka import Kafka
 from speed.nats import Nats
 from speed.results import BARE, Figures, Results
+from speed.rocketmq import RocketMq
 from speed.sites import Site
 
 FAILURES = (e2e.Broken, OSError, subprocess.SubprocessError)
@@ -33,6 +34,7 @@ class Rounds(contextlib.ExitStack):
         self.builds = {system: program for system, program in builds.items() if system in options.systems}
         self.peers: dict[str, Nats | Kafka] = {}
         self.has_started_kafka = False
+        self.rocketmq: RocketMq | None = None
         self.begin = time.monotonic()
 
     def run(self) -> None:
@@ -99,6 +101,8 @@ class Rounds(contextlib.ExitStack):
             return soak.measure(site, self.builds[OURS], plan)
 
     def _turn(self, case: Case, system: str) -> Figures:
+        if system == ROCKETMQ:
+            return self._warm_rocketmq().measure(case, self.options.seconds)
         if system not in self.builds:
             return self._peer_turn(case, system)
         waiting = [pid for peer in self.peers.values() for pid in (*peer.pids, peer.generator.pid)]
@@ -122,6 +126,13 @@ class Rounds(contextlib.ExitStack):
         self.peers[name] = peer
         self.results.setting[make] = peer.version
         return figures
+
+    def _warm_rocketmq(self) -> RocketMq:
+        if not self.rocketmq:
+            self.rocketmq = RocketMq(self.enter_context(self._site(ROCKETMQ)))
+            self.results.setting[ROCKETMQ] = self.rocketmq.version
+            self.rocketmq.warm_up([case for case in self.cases.values() if case.suits(ROCKETMQ)], self.options.warm_up)
+        return self.rocketmq
 
     def _warm_kafka(self, site: Site) -> Kafka:
         if self.has_started_kafka:

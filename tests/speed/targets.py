@@ -4,7 +4,7 @@ import dataclasses
 import statistics
 from collections.abc import Callable, Iterator
 
-from speed.cases import CASES, EARLIER, IDLE, OURS, PRODUCTION, SOAK, STEADY
+from speed.cases import CASES, EARLIER, EVERYDAY, IDLE, OURS, PRODUCTION, SOAK, STEADY
 from speed.results import BARE, Results
 from speed.sites import CLOUD, DISK_CAP
 
@@ -45,6 +45,7 @@ RIVALS = {"senders": ("nats", 3.0), "many": ("nats", 2.0), "small": ("nats", 2.0
 SYNCED_RIVALS = {**dict.fromkeys(("senders", "many", "small"), ("nats-synced", 1.2)), "batches": ("kafka-synced", 0.4)}
 # The limits of disk bytes for a byte of the log. The less a sync carries, the more its last block adds.
 DISK_LIMITS = {"senders": 2.1, "many": 1.45, STEADY: 1.6}
+ENTRY_LIMITS = dict(zip(EVERYDAY, (2.3, 0.7, 0.1), strict=True))
 GROWTH_LIMITS = {"memory_mib": 1.2, "files": 1.2, "p99": 1.5}
 TENFOLD = ("queues", "connections", "backlog")
 
@@ -63,6 +64,16 @@ def _rates(results: Results) -> Iterator[Verdict]:
             ratios = results.ratios("rate", (case, OURS), (case, rival))
             subject = f"{CASES[case].title}: rate / that of {rival}"
             yield Verdict(subject, ratios, bound, is_minimum=True, is_limit=is_limit)
+
+
+def _everyday(results: Results) -> Iterator[Verdict]:
+    for case in EVERYDAY:
+        title = CASES[case].title
+        if EVERYDAY[case] <= 1000:
+            ratios = results.ratios("cpu_us", (case, OURS), (case, "nats-synced"))
+            yield from Verdict(f"{title}: CPU time / that of nats-synced", ratios, 0.5).with_limit(0.9)
+        entries = results.values(case, OURS, "entries")
+        yield Verdict(f"{title}: log entries for a message", entries, ENTRY_LIMITS[case], is_limit=True)
 
 
 def _disk(results: Results) -> Iterator[Verdict]:
@@ -103,7 +114,7 @@ def _scale(results: Results) -> Iterator[Verdict]:
 
 def _production(results: Results) -> Iterator[Verdict]:
     ratios = results.ratios("rate", (PRODUCTION, OURS), (PRODUCTION, EARLIER))
-    yield from Verdict("production: rate / the earlier build's", ratios, 1.5, is_minimum=True).with_limit(0.7)
+    yield from Verdict("production: rate / the earlier build's", ratios, 2, is_minimum=True).with_limit(0.7)
 
 
 def _soak(results: Results) -> Iterator[Verdict]:
@@ -119,6 +130,7 @@ def _soak(results: Results) -> Iterator[Verdict]:
 TARGETS: dict[str, tuple[tuple[str, ...], Callable[[Results], Iterator[Verdict]]]] = {
     "cpu": (COSTLY, _cpu),
     "rates": (tuple(RIVALS), _rates),
+    "everyday": (tuple(EVERYDAY), _everyday),
     "disk": (("senders", "many"), _disk),
     "stalls": (("one", STEADY), _latency),
     "idle": ((IDLE,), _idle),

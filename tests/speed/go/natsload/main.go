@@ -27,6 +27,7 @@ var origin = time.Now()
 type command struct {
 	Do, Topic                                        string
 	Clients, InFlight, Size, Rate, Seconds, Messages int
+	Acks                                             bool
 }
 
 // A load is a stream with its clients.
@@ -71,6 +72,15 @@ func createStream(admin jetstream.JetStream, name string) string {
 	}
 }
 
+// consumerOf creates the consumer of a load. One that acknowledges is replicated like its stream.
+func consumerOf(reader jetstream.JetStream, c command) jetstream.Consumer {
+	if !c.Acks {
+		return must(reader.OrderedConsumer(context.Background(), c.Topic, jetstream.OrderedConsumerConfig{}))
+	}
+	config := jetstream.ConsumerConfig{Durable: "speed", AckPolicy: jetstream.AckExplicitPolicy}
+	return must(reader.CreateConsumer(context.Background(), c.Topic, config))
+}
+
 func open(admin jetstream.JetStream, c command) *load {
 	l, leader := &load{command: c}, createStream(admin, c.Topic)
 	for range c.Clients {
@@ -80,9 +90,11 @@ func open(admin jetstream.JetStream, c command) *load {
 		reader := connect(leader)
 		l.clients = append(l.clients, reader)
 		l.received = make(chan time.Duration, 1<<20)
-		consumer := must(reader.OrderedConsumer(context.Background(), c.Topic, jetstream.OrderedConsumerConfig{}))
-		l.consumer = must(consumer.Consume(func(message jetstream.Msg) {
+		l.consumer = must(consumerOf(reader, c).Consume(func(message jetstream.Msg) {
 			l.received <- time.Since(origin) - dueOf(message.Data())
+			if c.Acks {
+				check(message.Ack())
+			}
 		}))
 	}
 	return l
