@@ -15,7 +15,7 @@ use crate::{
     node::{
         Node,
         members::ask_each,
-        time::{Witness, agree},
+        time::{PeerClock, agree},
     },
 };
 
@@ -185,9 +185,9 @@ async fn compare(node: &Node, peers: &dyn MemberPeers, members: &[u64]) -> Vec<u
     let heard = ask_each(members, |member| ask(node, peers, member))
         .await
         .heard;
-    let witnesses: Vec<Witness> = heard.iter().map(|(_, witness)| *witness).collect();
+    let peer_clocks: Vec<PeerClock> = heard.iter().map(|(_, peer_clock)| *peer_clock).collect();
     let was_skewed = time.is_skewed();
-    let majority = time.compare(&witnesses);
+    let majority = time.compare(&peer_clocks);
     if time.is_skewed() != was_skewed {
         let ahead_ms = time.wall_ms().cast_signed() - node.clock.now_ms().cast_signed();
         match was_skewed {
@@ -198,19 +198,20 @@ async fn compare(node: &Node, peers: &dyn MemberPeers, members: &[u64]) -> Vec<u
             ),
         }
     }
-    let agrees = |witness: &Witness| majority.is_some_and(|majority| agree(witness.wall, majority));
-    let agreeing = heard.iter().filter(|(_, witness)| agrees(witness));
+    let agrees =
+        |peer_clock: &PeerClock| majority.is_some_and(|majority| agree(peer_clock.wall, majority));
+    let agreeing = heard.iter().filter(|(_, peer_clock)| agrees(peer_clock));
     agreeing.map(|(member, _)| *member).collect()
 }
 
-async fn ask(node: &Node, peers: &dyn MemberPeers, member: u64) -> Option<Witness> {
+async fn ask(node: &Node, peers: &dyn MemberPeers, member: u64) -> Option<PeerClock> {
     let asked = Instant::now();
     let reading = peers.clock(member, asked + ANSWER_TIMEOUT).await?;
     node.time.hear(member, reading.steps);
     // This process may have been paused.
     let took = Some(asked.elapsed()).filter(|took| *took <= ANSWER_TIMEOUT)?;
     let offset = |time_ms| node.time.offset_of(time_ms, asked + took / 2);
-    Some(Witness {
+    Some(PeerClock {
         wall: offset(reading.wall_ms),
         agreed: reading.agreed_ms.map(offset),
     })

@@ -17,7 +17,7 @@ use raftmq_store::ClockStep;
 use tokio::{sync::watch, time::Instant};
 
 use self::judge::{Judge, before_steps, total_ms};
-pub(crate) use self::judge::{Offset, TOLERANCE_MS, Witness, agree};
+pub(crate) use self::judge::{Offset, PeerClock, TOLERANCE_MS, agree};
 
 type Heard = BTreeMap<u64, (u64, Vec<ClockStep>)>;
 
@@ -98,7 +98,7 @@ impl GroupTime {
 
     /// Judges the machine's clock by what other members have just told. Returns the offset of the majority, if that
     /// disagrees with it.
-    pub(crate) fn compare(&self, others: &[Witness]) -> Option<Offset> {
+    pub(crate) fn compare(&self, others: &[PeerClock]) -> Option<Offset> {
         let now = Instant::now();
         let own = self.offset_of(self.wall_ms(), now);
         let mut judge = self.judge();
@@ -183,10 +183,10 @@ impl GroupTime {
     /// Returns the latest store time of what has certainly existed for `span_ms`; 0 while no clock can tell. Unit: ms
     /// since 1970.
     pub(crate) fn expired_ms(&self, span_ms: u64) -> u64 {
-        let is_proven = self
+        let may_expire = self
             .judge()
-            .is_proven(self.uptime_ms(Instant::now()), span_ms);
-        if is_proven {
+            .may_expire(self.uptime_ms(Instant::now()), span_ms);
+        if may_expire {
             self.expired_on_request_ms(span_ms)
         } else {
             0

@@ -27,7 +27,7 @@ impl Ages {
     /// Gives each roll point a time by which all messages before it were stored, as far as that matters when those up to
     /// `expired_ms` have expired and it is `now_ms`. Store times are used only if `is_due`, because checking them may
     /// read the disk.
-    pub(super) async fn date(
+    pub(super) async fn assign_times(
         &mut self,
         node: &Node,
         rolls: &mut [RollPoint],

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     StorageService,
     expiry::Expiry,
-    needs::{Readers, Subject},
+    needs::{GroupCursors, TopicQueues},
     off_thread,
 };
 use crate::{
@@ -89,8 +89,8 @@ impl StorageService {
             ));
         }
         node.require_level(LEVEL_RETENTION, "purging a topic needs")?;
-        let subject = Subject::of(&node.machine.state(), topic);
-        let subject = subject.ok_or_else(|| {
+        let topic_queues = TopicQueues::of(&node.machine.state(), topic);
+        let topic_queues = topic_queues.ok_or_else(|| {
             Error::new(
                 Cause::TopicNotFound,
                 format!("topic {topic} does not exist"),
@@ -99,7 +99,7 @@ impl StorageService {
         let find = move || {
             let (index, mut floors, mut firsts) = (node.machine.index(), Floors::new(), Vec::new());
             let mut untouched = Floors::new();
-            for queue in &subject.queues {
+            for queue in &topic_queues.queues {
                 let (first, end) = index.bounds(queue.number);
                 let floor = before_ms.map_or(Ok(end), |time_ms| {
                     index.offset_by_time(queue.number, time_ms)
@@ -112,16 +112,17 @@ impl StorageService {
                     untouched.push((queue.clone(), floor));
                 }
             }
-            Ok::<_, StoreError>((subject, floors, firsts, untouched))
+            Ok::<_, StoreError>((topic_queues, floors, firsts, untouched))
         };
-        let (subject, floors, mut firsts, untouched) = self.node.cold_reads.run(find).await??;
+        let (topic_queues, floors, mut firsts, untouched) =
+            self.node.cold_reads.run(find).await??;
         for (queue, found) in untouched {
             purged::check_complete(&self.node, &queue.topic, queue.queue_id, found).await?;
         }
         let silent_members = lower_firsts(&self.node, &floors, &mut firsts).await;
         let counts = floors.iter().zip(firsts);
         let counts = counts.map(|((queue, floor), first)| (queue, floor.saturating_sub(first)));
-        let messages = subject.total(counts);
+        let messages = topic_queues.total(counts);
         if !is_dry_run {
             self.node.confirm_leader().await?;
             raise(&self.node, floors).await?;
@@ -179,7 +180,7 @@ pub(super) async fn run(node: Arc<Node>) {
 
 async fn expire(node: &Arc<Node>) -> Result<(), Error> {
     let groups = node.machine.state().groups.version();
-    let limited = Subject::all(&node.machine, |one| {
+    let limited = TopicQueues::all(&node.machine, |one| {
         one.bytes.is_some() || one.time_ms.is_some_and(|ms| ms < FOREVER)
     });
     if limited.is_empty() {
@@ -207,18 +208,22 @@ async fn expire(node: &Arc<Node>) -> Result<(), Error> {
 }
 
 /// Returns the floors that the ages and sizes of these topics call for.
-fn due(expiry: &Expiry, subjects: &[Subject]) -> Result<Floors, StoreError> {
+fn due(expiry: &Expiry, limited: &[TopicQueues]) -> Result<Floors, StoreError> {
     let (machine, mut floors) = (&expiry.node.machine, Floors::new());
-    let topics = BTreeSet::from_iter(subjects.iter().map(|subject| subject.topic.as_str()));
-    let readers = Readers::of_topics(machine, |topic| topics.contains(topic));
-    for subject in subjects {
-        let own = Vec::from_iter(subject.own_queues().map(|queue| queue.number));
-        let within = subject
+    let topics = BTreeSet::from_iter(
+        limited
+            .iter()
+            .map(|topic_queues| topic_queues.topic.as_str()),
+    );
+    let cursors = GroupCursors::of_topics(machine, |topic| topics.contains(topic));
+    for topic_queues in limited {
+        let own = Vec::from_iter(topic_queues.own_queues().map(|queue| queue.number));
+        let within = topic_queues
             .retention
             .bytes
             .map(|limit| expiry.node.sizes.first_within(machine.index(), &own, limit));
         let within = within.transpose()?.flatten();
-        for need in subject.needs(expiry, &readers)? {
+        for need in topic_queues.needs(expiry, &cursors)? {
             // The retry of a popped message is made from its original.
             let QueueName {
                 topic,
@@ -226,17 +231,17 @@ fn due(expiry: &Expiry, subjects: &[Subject]) -> Result<Floors, StoreError> {
                 number,
                 ..
             } = &need.queue;
-            let popped = readers.of(*number).iter().filter_map(|reader| {
+            let popped = cursors.of(*number).iter().filter_map(|cursor| {
                 machine
                     .state()
                     .pops
-                    .offsets_in(&reader.group, topic, *queue_id)
+                    .offsets_in(&cursor.group, topic, *queue_id)
                     .min()
             });
-            let by_age = subject
+            let by_age = topic_queues
                 .retention
                 .time_ms
-                .map(|_| popped.fold(need.kept, u64::min));
+                .map(|_| popped.fold(need.retained, u64::min));
             let by_size = within
                 .map(|address| lag::first_from(machine, need.queue.number, address))
                 .transpose()?;

@@ -21,8 +21,8 @@ use super::{
     expiry::Expiry,
     off_thread,
     packing::working_room,
-    plan::{Claim, Planner},
-    triage::{PRESSED_MOVED_PERCENT_MAX, Stake, given_up, is_at_risk, is_within},
+    plan::{Planner, Protection},
+    triage::{PRESSED_MOVED_PERCENT_MAX, TopicBytes, is_at_risk, is_within, topics_to_trim},
 };
 use crate::{error::Error, node::Node, timers::Upcoming};
 
@@ -143,13 +143,13 @@ impl Headroom {
             node.disk.used_percent() > retention.max_used_ratio.min(retention.clean_forcibly_ratio);
         let is_near = |headroom| node.disk.room_for_messages(log, headroom) < margin;
         // Sends go on until the next look, so this is one margin ahead.
-        let may_matter = is_near(at_most(node, &rolls) + margin);
+        let may_matter = is_near(headroom_upper_bound(node, &rolls) + margin);
         if !is_short && !may_matter {
             return Ok(outlook);
         }
         let planner = Planner::new(expiry, &self.timers, true)?;
-        let (stakes, log_bytes) = (
-            planner.stakes(Claim::Promised)?,
+        let (by_topic, log_bytes) = (
+            planner.bytes_by_topic(Protection::Promised)?,
             planner.log_bytes(u64::MAX),
         );
         let peak = if may_matter {
@@ -159,9 +159,9 @@ impl Headroom {
         };
         let needed = peak + working_room(log);
         let is_crowded = peak > 0 && is_near(needed);
-        outlook.is_at_risk = (is_short || is_crowded) && is_at_risk(&stakes, log_bytes);
-        let can_lose = stakes.iter().any(|one| one.owed > 0);
-        if peak == 0 || !is_worth_copying(&planner, &stakes, margin)? {
+        outlook.is_at_risk = (is_short || is_crowded) && is_at_risk(&by_topic, log_bytes);
+        let can_lose = by_topic.iter().any(|one| one.backlog > 0);
+        if peak == 0 || !is_worth_copying(&planner, &by_topic, margin)? {
             outlook.is_at_risk |= is_crowded && can_lose;
             return Ok(outlook);
         }
@@ -193,11 +193,15 @@ fn margin(node: &Node) -> Result<u64, StoreError> {
 
 /// Whether copying early frees enough, and the owed messages can then stay. Copies are larger, so those of a backlog that is
 /// given up anyway would only bring that about sooner.
-fn is_worth_copying(planner: &Planner, stakes: &[Stake], margin: u64) -> Result<bool, StoreError> {
+fn is_worth_copying(
+    planner: &Planner,
+    by_topic: &[TopicBytes],
+    margin: u64,
+) -> Result<bool, StoreError> {
     let (node, log) = (planner.node, planner.node.machine.log());
-    let owed: u64 = stakes.iter().map(|one| one.promised + one.owed).sum();
-    let (log_bytes, messages) = (planner.log_bytes(u64::MAX), planner.owed_messages());
-    let pays_in = |log_bytes| is_within(owed, PRESSED_MOVED_PERCENT_MAX, log_bytes);
+    let backlog: u64 = by_topic.iter().map(|one| one.promised + one.backlog).sum();
+    let (log_bytes, messages) = (planner.log_bytes(u64::MAX), planner.backlog_messages());
+    let pays_in = |log_bytes| is_within(backlog, PRESSED_MOVED_PERCENT_MAX, log_bytes);
     // The former units of packed messages stay for a while.
     let index_growth = (messages * (UNIT_BYTES + INDEX_BYTES))
         .saturating_sub(node.machine.index().total_units() * UNIT_BYTES);
@@ -208,13 +212,13 @@ fn is_worth_copying(planner: &Planner, stakes: &[Stake], margin: u64) -> Result<
     let log_at_watermark = (log_bytes + watermark).saturating_sub(volume.used_bytes + index_growth);
 
     let next_headroom =
-        owed.min(log.config().segment_bytes) + working_room(log) + messages * UNIT_BYTES;
+        backlog.min(log.config().segment_bytes) + working_room(log) + messages * UNIT_BYTES;
     let log_at_next_turn = (log_bytes + node.disk.room_for_messages(log, 0))
         .saturating_sub(index_growth + next_headroom + margin);
     let hardly_grows = messages * INDEX_BYTES <= margin;
 
     Ok((pays_in(log_bytes) || has_oversized_segment(log))
-        && given_up(stakes, log_at_watermark).is_empty()
+        && topics_to_trim(by_topic, log_at_watermark).is_empty()
         && (hardly_grows || pays_in(log_at_next_turn)))
 }
 
@@ -226,7 +230,7 @@ fn has_oversized_segment(log: &CommitLog) -> bool {
 }
 
 /// Returns the headroom if every message were owed. It reads nothing.
-fn at_most(node: &Node, rolls: &[RollPoint]) -> u64 {
+fn headroom_upper_bound(node: &Node, rolls: &[RollPoint]) -> u64 {
     let (log, index) = (node.machine.log(), node.machine.index());
     let longest = purges(log.min_physical(), rolls).map(|(from, to)| to.physical_offset - from);
     let growth = index.total_units() * (PackedMessage::HEAD_BYTES as u64 + INDEX_BYTES);
@@ -237,7 +241,7 @@ fn at_most(node: &Node, rolls: &[RollPoint]) -> u64 {
 fn peak(planner: &Planner, rolls: &[RollPoint]) -> Result<u64, StoreError> {
     let mut peak = 0;
     for (from, to) in sampled(planner.node.machine.log().min_physical(), rolls) {
-        let moves = planner.moves(to, |_| Claim::Owed)?;
+        let moves = planner.moves(to, |_| Protection::Backlog)?;
         let messages = moves.iter().map(|one| one.offsets.end - one.offsets.start);
         let copied = planner.packed_bytes(&moves)? + messages.sum::<u64>() * INDEX_BYTES;
         peak = peak.max(copied.saturating_sub(planner.log_bytes(from)));

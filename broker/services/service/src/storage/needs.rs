@@ -32,9 +32,9 @@ pub(super) struct Need {
     /// These are never deleted: `retention.time` promises them.
     pub(super) promised: u64,
     /// These outlive the expiry of their segments.
-    pub(super) kept: u64,
+    pub(super) retained: u64,
     /// These are the last to be deleted when the disk is full.
-    pub(super) owed: u64,
+    pub(super) backlog: u64,
     /// The oldest message that has not expired.
     pub(super) unexpired: u64,
     /// Older messages than the owed ones that are owed too.
@@ -43,7 +43,7 @@ pub(super) struct Need {
 
 /// Where a consumer group continues in a queue.
 #[derive(Clone, Debug)]
-pub(super) struct Reader {
+pub(super) struct GroupCursor {
     pub(super) group: Arc<str>,
     pub(super) next: u64,
     /// The offsets below that which it has popped and not acknowledged; the lowest comes first.
@@ -52,7 +52,7 @@ pub(super) struct Reader {
     unread_ms: Option<u64>,
 }
 
-impl Reader {
+impl GroupCursor {
     /// The first message that it has not finished.
     fn oldest(&self) -> u64 {
         self.popped.first().copied().unwrap_or(self.next)
@@ -60,25 +60,25 @@ impl Reader {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Readers {
+pub(super) struct GroupCursors {
     /// By the number of their queue.
-    of_queues: BTreeMap<u32, Vec<Reader>>,
+    of_queues: BTreeMap<u32, Vec<GroupCursor>>,
     /// The topics that have some.
     topics: BTreeSet<String>,
 }
 
-impl Readers {
+impl GroupCursors {
     pub(super) fn of_topics(machine: &Machine, is_wanted: impl Fn(&str) -> bool) -> Self {
         Self::find(machine, false, is_wanted)
     }
 
     /// Only those that keep their unread messages. For the needs but [`Need::owed`].
-    pub(super) fn that_keep(machine: &Machine) -> Self {
+    pub(super) fn with_unread_retention(machine: &Machine) -> Self {
         Self::find(machine, true, |_| true)
     }
 
     fn find(machine: &Machine, must_keep: bool, is_wanted: impl Fn(&str) -> bool) -> Self {
-        let (mut readers, groups) = (Self::default(), lag::groups(&machine.state()));
+        let (mut cursors, groups) = (Self::default(), lag::groups(&machine.state()));
         for group in groups.into_iter().map(Arc::<str>::from) {
             let unread_ms = machine
                 .state()
@@ -106,28 +106,28 @@ impl Readers {
                 if must_keep && unread_ms.is_none() {
                     continue;
                 }
-                for (queue, next, popped) in places(machine, &group, &topic) {
-                    let reader = Reader {
+                for (queue, next, popped) in group_offsets(machine, &group, &topic) {
+                    let cursor = GroupCursor {
                         group: Arc::clone(&group),
                         next,
                         popped,
                         unread_ms,
                     };
-                    readers.of_queues.entry(queue).or_default().push(reader);
+                    cursors.of_queues.entry(queue).or_default().push(cursor);
                 }
-                readers.topics.insert(topic);
+                cursors.topics.insert(topic);
             }
         }
-        readers
+        cursors
     }
 
-    pub(super) fn of(&self, queue: u32) -> &[Reader] {
+    pub(super) fn of(&self, queue: u32) -> &[GroupCursor] {
         self.of_queues.get(&queue).map_or(&[], Vec::as_slice)
     }
 }
 
 /// Returns the queues in which a group is owed a topic, with the fields of its [`Reader`].
-fn places(machine: &Machine, group: &str, topic: &str) -> Vec<(u32, u64, Vec<u64>)> {
+fn group_offsets(machine: &Machine, group: &str, topic: &str) -> Vec<(u32, u64, Vec<u64>)> {
     let (queues, unread) = (
         lag::queues_of(machine, group, topic),
         unread_lite_topics(machine, group, topic),
@@ -159,13 +159,13 @@ fn places(machine: &Machine, group: &str, topic: &str) -> Vec<(u32, u64, Vec<u64
 
 /// A topic with its retention and its queues. Those of its lite topics come last.
 #[derive(Clone, Debug)]
-pub(super) struct Subject {
+pub(super) struct TopicQueues {
     pub(super) topic: String,
     pub(super) retention: Retention,
     pub(super) queues: Vec<QueueName>,
 }
 
-impl Subject {
+impl TopicQueues {
     pub(super) fn of(state: &State, topic: &str) -> Option<Self> {
         let found = state.topic(topic)?;
         let own = (0..).zip(&found.queues);
@@ -218,20 +218,20 @@ impl Subject {
 
     /// Whether no group commits offsets in a queue. Broadcasts and some frameworks commit none, so everything is owed then. The
     /// messages of a parent are owed in its lite topics.
-    pub(super) fn is_untracked(&self, readers: &Readers, queue: &QueueName) -> bool {
+    pub(super) fn is_untracked(&self, cursors: &GroupCursors, queue: &QueueName) -> bool {
         let is_parent = queue.topic == self.topic
             && self
                 .queues
                 .last()
                 .is_some_and(|last| last.topic != self.topic);
-        !is_parent && !readers.topics.contains(&self.topic)
+        !is_parent && !cursors.topics.contains(&self.topic)
     }
 
     /// Returns the needs of the queues that have messages.
     pub(super) fn needs(
         &self,
         expiry: &Expiry,
-        readers: &Readers,
+        cursors: &GroupCursors,
     ) -> Result<Vec<Need>, StoreError> {
         let (index, mut needs) = (expiry.node.machine.index(), Vec::new());
         let Retention {
@@ -241,8 +241,8 @@ impl Subject {
         } = self.retention;
         let life_ms = time_ms.unwrap_or(expiry.node.config().retention.reserved_ms());
         for queue in &self.queues {
-            let ((first, end), own) = (index.bounds(queue.number), readers.of(queue.number));
-            if first >= end && own.iter().all(|reader| reader.popped.is_empty()) {
+            let ((first, end), own) = (index.bounds(queue.number), cursors.of(queue.number));
+            if first >= end && own.iter().all(|cursor| cursor.popped.is_empty()) {
                 continue;
             }
             let younger = |age_ms| {
@@ -252,31 +252,31 @@ impl Subject {
             };
             let unexpired = younger(life_ms)?;
             let promised = time_ms.map_or(end, |_| unexpired);
-            let mut kept = promised.min(at_least_ms.map_or(Ok(end), younger)?);
-            for reader in own {
-                if let Some(age_ms) = reader.unread_ms.filter(|_| reader.oldest() < kept) {
-                    kept = kept.min(reader.oldest().max(younger(age_ms)?));
+            let mut retained = promised.min(at_least_ms.map_or(Ok(end), younger)?);
+            for cursor in own {
+                if let Some(age_ms) = cursor.unread_ms.filter(|_| cursor.oldest() < retained) {
+                    retained = retained.min(cursor.oldest().max(younger(age_ms)?));
                 }
             }
-            let unread = own.iter().map(|reader| reader.next).fold(end, u64::min);
-            let owed = kept.min(if self.is_untracked(readers, queue) {
+            let unread = own.iter().map(|cursor| cursor.next).fold(end, u64::min);
+            let backlog = retained.min(if self.is_untracked(cursors, queue) {
                 unexpired
             } else {
                 unread.max(unexpired)
             });
             let popped =
-                BTreeSet::from_iter(own.iter().flat_map(|reader| reader.popped.iter().copied()));
-            let oldest = popped.first().copied().unwrap_or(owed);
-            let scattered = scatter::needed(index, queue.number, oldest..owed, |offset, _| {
+                BTreeSet::from_iter(own.iter().flat_map(|cursor| cursor.popped.iter().copied()));
+            let oldest = popped.first().copied().unwrap_or(backlog);
+            let scattered = scatter::needed(index, queue.number, oldest..backlog, |offset, _| {
                 popped.contains(&offset)
             })?;
-            let (queue, unexpired) = (queue.clone(), unexpired.min(kept));
+            let (queue, unexpired) = (queue.clone(), unexpired.min(retained));
             needs.push(Need {
                 queue,
                 end,
                 promised,
-                kept,
-                owed,
+                retained,
+                backlog,
                 unexpired,
                 scattered,
             });
@@ -293,10 +293,10 @@ impl Subject {
     ) -> Result<Need, StoreError> {
         let (index, number) = (machine.index(), queue.number);
         let ((first, end), mut scattered) = (index.bounds(number), Vec::new());
-        let mut owed = end;
+        let mut backlog = end;
         match self.topic.as_str() {
             SCHEDULE_TOPIC => {
-                owed = machine
+                backlog = machine
                     .state()
                     .schedule
                     .get(queue.queue_id + 1)
@@ -338,9 +338,9 @@ impl Subject {
             queue: queue.clone(),
             end,
             promised: end,
-            kept: end,
-            owed,
-            unexpired: owed,
+            retained: end,
+            backlog,
+            unexpired: backlog,
             scattered,
         })
     }
@@ -356,24 +356,26 @@ impl Need {
 pub(super) fn survey(
     expiry: &Expiry,
     timers: &Upcoming,
-    with_owed: bool,
+    with_backlog: bool,
 ) -> Result<Vec<Need>, StoreError> {
     let machine = &expiry.node.machine;
-    let readers = match with_owed {
-        true => Readers::of_topics(machine, |_| true),
-        false => Readers::that_keep(machine),
+    let cursors = match with_backlog {
+        true => GroupCursors::of_topics(machine, |_| true),
+        false => GroupCursors::with_unread_retention(machine),
     };
     let mut all = Vec::new();
-    for subject in Subject::all(machine, |_| true) {
-        if [SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC].contains(&subject.topic.as_str()) {
-            for queue in subject.queues.iter().filter(|_| with_owed) {
-                all.push(subject.waiting(machine, timers, queue)?);
-            }
-        } else if with_owed
-            || subject.retention != Retention::default()
-            || readers.topics.contains(&subject.topic)
+    for topic_queues in TopicQueues::all(machine, |_| true) {
+        if [SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC]
+            .contains(&topic_queues.topic.as_str())
         {
-            all.extend(subject.needs(expiry, &readers)?);
+            for queue in topic_queues.queues.iter().filter(|_| with_backlog) {
+                all.push(topic_queues.waiting(machine, timers, queue)?);
+            }
+        } else if with_backlog
+            || topic_queues.retention != Retention::default()
+            || cursors.topics.contains(&topic_queues.topic)
+        {
+            all.extend(topic_queues.needs(expiry, &cursors)?);
         }
     }
     Ok(all)

@@ -10,7 +10,7 @@ use super::{
     expiry::Expiry,
     needs::{Need, survey},
     packing::Move,
-    triage::{self, MOVED_PERCENT_MAX, PRESSED_MOVED_PERCENT_MAX, Stake, is_within},
+    triage::{self, MOVED_PERCENT_MAX, PRESSED_MOVED_PERCENT_MAX, TopicBytes, is_within},
 };
 use crate::{node::Node, timers::Upcoming};
 
@@ -22,9 +22,9 @@ const PACK_HEAD_BYTES: u64 = 128;
 pub(super) enum Pressure {
     None,
     /// Expired segments go at any hour.
-    Short,
+    AboveMaxUsed,
     /// Unexpired ones go too, but no unexpired message does.
-    Strict,
+    Lossless,
     /// Consumed messages go before the watermark, because the owed ones could not be copied any later.
     Early,
     /// Unexpired messages may go.
@@ -33,10 +33,10 @@ pub(super) enum Pressure {
 
 /// Which messages of a queue are to stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Claim {
+pub(super) enum Protection {
     Promised,
-    Kept,
-    Owed,
+    Retained,
+    Backlog,
     Unexpired,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Plan {
     /// Whether some of those must never be given up.
     pub(super) has_promised: bool,
     /// The topics and lite topics that lose owed messages.
-    pub(super) losers: Vec<String>,
+    pub(super) trimmed_topics: Vec<String>,
 }
 
 pub(super) struct Planner<'a> {
@@ -56,13 +56,13 @@ pub(super) struct Planner<'a> {
     needs: Vec<Need>,
 }
 
-impl Claim {
+impl Protection {
     /// Returns the offsets that it covers, each with its size if that is known.
     fn on(self, need: &Need) -> impl Iterator<Item = (Range<u64>, Option<u64>)> {
         let (first, scattered) = match self {
             Self::Promised => (need.promised, &[][..]),
-            Self::Kept => (need.kept, &[][..]),
-            Self::Owed => (need.owed, &need.scattered[..]),
+            Self::Retained => (need.retained, &[][..]),
+            Self::Backlog => (need.backlog, &need.scattered[..]),
             Self::Unexpired => (need.unexpired, &need.scattered[..]),
         };
         let scattered = scattered
@@ -87,9 +87,9 @@ impl<'a> Planner<'a> {
     pub(super) fn new(
         expiry: &'a Expiry,
         timers: &Upcoming,
-        with_owed: bool,
+        with_backlog: bool,
     ) -> Result<Self, StoreError> {
-        let (node, needs) = (&*expiry.node, survey(expiry, timers, with_owed)?);
+        let (node, needs) = (&*expiry.node, survey(expiry, timers, with_backlog)?);
         Ok(Self { node, needs })
     }
 
@@ -100,7 +100,7 @@ impl<'a> Planner<'a> {
             .saturating_sub(log.min_physical())
     }
 
-    fn claimed_bytes(&self, need: &Need, claim: Claim) -> Result<u64, StoreError> {
+    fn protected_bytes(&self, need: &Need, protection: Protection) -> Result<u64, StoreError> {
         let size = |(offsets, known): (Range<u64>, Option<u64>)| {
             let read = || {
                 self.node.sizes.exact(
@@ -115,42 +115,49 @@ impl<'a> Planner<'a> {
                 known.map_or_else(read, Ok)?,
             ))
         };
-        claim.on(need).map(size).sum()
+        protection.on(need).map(size).sum()
     }
 
-    pub(super) fn owed_messages(&self) -> u64 {
-        let runs = self.needs.iter().flat_map(|need| Claim::Owed.on(need));
+    pub(super) fn backlog_messages(&self) -> u64 {
+        let runs = self
+            .needs
+            .iter()
+            .flat_map(|need| Protection::Backlog.on(need));
         runs.map(|(offsets, _)| offsets.end - offsets.start).sum()
     }
 
     /// A lite topic has a stake of its own.
-    pub(super) fn stakes(&self, promised: Claim) -> Result<Vec<Stake>, StoreError> {
-        let mut stakes = BTreeMap::<&str, Stake>::new();
+    pub(super) fn bytes_by_topic(
+        &self,
+        promised: Protection,
+    ) -> Result<Vec<TopicBytes>, StoreError> {
+        let mut by_topic = BTreeMap::<&str, TopicBytes>::new();
         for need in &self.needs {
             let topic = &need.queue.topic;
-            let stake = stakes.entry(topic).or_insert_with(|| Stake {
+            let entry = by_topic.entry(topic).or_insert_with(|| TopicBytes {
                 topic: topic.clone(),
-                ..Stake::default()
+                ..TopicBytes::default()
             });
-            let promised = self.claimed_bytes(need, promised)?;
-            stake.promised += promised;
-            stake.owed += self
-                .claimed_bytes(need, Claim::Owed)?
+            let promised = self.protected_bytes(need, promised)?;
+            entry.promised += promised;
+            entry.backlog += self
+                .protected_bytes(need, Protection::Backlog)?
                 .saturating_sub(promised);
         }
-        Ok(stakes.into_values().collect())
+        Ok(by_topic.into_values().collect())
     }
 
     /// Returns the claimed messages that are only in the log before a roll point.
     pub(super) fn moves(
         &self,
         roll: RollPoint,
-        claim_of: impl Fn(&Need) -> Claim,
+        protection_of: impl Fn(&Need) -> Protection,
     ) -> Result<Vec<Move>, StoreError> {
         let (machine, until, mut moves) = (&*self.node.machine, roll.physical_offset, Vec::new());
         for need in &self.needs {
-            let (number, mut claimed) = (need.queue.number, claim_of(need).on(need).peekable());
-            let Some((oldest, _)) = claimed.peek() else {
+            let (number, mut protected) =
+                (need.queue.number, protection_of(need).on(need).peekable());
+            let Some((oldest, _)) = protected.peek() else {
                 continue;
             };
             let oldest = machine
@@ -164,7 +171,7 @@ impl<'a> Planner<'a> {
                 machine.index().bounds(number).0,
                 lag::first_from(machine, number, until)?,
             );
-            for (offsets, known) in claimed {
+            for (offsets, known) in protected {
                 // Scattered messages were just read, and may lie behind a hole.
                 let start = if known.is_some() {
                     offsets.start
@@ -216,30 +223,30 @@ impl<'a> Planner<'a> {
 
     /// Takes the largest backlogs out of a plan, if it has to be, and puts the others last, since the disk may not take all.
     /// Returns whether the whole log can be made to shrink.
-    fn triage(&self, plan: &mut Plan, promised: Claim) -> Result<bool, StoreError> {
-        let (stakes, log_bytes) = (self.stakes(promised)?, self.log_bytes(u64::MAX));
-        let losers = triage::given_up(&stakes, log_bytes);
-        if promised == Claim::Promised && !losers.is_empty() {
-            let is_loser = |topic: &str| losers.contains(topic);
+    fn triage(&self, plan: &mut Plan, promised: Protection) -> Result<bool, StoreError> {
+        let (by_topic, log_bytes) = (self.bytes_by_topic(promised)?, self.log_bytes(u64::MAX));
+        let trimmed_topics = triage::topics_to_trim(&by_topic, log_bytes);
+        if promised == Protection::Promised && !trimmed_topics.is_empty() {
+            let is_trimmed = |topic: &str| trimmed_topics.contains(topic);
             let spared = self.moves(plan.until, |need| {
-                if is_loser(&need.queue.topic) {
+                if is_trimmed(&need.queue.topic) {
                     promised
                 } else {
-                    Claim::Owed
+                    Protection::Backlog
                 }
             })?;
             let lost = plan
                 .moves
                 .iter()
-                .filter(|one| is_loser(&one.queue.topic) && !spared.contains(one));
-            plan.losers = lost.map(|one| one.queue.topic.clone()).collect();
+                .filter(|one| is_trimmed(&one.queue.topic) && !spared.contains(one));
+            plan.trimmed_topics = lost.map(|one| one.queue.topic.clone()).collect();
             plan.moves = spared;
         }
-        let ranks = BTreeMap::from_iter(stakes.iter().map(|stake| (&stake.topic, stake.rank())));
+        let ranks = BTreeMap::from_iter(by_topic.iter().map(|entry| (&entry.topic, entry.rank())));
         plan.moves
             .sort_by_cached_key(|one| ranks.get(&one.queue.topic).copied());
         Ok(is_within(
-            stakes.iter().map(|stake| stake.promised).sum(),
+            by_topic.iter().map(|entry| entry.promised).sum(),
             PRESSED_MOVED_PERCENT_MAX,
             log_bytes,
         ))
@@ -257,35 +264,35 @@ pub(super) fn plan(
     let (Some(&first), Some(&last)) = (rolls.first(), rolls.last()) else {
         return Ok(None);
     };
-    let (claim, promised) = match pressure {
-        Pressure::None | Pressure::Short => (Claim::Kept, Claim::Kept),
-        Pressure::Strict => (Claim::Unexpired, Claim::Unexpired),
-        Pressure::Early => (Claim::Owed, Claim::Owed),
-        Pressure::Forced => (Claim::Owed, Claim::Promised),
+    let (protection, promised) = match pressure {
+        Pressure::None | Pressure::AboveMaxUsed => (Protection::Retained, Protection::Retained),
+        Pressure::Lossless => (Protection::Unexpired, Protection::Unexpired),
+        Pressure::Early => (Protection::Backlog, Protection::Backlog),
+        Pressure::Forced => (Protection::Backlog, Protection::Promised),
     };
-    let planner = Planner::new(expiry, timers, claim != Claim::Kept)?;
-    let all = planner.moves(last, |_| claim)?;
+    let planner = Planner::new(expiry, timers, protection != Protection::Retained)?;
+    let all = planner.moves(last, |_| protection)?;
     let mut plan = Plan {
         until: last,
         moves: Vec::new(),
         has_promised: false,
-        losers: Vec::new(),
+        trimmed_topics: Vec::new(),
     };
     if all.is_empty() {
         return Ok(Some(plan));
     }
-    (plan.until, plan.moves) = (first, planner.moves(first, |_| claim)?);
+    (plan.until, plan.moves) = (first, planner.moves(first, |_| protection)?);
     plan.has_promised = !planner.moves(first, |_| promised)?.is_empty();
     let pays = match pressure {
         _ if plan.moves.is_empty() => true,
         // Otherwise there would be no headroom.
         Pressure::Early => true,
-        Pressure::Strict | Pressure::Forced => {
+        Pressure::Lossless | Pressure::Forced => {
             planner.triage(&mut plan, promised)?
                 || planner.is_cheap(&plan.moves, first, MOVED_PERCENT_MAX)?
         }
-        Pressure::None | Pressure::Short => {
-            let percent = if pressure == Pressure::Short {
+        Pressure::None | Pressure::AboveMaxUsed => {
+            let percent = if pressure == Pressure::AboveMaxUsed {
                 PRESSED_MOVED_PERCENT_MAX
             } else {
                 MOVED_PERCENT_MAX

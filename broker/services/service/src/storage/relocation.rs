@@ -77,7 +77,7 @@ impl Relocator {
     }
 
     /// Returns one of these roll points before which nothing is needed any more; `None` if the log has to stay for now.
-    pub(super) async fn clear(
+    pub(super) async fn evacuate(
         &mut self,
         rolls: &[RollPoint],
         pressure: Pressure,
@@ -85,18 +85,21 @@ impl Relocator {
         if self.node.machine.level() < LEVEL_RETENTION {
             return rolls.last().copied();
         }
-        let mut dispensable = None;
+        let mut abandonable = None;
         if pressure == Pressure::Early {
             self.early_copy.set_unfinished(true).await;
         }
-        let error = match self.try_to_clear(rolls, pressure, &mut dispensable).await {
-            Ok(cleared) => {
-                if cleared.is_some() {
+        let error = match self
+            .try_to_evacuate(rolls, pressure, &mut abandonable)
+            .await
+        {
+            Ok(evacuated) => {
+                if evacuated.is_some() {
                     self.early_copy.set_unfinished(false).await;
                 }
                 self.failures = Failures::default();
                 self.headroom.note_failing(false);
-                return cleared;
+                return evacuated;
             }
             Err(error) => error,
         };
@@ -112,7 +115,7 @@ impl Relocator {
         }
         let is_last_resort =
             keeps_failing && pressure == Pressure::Forced && !self.node.has_room_for_message(0);
-        let plan = dispensable.filter(|_| is_last_resort)?;
+        let plan = abandonable.filter(|_| is_last_resort)?;
         self.failures.note_given_up();
         self.note_loss(&self.left_behind(&plan));
         Some(plan.until)
@@ -127,16 +130,16 @@ impl Relocator {
                 .unpacked(one.queue.number, one.offsets.clone(), until);
             !unpacked.is_empty()
         });
-        let topics = left.map(|one| &one.queue.topic).chain(&plan.losers);
+        let topics = left.map(|one| &one.queue.topic).chain(&plan.trimmed_topics);
         topics.cloned().collect()
     }
 
     /// `dispensable` gets the plan that has failed, if it moves nothing that is promised.
-    async fn try_to_clear(
+    async fn try_to_evacuate(
         &self,
         mut rolls: &[RollPoint],
         pressure: Pressure,
-        dispensable: &mut Option<Plan>,
+        abandonable: &mut Option<Plan>,
     ) -> Result<Option<RollPoint>, Error> {
         for _ in 0..ROUNDS_MAX {
             let (expiry, timers) = (Expiry::of(&self.node).await?, Arc::clone(&self.timers));
@@ -145,11 +148,11 @@ impl Relocator {
             else {
                 return Ok(None);
             };
-            if !plan.losers.is_empty() && keeps_backlog(&self.node, &self.disk).await? {
+            if !plan.trimmed_topics.is_empty() && keeps_backlog(&self.node, &self.disk).await? {
                 return Ok(None);
             }
             if !plan.moves.is_empty() {
-                *dispensable = (!plan.has_promised).then(|| plan.clone());
+                *abandonable = (!plan.has_promised).then(|| plan.clone());
                 let applied = self
                     .packer
                     .carry_out(
@@ -171,7 +174,7 @@ impl Relocator {
                 let log = Arc::clone(self.node.machine.log());
                 off_thread(move || log.flush()).await?;
             }
-            self.note_loss(&plan.losers);
+            self.note_loss(&plan.trimmed_topics);
             return Ok(Some(plan.until));
         }
         Ok(None)

@@ -51,7 +51,7 @@ const CLEAN_INTERVAL: Duration = Duration::from_secs(10);
 const FORCED_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two hand-overs because of a damaged consume queue: the other nodes may be no better, or
 /// elect this one again.
-const LEAVE_INTERVAL: Duration = Duration::from_secs(600);
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(600);
 const MS_PER_HOUR: u64 = 3_600_000;
 
 /// Input of the decision.
@@ -120,7 +120,7 @@ fn decide(situation: Situation, rolls: &[RollPoint], purged: Option<u64>) -> Opt
 }
 
 /// Returns the points up to which the log may be purged if the archive has it up to the address `archived`.
-fn spare_for_archive(
+fn limit_to_archived(
     mut rolls: Vec<RollPoint>,
     purged: Option<u64>,
     archived: u64,
@@ -139,7 +139,7 @@ impl Situation {
     }
 
     /// Whether expired messages may be kept for a while.
-    fn is_patient(&self) -> bool {
+    fn keeps_popped(&self) -> bool {
         !self.is_asked && self.disk_used <= self.max_used && self.gone_until.is_none()
     }
 
@@ -170,7 +170,7 @@ pub(super) async fn run(
         let situation = observe(&node, asked);
         let is_forced = matches!(
             pressure(&node, &situation, &mut relocator),
-            Pressure::Strict | Pressure::Early | Pressure::Forced
+            Pressure::Lossless | Pressure::Early | Pressure::Forced
         );
         let is_damaged = situation.gone_until.is_some();
         if asked || is_forced || is_damaged || cleaned.elapsed() >= CLEAN_INTERVAL {
@@ -182,7 +182,7 @@ pub(super) async fn run(
                 archive.needed_from(),
             )
             .await;
-            leave_damaged_index(&node, &membership, &mut left).await;
+            transfer_if_index_damaged(&node, &membership, &mut left).await;
             cleaned = Instant::now();
         }
     }
@@ -207,15 +207,16 @@ async fn clean(
         tracing::warn!(%error, "failed to read when this log was restored, so no message expires for now");
         situation.expired_ms = 0;
     }
-    ages.date(node, &mut rolls, times, situation.is_due()).await;
+    ages.assign_times(node, &mut rolls, times, situation.is_due())
+        .await;
     if let Some(archived) = archived.filter(|_| situation.gone_until.is_none()) {
         let is_pressed = pressure == Pressure::Early
             || situation.disk_used > node.config().retention.clean_forcibly_ratio;
-        rolls = spare_for_archive(rolls, purged, archived, is_pressed);
+        rolls = limit_to_archived(rolls, purged, archived, is_pressed);
     }
     let mut decided = decide(situation, &rolls, purged);
     if decided.is_some() {
-        if situation.is_patient() {
+        if situation.keeps_popped() {
             situation.popped_from = popped_from(node).await;
         }
         if situation.keeps_waiting() {
@@ -224,26 +225,26 @@ async fn clean(
         decided = decide(situation, &rolls, purged);
     }
     let is_ahead = |roll: &RollPoint| purged.is_none_or(|purged| roll.id.index > purged);
-    if matches!(pressure, Pressure::Strict | Pressure::Early) {
+    if matches!(pressure, Pressure::Lossless | Pressure::Early) {
         decided = decided.or(rolls.iter().copied().find(is_ahead));
     }
     rolls.retain(|roll| {
         is_ahead(roll) && decided.is_some_and(|last| roll.id.index <= last.id.index)
     });
     while let Some(&last) = rolls.last() {
-        let cleared = match situation.gone_until {
+        let evacuated = match situation.gone_until {
             // The members that have purged it have moved what was needed.
             Some(_) => Some(last),
-            None => relocator.clear(&rolls, pressure).await,
+            None => relocator.evacuate(&rolls, pressure).await,
         };
-        let Some(cleared) = cleared else { break };
+        let Some(evacuated) = evacuated else { break };
         relocator.headroom.note_purging(true);
-        let is_purged = purge(node, cleared, situation.disk_used).await;
+        let is_purged = purge(node, evacuated, situation.disk_used).await;
         relocator.headroom.note_purging(false);
         if !is_purged {
             break;
         }
-        rolls.retain(|roll| roll.id.index > cleared.id.index);
+        rolls.retain(|roll| roll.id.index > evacuated.id.index);
     }
     node.machine.index().set_min_physical(log.min_physical());
     tidy(node).await;
@@ -267,8 +268,8 @@ fn pressure(node: &Node, situation: &Situation, relocator: &mut Relocator) -> Pr
     match situation.clean_forcibly {
         Some(_) if relocator.is_early(is_full) => Pressure::Early,
         Some(limit) if situation.disk_used > limit => Pressure::Forced,
-        None if is_full && has_floors() => Pressure::Strict,
-        _ if situation.disk_used > situation.max_used => Pressure::Short,
+        None if is_full && has_floors() => Pressure::Lossless,
+        _ if situation.disk_used > situation.max_used => Pressure::AboveMaxUsed,
         _ => Pressure::None,
     }
 }
@@ -348,13 +349,13 @@ async fn leave_out_time_in_archive(node: &Arc<Node>, rolls: &mut [RollPoint]) ->
 
 /// Transfers the leadership if this node's consume queue is damaged, so that consumers cannot get some
 /// messages here. Each node has its own consume queue. `left` is the time of the last attempt.
-async fn leave_damaged_index(
+async fn transfer_if_index_damaged(
     node: &Node,
     membership: &MembershipService,
     left: &mut Option<Instant>,
 ) {
     let consensus = &node.consensus;
-    let is_early = left.is_some_and(|left| left.elapsed() < LEAVE_INTERVAL);
+    let is_early = left.is_some_and(|left| left.elapsed() < TRANSFER_INTERVAL);
     let is_alone = consensus.status().borrow().voters.len() < 2;
     if is_early || is_alone || !node.is_serving() || !node.machine.index().is_damaged() {
         return;
@@ -507,12 +508,12 @@ mod tests {
         assert_eq!(decide(popped_from(2_999), &rolls, None), Some(rolls[1]));
         // The first is older than twice the time.
         assert_eq!(decide(popped_from(0), &rolls, None), Some(rolls[0]));
-        assert!(situation(true, 75).is_patient() && !situation(true, 76).is_patient());
+        assert!(situation(true, 75).keeps_popped() && !situation(true, 76).keeps_popped());
         let asked = Situation {
             is_asked: true,
             ..situation(true, 10)
         };
-        assert!(!asked.is_patient());
+        assert!(!asked.keeps_popped());
     }
 
     #[test]
@@ -575,7 +576,7 @@ mod tests {
     fn what_the_archive_lacks_goes_only_under_pressure_and_one_segment_at_a_time() {
         let rolls = [1, 2, 3].map(|index| roll(index, 1));
         let spare = |purged, archived, is_pressed| {
-            let spare = spare_for_archive(rolls.to_vec(), purged, archived, is_pressed);
+            let spare = limit_to_archived(rolls.to_vec(), purged, archived, is_pressed);
             spare.iter().map(|roll| roll.id.index).collect::<Vec<_>>()
         };
         let second = rolls[1].physical_offset;

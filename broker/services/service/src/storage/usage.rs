@@ -12,7 +12,7 @@ use raftmq_store::StoreError;
 use super::{
     StorageService,
     expiry::Expiry,
-    needs::{Readers, Subject},
+    needs::{GroupCursors, TopicQueues},
 };
 use crate::{
     access::{Action, Authorized, Operation, Permission},
@@ -49,9 +49,9 @@ impl Operation for GetUsage<'_> {
 impl StorageService {
     pub async fn usage(&self, request: Authorized<'_, GetUsage<'_>>) -> Result<TopicUsage, Error> {
         let (topic, expiry) = (request.topic, Expiry::of(&self.node).await?);
-        let (subject, mut attributes) = {
+        let (topic_queues, mut attributes) = {
             let state = self.node.machine.state();
-            let found = Subject::of(&state, topic)
+            let found = TopicQueues::of(&state, topic)
                 .zip(state.topic(topic).map(|one| one.config.attributes.clone()));
             found.ok_or_else(|| {
                 Error::new(
@@ -65,7 +65,7 @@ impl StorageService {
         let (mut usage, holders) = self
             .node
             .cold_reads
-            .run(move || measure(&expiry, &subject, settings))
+            .run(move || measure(&expiry, &topic_queues, settings))
             .await??;
         let may_see =
             |group: &Arc<str>| request.caller().may(Permission::group(Action::Get, group));
@@ -87,15 +87,15 @@ type Holders = Vec<(Option<Arc<str>>, Holder)>;
 
 fn measure(
     expiry: &Expiry,
-    subject: &Subject,
+    topic_queues: &TopicQueues,
     (time, reserve): (String, Option<String>),
 ) -> Result<(TopicUsage, Holders), StoreError> {
     let machine = &expiry.node.machine;
-    let readers = Readers::of_topics(machine, |topic| topic == subject.topic);
+    let cursors = GroupCursors::of_topics(machine, |topic| topic == topic_queues.topic);
     let mut holders = BTreeMap::<String, (_, Holder)>::new();
     let mut blocks = BLOCKS_MAX;
     let reserved = reserve.unwrap_or_else(|| "dead letters, for 14 days".to_owned());
-    for need in subject.needs(expiry, &readers)? {
+    for need in topic_queues.needs(expiry, &cursors)? {
         let (queue, first) = (
             need.queue.number,
             machine.index().bounds(need.queue.number).0,
@@ -110,19 +110,19 @@ fn measure(
                     .estimate(machine.index(), queue, offsets, &mut blocks)?,
             ))
         };
-        let mut held = Vec::from_iter(readers.of(queue).iter().map(|reader| {
+        let mut held = Vec::from_iter(cursors.of(queue).iter().map(|cursor| {
             (
-                format!("group {}", reader.group),
-                Some(Arc::clone(&reader.group)),
-                reader.next.max(need.unexpired),
+                format!("group {}", cursor.group),
+                Some(Arc::clone(&cursor.group)),
+                cursor.next.max(need.unexpired),
             )
         }));
-        if need.queue.topic == subject.topic {
+        if need.queue.topic == topic_queues.topic {
             held.push((time.clone(), None, need.promised));
-            if let Some(age_ms) = subject.retention.at_least_ms {
+            if let Some(age_ms) = topic_queues.retention.at_least_ms {
                 held.push((reserved.clone(), None, expiry.first_younger(queue, age_ms)?));
-            } else if subject.retention.time_ms.is_none()
-                && subject.is_untracked(&readers, &need.queue)
+            } else if topic_queues.retention.time_ms.is_none()
+                && topic_queues.is_untracked(&cursors, &need.queue)
             {
                 held.push((
                     "any consumer, as no group commits offsets".to_owned(),
@@ -140,7 +140,7 @@ fn measure(
                 (name, holder.messages + messages, holder.bytes + bytes);
         }
     }
-    let (left, mut usage) = (Left::of(expiry, subject)?, TopicUsage::default());
+    let (left, mut usage) = (Left::of(expiry, topic_queues)?, TopicUsage::default());
     (usage.messages, usage.bytes) = (left.all, left.bytes);
     Ok((usage, holders.into_values().collect()))
 }
@@ -157,12 +157,12 @@ pub(crate) async fn would_delete(
             state.topic(topic).map(|one| &one.config.attributes),
             changes,
         );
-        Subject::of(&state, topic).zip(changed.ok())
+        TopicQueues::of(&state, topic).zip(changed.ok())
     };
     let Some((now, attributes)) = found else {
         return Ok(0);
     };
-    let then = Subject {
+    let then = TopicQueues {
         retention: Retention::of(topic, &attributes),
         ..now.clone()
     };
@@ -222,10 +222,10 @@ struct Left {
 }
 
 impl Left {
-    fn of(expiry: &Expiry, subject: &Subject) -> Result<Self, StoreError> {
+    fn of(expiry: &Expiry, topic_queues: &TopicQueues) -> Result<Self, StoreError> {
         let (node, mut blocks) = (&expiry.node, BLOCKS_MAX);
         // What only a group holds goes as soon as that has read it.
-        let needs = subject.needs(expiry, &Readers::default())?;
+        let needs = topic_queues.needs(expiry, &GroupCursors::default())?;
         let (index, mut rows) = (node.machine.index(), Vec::new());
         for need in &needs {
             let first = index.bounds(need.queue.number).0.min(need.unexpired);
@@ -237,8 +237,8 @@ impl Left {
                 [need.end - first, need.end - need.unexpired, bytes],
             ));
         }
-        let [all, unexpired, bytes] =
-            [0, 1, 2].map(|at| subject.total(rows.iter().map(|(queue, row)| (*queue, row[at]))));
+        let [all, unexpired, bytes] = [0, 1, 2]
+            .map(|at| topic_queues.total(rows.iter().map(|(queue, row)| (*queue, row[at]))));
         Ok(Self {
             all,
             unexpired,

@@ -13,7 +13,7 @@ pub(crate) const TOLERANCE_MS: u64 = 5_000;
 const JUMP_HELD_MS: u64 = 300_000;
 /// How long a clock must run after a start before its word counts for the time in which the broker was down: that of
 /// a majority, that is. A lone clock has no word at all until then. Unit: ms.
-const PROBATION_MS: u64 = 3_600_000;
+const STARTUP_GRACE_MS: u64 = 3_600_000;
 /// Former offsets that are remembered separately.
 const FORMER_MAX: usize = 64;
 
@@ -40,7 +40,7 @@ pub(super) fn total_ms(steps: impl Iterator<Item = ClockStep>, span_ms: u64) -> 
 
 /// What another member has told.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Witness {
+pub(crate) struct PeerClock {
     /// Its machine's clock.
     pub wall: Offset,
     /// Its time, if that goes back to a majority.
@@ -59,7 +59,7 @@ pub(super) struct Judge {
     /// The uptime since which the machine's clock has shown another time that nobody contradicts, and which.
     jump: Option<(u64, Offset)>,
     /// The time as if the broker had started at its newest message.
-    before_start: Option<Offset>,
+    newest_message: Option<Offset>,
     /// The same, or as if it had started when it is last known to have run, if that is later.
     without_downtime: Option<Offset>,
     /// Offsets by which messages may have been stamped, each with the uptime at which that ended. Oldest first.
@@ -73,15 +73,15 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    pub(super) fn new(own: Offset, before_start: Option<Offset>) -> Self {
+    pub(super) fn new(own: Offset, newest_message: Option<Offset>) -> Self {
         Self {
             offset: own,
             is_agreed: false,
-            stamped: before_start.map_or(own, |newest| newest.max(own)),
+            stamped: newest_message.map_or(own, |newest| newest.max(own)),
             is_skewed: false,
             jump: None,
-            before_start,
-            without_downtime: before_start,
+            newest_message,
+            without_downtime: newest_message,
             former: VecDeque::new(),
             recalled: Vec::new(),
             unchecked_until_ms: 0,
@@ -111,7 +111,7 @@ impl Judge {
 
     /// Returns the time of the newest message, for as long as only the log can speak against the clock of the start.
     fn unconfirmed_start(&self, uptime_ms: u64) -> Option<Offset> {
-        self.before_start
+        self.newest_message
             .filter(|_| !self.is_agreed && uptime_ms < JUMP_HELD_MS)
     }
 
@@ -133,7 +133,7 @@ impl Judge {
         &mut self,
         uptime_ms: u64,
         own: Offset,
-        others: &[Witness],
+        others: &[PeerClock],
     ) -> Option<Offset> {
         let clocks = || std::iter::once(own).chain(others.iter().map(|other| other.wall));
         let majority = clocks().find(|one| {
@@ -180,10 +180,10 @@ impl Judge {
     }
 
     /// The time goes on as before, unless a jump has lasted and nobody shows the old time.
-    fn without_majority(&mut self, uptime_ms: u64, own: Offset, others: &[Witness]) -> Offset {
+    fn without_majority(&mut self, uptime_ms: u64, own: Offset, others: &[PeerClock]) -> Offset {
         // Of the clocks that fit the log, the earliest delivers nothing too soon. The machine's own is among them only at
         // first: machines often set their clocks after their services have started.
-        if let Some(newest) = self.before_start.filter(|_| !self.is_agreed) {
+        if let Some(newest) = self.newest_message.filter(|_| !self.is_agreed) {
             let is_early = uptime_ms < JUMP_HELD_MS;
             let clocks = others
                 .iter()
@@ -249,12 +249,12 @@ impl Judge {
     fn possible(&self, uptime_ms: u64, span_ms: u64) -> impl Iterator<Item = (i64, Offset)> {
         let now_ms = uptime_ms.cast_signed();
         let since_ms = now_ms.saturating_sub_unsigned(span_ms);
-        let before_start = self.without_downtime.filter(|_| !self.is_agreed);
+        let newest_message = self.without_downtime.filter(|_| !self.is_agreed);
         let earlier = self
             .former
             .iter()
             .copied()
-            .chain(before_start.map(|offset| (0, offset)));
+            .chain(newest_message.map(|offset| (0, offset)));
         earlier
             .filter(move |(until_ms, _)| *until_ms > since_ms)
             .chain([(now_ms, self.stamped)])
@@ -324,21 +324,21 @@ impl Judge {
     }
 
     /// Whether ages of `span_ms` may be judged yet. The newest message may itself stem from a wrong clock.
-    pub(super) fn is_proven(&self, uptime_ms: u64, span_ms: u64) -> bool {
-        self.is_agreed || uptime_ms >= span_ms.min(PROBATION_MS)
+    pub(super) fn may_expire(&self, uptime_ms: u64, span_ms: u64) -> bool {
+        self.is_agreed || uptime_ms >= span_ms.min(STARTUP_GRACE_MS)
     }
 
     /// Returns the lowest offset that was believed in the last `span_ms`; `None` while the clock is in doubt. Nothing
     /// that was stamped in that time looks older than `span_ms` by it, so a step never shortens a life.
     pub(super) fn lowest_offset(&self, uptime_ms: u64, span_ms: u64) -> Option<Offset> {
-        let on_probation = self
-            .before_start
-            .filter(|_| uptime_ms < span_ms.min(PROBATION_MS));
+        let during_grace = self
+            .newest_message
+            .filter(|_| uptime_ms < span_ms.min(STARTUP_GRACE_MS));
         let behind_ms = total_ms(self.recalled(uptime_ms), span_ms);
         let lowest = self
             .lowest_possible(uptime_ms, span_ms)
             .saturating_sub_unsigned(behind_ms);
-        (!self.is_skewed).then(|| on_probation.map_or(lowest, |newest| newest.min(lowest)))
+        (!self.is_skewed).then(|| during_grace.map_or(lowest, |newest| newest.min(lowest)))
     }
 }
 
@@ -350,12 +350,12 @@ mod tests {
     const DAY: Offset = 86_400_000;
     const KEPT: u64 = 3 * DAY as u64;
 
-    fn showing(clocks: &[Offset]) -> Vec<Witness> {
-        let witness = |wall: &Offset| Witness {
+    fn showing(clocks: &[Offset]) -> Vec<PeerClock> {
+        let peer_clock = |wall: &Offset| PeerClock {
             wall: *wall,
             agreed: None,
         };
-        clocks.iter().map(witness).collect()
+        clocks.iter().map(peer_clock).collect()
     }
 
     #[test]
@@ -390,7 +390,7 @@ mod tests {
         wrong.compare(
             0,
             NOW + DAY,
-            &[Witness {
+            &[PeerClock {
                 wall: NOW,
                 agreed: Some(NOW),
             }],
@@ -462,7 +462,7 @@ mod tests {
                 for uptime_ms in [10, 10 + JUMP_HELD_MS] {
                     judge.compare(uptime_ms, now, &[]);
                 }
-                let lowest = judge.lowest_offset(PROBATION_MS, KEPT).unwrap();
+                let lowest = judge.lowest_offset(STARTUP_GRACE_MS, KEPT).unwrap();
                 // A run may record its downtime twice: as such, and as the correction of its clock.
                 let held = day.min(3) * DAY;
                 assert!((held..2 * held).contains(&(now - lowest)), "day {day}");
@@ -478,7 +478,7 @@ mod tests {
             for own in [first, second] {
                 judge = restarted(&judge, own + DAY / 24, second);
             }
-            let lowest = judge.lowest_offset(PROBATION_MS, KEPT).unwrap();
+            let lowest = judge.lowest_offset(STARTUP_GRACE_MS, KEPT).unwrap();
             assert!(lowest <= first + DAY / 24);
             assert_eq!(judge.lowest_offset(KEPT, KEPT), Some(second + DAY / 24));
         }
@@ -490,8 +490,8 @@ mod tests {
         for run in 1..=70 {
             judge = restarted(&judge, NOW + run * DAY, NOW + (run - 1) * DAY);
         }
-        assert_eq!(judge.lowest_offset(PROBATION_MS, KEPT), Some(NOW));
-        assert_eq!(judge.steps(PROBATION_MS, KEPT).len(), FORMER_MAX + 1);
+        assert_eq!(judge.lowest_offset(STARTUP_GRACE_MS, KEPT), Some(NOW));
+        assert_eq!(judge.steps(STARTUP_GRACE_MS, KEPT).len(), FORMER_MAX + 1);
     }
 
     #[test]
@@ -540,7 +540,7 @@ mod tests {
         slave.compare(
             2_000,
             NOW,
-            &[Witness {
+            &[PeerClock {
                 wall: drifted,
                 agreed: Some(drifted),
             }],
@@ -552,12 +552,15 @@ mod tests {
     fn downtime_ages_messages_only_on_the_word_of_a_majority() {
         let newest = NOW - 5 * DAY;
         let mut judge = Judge::new(NOW, Some(newest));
-        assert!(!judge.is_proven(PROBATION_MS - 1, KEPT) && judge.is_proven(0, 0));
+        assert!(!judge.may_expire(STARTUP_GRACE_MS - 1, KEPT) && judge.may_expire(0, 0));
         assert_eq!(judge.lowest_offset(KEPT - 1, KEPT), Some(newest));
         judge.compare(0, NOW, &showing(&[NOW]));
-        assert!(judge.is_proven(0, KEPT));
-        assert_eq!(judge.lowest_offset(PROBATION_MS - 1, KEPT), Some(newest));
-        assert_eq!(judge.lowest_offset(PROBATION_MS, KEPT), Some(NOW));
+        assert!(judge.may_expire(0, KEPT));
+        assert_eq!(
+            judge.lowest_offset(STARTUP_GRACE_MS - 1, KEPT),
+            Some(newest)
+        );
+        assert_eq!(judge.lowest_offset(STARTUP_GRACE_MS, KEPT), Some(NOW));
     }
 
     /// Returns the store time at which a search begins.
@@ -569,7 +572,7 @@ mod tests {
     /// Returns the judge of the next run, once it believes its clock.
     fn restarted(judge: &Judge, own: Offset, newest: Offset) -> Judge {
         let mut next = Judge::new(own, Some(newest));
-        let saved = judge.steps(PROBATION_MS, KEPT);
+        let saved = judge.steps(STARTUP_GRACE_MS, KEPT);
         saved.into_iter().for_each(|step| next.recall(step));
         next.compare(JUMP_HELD_MS, own, &[]);
         next
@@ -591,10 +594,10 @@ mod tests {
         let behind_again = restarted(&judge, behind + hour, behind);
         for judge in [judge, after_downtime, behind_again] {
             for (time, stamp) in [(NOW, behind), (NOW - hour, behind - hour)] {
-                assert_eq!(earliest(&judge, PROBATION_MS, time), stamp);
+                assert_eq!(earliest(&judge, STARTUP_GRACE_MS, time), stamp);
             }
             let later = NOW + 2 * hour;
-            assert_eq!(earliest(&judge, PROBATION_MS, later), later);
+            assert_eq!(earliest(&judge, STARTUP_GRACE_MS, later), later);
         }
     }
 
@@ -606,8 +609,11 @@ mod tests {
         let still_behind = restarted(&judge, behind + 2 * hour, behind + hour);
         let corrected = restarted(&judge, NOW + 2 * hour, behind + hour);
         for judge in [judge, still_behind, corrected] {
-            assert_eq!(earliest(&judge, PROBATION_MS, NOW + hour), behind + hour);
-            assert_eq!(earliest(&judge, PROBATION_MS, behind), behind);
+            assert_eq!(
+                earliest(&judge, STARTUP_GRACE_MS, NOW + hour),
+                behind + hour
+            );
+            assert_eq!(earliest(&judge, STARTUP_GRACE_MS, behind), behind);
         }
     }
 
@@ -619,15 +625,15 @@ mod tests {
         for uptime_ms in [JUMP_HELD_MS, 2 * JUMP_HELD_MS] {
             second.compare(uptime_ms, NOW + DAY / 24, &[]);
         }
-        assert_eq!(earliest(&second, PROBATION_MS, NOW), NOW - 2 * DAY);
+        assert_eq!(earliest(&second, STARTUP_GRACE_MS, NOW), NOW - 2 * DAY);
     }
 
     #[test]
     fn searches_allow_for_a_clock_that_may_still_be_behind() {
         let (behind, soon) = (NOW - DAY, NOW + 60_000);
         let mut master = Judge::new(behind, None);
-        master.compare(PROBATION_MS, behind, &showing(&[NOW]));
-        assert_eq!(earliest(&master, PROBATION_MS, soon), behind + 60_000);
+        master.compare(STARTUP_GRACE_MS, behind, &showing(&[NOW]));
+        assert_eq!(earliest(&master, STARTUP_GRACE_MS, soon), behind + 60_000);
         let newest = NOW - DAY / 2;
         let mut single = Judge::new(behind, Some(newest));
         single.compare(0, behind, &[]);
