@@ -1,7 +1,26 @@
-//! Keeps enough space free for the log to shrink without a loss, and warns if that will fail.
+//! Reserves the disk space that copying the backlog will take, and starts the copy while that space is still free.
 //!
-//! The needed messages of a segment are copied before it is deleted, and a copy is larger than its message. The space above
-//! the watermarks is usually enough for that. It is not for very large segments, or for a large backlog of tiny messages.
+//! The backlog of a segment is copied before the segment is purged, so the log must grow before it can shrink. Starting
+//! at `diskSpaceCleanForciblyRatio` is too late if a segment is larger than the space above that watermark, or if the
+//! backlog consists of tiny messages, whose copies are much larger than the originals. The copy would run out of space,
+//! and `relocation.rs` would delete the backlog as its last resort.
+//!
+//! The headroom is the most by which the copies get ahead of the purges, sampled at about 16 coming purges (`SAMPLES`),
+//! plus the working room of `packing.rs`. Sends and merges of the consume queue must leave the headroom free. An early
+//! copy (`Pressure::Early`) is due when sends are within a margin of the headroom. The margin is the gap between
+//! `diskSpaceCleanForciblyRatio` and `diskSpaceWarningLevelRatio`, from 1 % to 5 % (`MARGIN_PERCENT_MAX`) of the
+//! volume, and at least the size of the largest message or of a segment, whichever is smaller.
+//!
+//! Reserving space for a copy that cannot succeed would refuse sends for ever. So the headroom is 0 if:
+//!
+//! - `cleanFileForciblyEnable` is false, or the feature level is below 12 (`LEVEL_RETENTION`);
+//! - the copy would free too little, or `triage.rs` would trim the backlog anyway (`is_worth_copying`);
+//! - the copy does not fit any more and was not due before;
+//! - copying keeps failing for another reason than a full disk.
+//!
+//! A task of its own recomputes the headroom every 10 s (`INTERVAL`), every 1 s while a copy is due
+//! (`INTERVAL_WHILE_DUE`), and when the free space has changed by 1/4 of the margin (`MARGIN_PART`). The task also sets
+//! the problem `UnreadAtRisk`.
 
 use std::{
     sync::{
@@ -31,15 +50,15 @@ const UNIT_BYTES: u64 = 28;
 const INDEX_BYTES: u64 = 2 * UNIT_BYTES;
 /// Copying begins when sends have this much of the volume left, or less if the watermarks are closer. Unit: percent.
 const MARGIN_PERCENT_MAX: u8 = 5;
-/// The headroom is worked out again when the room has changed by this part of that margin, or after an interval.
+/// The headroom is recomputed when the free space has changed by the margin divided by this number.
 const MARGIN_PART: u64 = 4;
 const INTERVAL: Duration = Duration::from_secs(10);
 const INTERVAL_WHILE_DUE: Duration = Duration::from_secs(1);
-/// It is worked out for about this many of the purges ahead.
+/// The headroom is computed for about this many of the coming purges.
 const SAMPLES: usize = 16;
 
-/// Tells the disk guard how much room sends must leave, and retention when to begin. It has a task of its own, because
-/// sends go on while retention copies and deletes.
+/// Tells the disk guard how much space sends must leave, and retention when to start an early copy. Runs as a task of
+/// its own, because sends go on while retention copies and purges.
 #[derive(Debug)]
 pub(super) struct Headroom {
     node: Arc<Node>,
@@ -49,11 +68,12 @@ pub(super) struct Headroom {
     is_failing: AtomicBool,
 }
 
-/// What becomes of the owed messages if the disk goes on filling up.
+/// What becomes of the backlog if the disk goes on filling up.
 #[derive(Clone, Copy, Debug, Default)]
 struct Outlook {
     is_at_risk: bool,
-    /// The room that copying them takes; 0 if it would free too little, or does not fit any more. Unit: bytes.
+    /// The space that copying the backlog takes; 0 if the copy would free too little, or does not fit any more. Unit:
+    /// bytes.
     headroom: u64,
     is_due: bool,
     /// How much sends may still write when copying begins. Unit: bytes.
@@ -76,12 +96,12 @@ impl Headroom {
         self.is_due.load(Ordering::Relaxed)
     }
 
-    /// During a purge, the log is shorter before its space is free.
+    /// Records whether a purge is running. During a purge, the log is already shorter while its space is not yet free.
     pub(super) fn note_purging(&self, is_purging: bool) {
         self.is_purging.store(is_purging, Ordering::SeqCst);
     }
 
-    /// Room for a copy that keeps failing would refuse sends for ever.
+    /// Records whether copying keeps failing. The headroom is then 0, because it would refuse sends for ever.
     pub(super) fn note_failing(&self, is_failing: bool) {
         self.is_failing.store(is_failing, Ordering::Relaxed);
     }
@@ -126,7 +146,7 @@ impl Headroom {
         off_thread(move || this.outlook(&expiry)).await
     }
 
-    /// May wait for the disk.
+    /// Computes the headroom from the present backlog and free space. May block on the disk.
     fn outlook(&self, expiry: &Expiry) -> Result<Outlook, StoreError> {
         let (node, log, config) = (&*self.node, self.node.machine.log(), self.node.config());
         let (retention, margin) = (&config.retention, margin(node)?);
@@ -142,7 +162,7 @@ impl Headroom {
         let is_short =
             node.disk.used_percent() > retention.max_used_ratio.min(retention.clean_forcibly_ratio);
         let is_near = |headroom| node.disk.room_for_messages(log, headroom) < margin;
-        // Sends go on until the next look, so this is one margin ahead.
+        // Sends go on until the next computation, so this test looks one more margin ahead.
         let may_matter = is_near(headroom_upper_bound(node, &rolls) + margin);
         if !is_short && !may_matter {
             return Ok(outlook);
@@ -186,13 +206,14 @@ fn margin(node: &Node) -> Result<u64, StoreError> {
         .saturating_sub(retention.clean_forcibly_ratio)
         .clamp(1, MARGIN_PERCENT_MAX);
     let share = volume.total_bytes() / 100 * u64::from(percent);
-    // A refused message must lead to a purge. None is larger than a segment in practice.
+    // A send that is refused for the headroom must make the copy due, so the margin covers the largest message. In
+    // practice, no message is larger than a segment.
     let segment_bytes = node.machine.log().config().segment_bytes;
     Ok(share.max(segment_bytes.min(config.max_message_size.into())))
 }
 
-/// Whether copying early frees enough, and the owed messages can then stay. Copies are larger, so those of a backlog that is
-/// given up anyway would only bring that about sooner.
+/// Whether an early copy frees enough, and the backlog can stay afterwards. Copies are larger than their originals, so
+/// copying a backlog that will be trimmed anyway would only get it trimmed sooner.
 fn is_worth_copying(
     planner: &Planner,
     by_topic: &[TopicBytes],
@@ -202,7 +223,7 @@ fn is_worth_copying(
     let backlog: u64 = by_topic.iter().map(|one| one.promised + one.backlog).sum();
     let (log_bytes, messages) = (planner.log_bytes(u64::MAX), planner.backlog_messages());
     let pays_in = |log_bytes| is_within(backlog, PRESSED_MOVED_PERCENT_MAX, log_bytes);
-    // The former units of packed messages stay for a while.
+    // The old consume queue entries of copied messages stay for a while.
     let index_growth = (messages * (UNIT_BYTES + INDEX_BYTES))
         .saturating_sub(node.machine.index().total_units() * UNIT_BYTES);
 
@@ -222,14 +243,15 @@ fn is_worth_copying(
         && (hardly_grows || pays_in(log_at_next_turn)))
 }
 
-/// Whether a closed segment has a former, larger size. Copying it pays even if that frees nothing: the new ones need less room.
+/// Whether a closed segment was written with a larger segment size than the present one. Copying such a segment is
+/// worthwhile even if it frees nothing, because smaller segments need less headroom.
 fn has_oversized_segment(log: &CommitLog) -> bool {
     let longest = log.config().segment_bytes + (HEADER_BYTES + PAYLOAD_BYTES_MAX) as u64;
     let bases = log.segment_bases();
     bases.windows(2).any(|pair| pair[1] - pair[0] > longest)
 }
 
-/// Returns the headroom if every message were owed. It reads nothing.
+/// Returns the headroom if every message were backlog. Does not read the disk.
 fn headroom_upper_bound(node: &Node, rolls: &[RollPoint]) -> u64 {
     let (log, index) = (node.machine.log(), node.machine.index());
     let longest = purges(log.min_physical(), rolls).map(|(from, to)| to.physical_offset - from);
@@ -259,7 +281,7 @@ fn purges(begin: u64, rolls: &[RollPoint]) -> impl Iterator<Item = (u64, RollPoi
     })
 }
 
-/// Returns the first and the last of those, all long ones, and enough of the others to be evenly spread.
+/// Returns the first and the last of the coming purges, all long purges, and an evenly spread sample of the others.
 fn sampled(begin: u64, rolls: &[RollPoint]) -> Vec<(u64, RollPoint)> {
     let end = rolls.last().map_or(begin, |last| last.physical_offset);
     let stride = (end.saturating_sub(begin) / SAMPLES as u64).max(1);

@@ -1,4 +1,34 @@
-//! Upkeep of the data folder.
+//! Retention and disk space: what a broker deletes as its disk fills up, and when the broker refuses sends.
+//!
+//! All topics share one log, and only the oldest segments can be deleted (purged). Purging alone would lose a slow
+//! consumer group's messages to a busy topic. So a broker first copies the messages that must stay to the end of the
+//! log, in entries called packs. Each broker purges its own log. With the default settings, it deletes in this order:
+//!
+//! 1. Segments older than `fileReservedTime` (72 h), consumed or not: in the hours of `deleteWhen`, or at any hour
+//!    above `diskMaxUsedSpaceRatio` (75 %). Messages for which a topic or group sets a longer retention are copied
+//!    first.
+//! 2. Above `diskSpaceCleanForciblyRatio` (85 %), consumed messages of any age, oldest segment first. The backlog is
+//!    copied first: unconsumed and unacknowledged messages, pending timers and delays, open transactions, and messages
+//!    with a longer retention. This step begins below 85 % if the copies would not fit later (`headroom.rs`).
+//! 3. Above 85 %, if the backlog takes more than 80 % of the log, not counting messages within `retention.time`: the
+//!    oldest backlog of the topics with the largest backlogs (`triage.rs`).
+//! 4. Above 85 %, if sends are refused and copying has failed for 20 s through a fault of this broker: the oldest
+//!    segment with its uncopied backlog, unless another voter is unreachable or can save it (`relocation.rs`).
+//!
+//! A full disk never deletes a message within its topic's `retention.time`. With `cleanFileForciblyEnable=false`, a
+//! full disk deletes no unexpired message at all. Below feature level 12 (`LEVEL_RETENTION`), nothing is copied.
+//! Whatever the disk usage, the leader deletes messages beyond a topic's `retention.time` or `retention.bytes`, or at
+//! an administrator's request, by raising the first readable offset of their queues, the floor (`floors.rs`). A damaged
+//! range that no broker can repair is purged with everything before it.
+//!
+//! The leader refuses sends (`raftmq_replica::disk_guard`, `quorum_space.rs`):
+//!
+//! - above `diskSpaceWarningLevelRatio` (90 %), until the usage is back at 85 % or less;
+//! - if a send would leave less than 16 MiB (`MESSAGE_SPACE`, at most half a segment) plus the headroom for copies;
+//! - while so many other voters are full that the rest are no quorum.
+//!
+//! `scrub.rs` looks for damage in the log, `disk_watch.rs` detects a stalled disk, and `usage.rs` reports a topic's
+//! size.
 
 mod ages;
 pub mod disk_space;
@@ -45,7 +75,8 @@ use crate::{
     timers::Upcoming,
 };
 
-/// Deletes old segments and messages, keeps those that are needed, looks for damage, and watches the space and the speed of the disk.
+/// Purges old segments after copying the messages that must stay, looks for damage, and watches the space and the speed
+/// of the disk.
 #[derive(Debug)]
 pub struct StorageService {
     node: Arc<Node>,
@@ -75,7 +106,8 @@ impl StorageService {
         }
     }
 
-    /// As the leader, stores a member's pack. Returns how many entries that member must apply to have it.
+    /// As the leader, appends a pack, which holds copies of messages that a broker is about to purge. Returns how many
+    /// log entries that broker must have applied to have the copies.
     pub async fn store_pack(&self, pack: Authorized<'_, StorePack>) -> Result<u64, Error> {
         self.packer.store(&pack).await
     }
@@ -85,7 +117,7 @@ impl StorageService {
         self.tasks_on(Arc::new(RealDisk))
     }
 
-    /// The same for a data folder on this disk.
+    /// Like [`Self::tasks`], for a data folder on `disk`.
     pub(crate) fn tasks_on(&self, disk: Arc<dyn Disk>) -> Vec<BoxFuture<'static, ()>> {
         let node = || Arc::clone(&self.node);
         let (membership, timers) = (Arc::clone(&self.membership), Arc::clone(&self.timers));

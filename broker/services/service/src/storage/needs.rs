@@ -1,4 +1,21 @@
-//! Works out which messages of each queue are still needed, and how badly. All of it may wait for the disk.
+//! Works out, for each queue, which messages must survive a purge, and how strongly they are protected.
+//!
+//! A single "oldest offset in use" would not do. An abandoned consumer group would then pin the log for ever, and a
+//! full disk could not tell a guarantee from a preference. So a `Need` has four offsets. Each protects the messages
+//! from that offset to the end of the queue, and `end >= promised >= retained >= backlog >= unexpired`:
+//!
+//! - `promised`: messages within the topic's `retention.time`. A full disk never deletes them.
+//! - `retained`: also messages within `reserve.time`, dead letters for 14 days by default, and unconsumed messages
+//!   within a consumer group's `retention.unread`. They outlive the expiry of their segments.
+//! - `backlog`: also unexpired messages that some consumer group has not consumed. A full disk deletes them last. If no
+//!   group has offsets in a topic, as with broadcasting, all unexpired messages of the topic count as backlog.
+//! - `unexpired`: also consumed messages that have not expired.
+//!
+//! Popped but unacknowledged messages, pending timers and open transactions lie among finished messages. One offset
+//! would protect everything after the oldest of them, so `Need::scattered` lists them as separate runs. They count as
+//! backlog, and so do undelivered delayed messages. `plan.rs` chooses which offset applies at the present disk usage.
+//!
+//! The functions here read the consume queue and may block on the disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,20 +41,21 @@ use crate::{timers::Upcoming, unread_lite::unread_lite_topics};
 /// Topics examined under one lock of the state.
 const TOPICS_AT_A_TIME: usize = 256;
 
-/// The needed messages of a queue. Each offset is the first of its kind, and none is lower than the next.
+/// The protected messages of a queue. Each offset protects the messages from there to `end`, and `end >= promised >=
+/// retained >= backlog >= unexpired`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Need {
     pub(super) queue: QueueName,
     pub(super) end: u64,
-    /// These are never deleted: `retention.time` promises them.
+    /// First offset within the topic's `retention.time`, or `end`. A full disk never deletes these messages.
     pub(super) promised: u64,
-    /// These outlive the expiry of their segments.
+    /// First offset of the messages that outlive the expiry of their segments.
     pub(super) retained: u64,
-    /// These are the last to be deleted when the disk is full.
+    /// First offset of the messages that a full disk deletes last: the retained ones, and unexpired unconsumed ones.
     pub(super) backlog: u64,
-    /// The oldest message that has not expired.
+    /// First offset of the messages that are unexpired or retained.
     pub(super) unexpired: u64,
-    /// Older messages than the owed ones that are owed too.
+    /// Runs of messages before `backlog` that count as backlog too: popped messages, timers and open transactions.
     pub(super) scattered: Vec<Run>,
 }
 
@@ -46,24 +64,25 @@ pub(super) struct Need {
 pub(super) struct GroupCursor {
     pub(super) group: Arc<str>,
     pub(super) next: u64,
-    /// The offsets below that which it has popped and not acknowledged; the lowest comes first.
+    /// The offsets below `next` that the group has popped and not acknowledged; the lowest comes first.
     popped: Vec<u64>,
-    /// Up to which age it keeps what it has not consumed. Unit: ms.
+    /// Up to which age messages that the group has not consumed are retained (`retention.unread`). Unit: ms.
     unread_ms: Option<u64>,
 }
 
 impl GroupCursor {
-    /// The first message that it has not finished.
+    /// Returns the first offset that the group has not consumed or not acknowledged.
     fn oldest(&self) -> u64 {
         self.popped.first().copied().unwrap_or(self.next)
     }
 }
 
+/// The positions of the consumer groups in all queues.
 #[derive(Debug, Default)]
 pub(super) struct GroupCursors {
     /// By the number of their queue.
     of_queues: BTreeMap<u32, Vec<GroupCursor>>,
-    /// The topics that have some.
+    /// The topics that at least one of these consumer groups consumes.
     topics: BTreeSet<String>,
 }
 
@@ -72,7 +91,8 @@ impl GroupCursors {
         Self::find(machine, false, is_wanted)
     }
 
-    /// Only those that keep their unread messages. For the needs but [`Need::owed`].
+    /// Finds only the groups with `retention.unread`. That is enough for `Need::promised` and `Need::retained`, but not
+    /// for `Need::backlog`.
     pub(super) fn with_unread_retention(machine: &Machine) -> Self {
         Self::find(machine, true, |_| true)
     }
@@ -89,7 +109,8 @@ impl GroupCursors {
                 continue;
             }
             let mut topics = BTreeSet::from_iter(lag::topics_of(machine, &group));
-            // One member that broadcasts by mistake takes nothing from the group.
+            // Committed offsets count too, so one consumer that broadcasts by mistake does not unprotect the group's
+            // backlog.
             topics.extend(
                 machine
                     .state()
@@ -126,7 +147,8 @@ impl GroupCursors {
     }
 }
 
-/// Returns the queues in which a group is owed a topic, with the fields of its [`Reader`].
+/// Returns, for each queue of `topic` that `group` has to consume, the queue number, the next offset, and the popped
+/// offsets before the next offset.
 fn group_offsets(machine: &Machine, group: &str, topic: &str) -> Vec<(u32, u64, Vec<u64>)> {
     let (queues, unread) = (
         lag::queues_of(machine, group, topic),
@@ -179,7 +201,7 @@ impl TopicQueues {
         })
     }
 
-    /// Returns the topics whose retention is wanted.
+    /// Returns the topics whose retention settings satisfy `is_wanted`.
     pub(super) fn all(machine: &Machine, is_wanted: impl Fn(Retention) -> bool) -> Vec<Self> {
         let (mut all, mut next) = (Vec::new(), Some(String::new()));
         while let Some(after) = next.take() {
@@ -200,7 +222,7 @@ impl TopicQueues {
         all
     }
 
-    /// The queues that have each of its messages once.
+    /// Returns the queues of the topic without those of its lite topics. These queues hold each message once.
     pub(super) fn own_queues(&self) -> impl Iterator<Item = &QueueName> {
         self.queues
             .iter()
@@ -216,8 +238,9 @@ impl TopicQueues {
         sums[0].max(sums[1])
     }
 
-    /// Whether no group commits offsets in a queue. Broadcasts and some frameworks commit none, so everything is owed then. The
-    /// messages of a parent are owed in its lite topics.
+    /// Whether no consumer group has offsets in this topic. Broadcasting consumers and some frameworks commit none, so
+    /// all unexpired messages then count as backlog. Always false for the queues of a parent of lite topics, whose
+    /// backlog is counted in the lite topics.
     pub(super) fn is_untracked(&self, cursors: &GroupCursors, queue: &QueueName) -> bool {
         let is_parent = queue.topic == self.topic
             && self
@@ -284,7 +307,7 @@ impl TopicQueues {
         Ok(needs)
     }
 
-    /// The same for a queue in which messages wait for their time or for their producer.
+    /// Returns the need of a system queue of delayed messages, timers or half messages of transactions.
     fn waiting(
         &self,
         machine: &Machine,
@@ -317,7 +340,8 @@ impl TopicQueues {
                         physical_offset: unit.physical_offset,
                     } > delivered
                 };
-                // Those behind a hole are few, and the due index may not have them yet.
+                // Timers before the queue's first offset survive only in packs. They are few, and the due index may not
+                // have them yet.
                 scattered = scatter::needed(index, number, 0..first, waits)?;
                 scattered.extend(scatter::needed(index, number, from.max(first)..end, waits)?);
             }
@@ -352,7 +376,8 @@ impl Need {
     }
 }
 
-/// Returns the needs of all topics. Only those that outlive their segments are complete, unless `with_owed`.
+/// Returns the needs of all topics. Without `with_backlog`, only `Need::promised` and `Need::retained` are valid, and
+/// topics that retain nothing may be left out.
 pub(super) fn survey(
     expiry: &Expiry,
     timers: &Upcoming,

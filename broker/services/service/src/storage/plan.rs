@@ -1,4 +1,20 @@
-//! Plans a purge: which messages have to move first, and whether that pays. All of it may wait for the disk.
+//! Plans one purge: which messages must first be copied to the end of the log, and whether the copy is worth making.
+//!
+//! Copying every protected message regardless of cost could go on for ever: a segment that is all backlog frees nothing
+//! when it is copied. So the disk's `Pressure` selects both the messages to copy (`needs.rs`) and a limit:
+//!
+//! - `None` and `AboveMaxUsed` copy the retained messages, if the copies take at most 50 % (`MOVED_PERCENT_MAX`) or
+//!   90 % (`PRESSED_MOVED_PERCENT_MAX`), respectively, of either the oldest purge or all candidate purges together.
+//! - `Early` copies the whole backlog without a limit, because `headroom.rs` has already checked the cost.
+//! - `Forced` copies the backlog, but only the promised messages of the topics that `triage.rs` trims.
+//! - `Lossless` copies every unexpired message and the whole backlog.
+//!
+//! Under `Forced` and `Lossless`, the purge goes ahead if the messages that may not be deleted take at most 90 % of the
+//! whole log, or if the copies take at most 50 % of this purge. Topics with promised messages are copied first, and
+//! then the smallest backlogs, so that a copy that runs out of space has saved as many topics as possible.
+//!
+//! If nothing has to be copied, a plan covers all candidate roll points. Otherwise it covers only the oldest, so that
+//! few messages are on the disk twice. Without a plan, the log stays as it is. Planning may block on the disk.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -21,17 +37,19 @@ const PACK_HEAD_BYTES: u64 = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pressure {
     None,
-    /// Expired segments go at any hour.
+    /// The usage is above `diskMaxUsedSpaceRatio`: expired segments are purged at any hour.
     AboveMaxUsed,
-    /// Unexpired ones go too, but no unexpired message does.
+    /// The usage is above `diskSpaceCleanForciblyRatio`, `cleanFileForciblyEnable` is false, and some queue has a
+    /// floor: unexpired segments are purged too, after all their unexpired messages have been copied.
     Lossless,
-    /// Consumed messages go before the watermark, because the owed ones could not be copied any later.
+    /// Consumed messages are purged before the usage reaches `diskSpaceCleanForciblyRatio`, because the copies of the
+    /// backlog would not fit later. No backlog is deleted.
     Early,
-    /// Unexpired messages may go.
+    /// The usage is above `diskSpaceCleanForciblyRatio`: consumed messages are purged, and backlog if necessary.
     Forced,
 }
 
-/// Which messages of a queue are to stay.
+/// Which messages of a queue are copied before a purge. Each variant names an offset of `Need`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Protection {
     Promised,
@@ -45,9 +63,9 @@ pub(super) enum Protection {
 pub(super) struct Plan {
     pub(super) until: RollPoint,
     pub(super) moves: Vec<Move>,
-    /// Whether some of those must never be given up.
+    /// Whether `moves` includes messages that must not be deleted at this pressure, even if copying them fails.
     pub(super) has_promised: bool,
-    /// The topics and lite topics that lose owed messages.
+    /// The topics and lite topics that lose backlog in this purge.
     pub(super) trimmed_topics: Vec<String>,
 }
 
@@ -57,7 +75,7 @@ pub(super) struct Planner<'a> {
 }
 
 impl Protection {
-    /// Returns the offsets that it covers, each with its size if that is known.
+    /// Returns the protected offset ranges of a queue, each with its size in bytes if that is known.
     fn on(self, need: &Need) -> impl Iterator<Item = (Range<u64>, Option<u64>)> {
         let (first, scattered) = match self {
             Self::Promised => (need.promised, &[][..]),
@@ -126,7 +144,8 @@ impl<'a> Planner<'a> {
         runs.map(|(offsets, _)| offsets.end - offsets.start).sum()
     }
 
-    /// A lite topic has a stake of its own.
+    /// Adds up the protected bytes of each topic; a lite topic counts as a topic of its own. `promised` selects the
+    /// messages that count as undeletable.
     pub(super) fn bytes_by_topic(
         &self,
         promised: Protection,
@@ -147,7 +166,7 @@ impl<'a> Planner<'a> {
         Ok(by_topic.into_values().collect())
     }
 
-    /// Returns the claimed messages that are only in the log before a roll point.
+    /// Returns the protected messages that lie before `roll` and have no copy after it.
     pub(super) fn moves(
         &self,
         roll: RollPoint,
@@ -221,8 +240,8 @@ impl<'a> Planner<'a> {
         ))
     }
 
-    /// Takes the largest backlogs out of a plan, if it has to be, and puts the others last, since the disk may not take all.
-    /// Returns whether the whole log can be made to shrink.
+    /// Removes the backlogs of trimmed topics from a plan, and orders the rest smallest first, because the disk may not
+    /// take all copies. Returns whether the undeletable messages are few enough for the whole log to shrink.
     fn triage(&self, plan: &mut Plan, promised: Protection) -> Result<bool, StoreError> {
         let (by_topic, log_bytes) = (self.bytes_by_topic(promised)?, self.log_bytes(u64::MAX));
         let trimmed_topics = triage::topics_to_trim(&by_topic, log_bytes);
@@ -253,8 +272,8 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Plans the purge of all these roll points if nothing has to move, and else that of the first. `None` if moving would free
-/// too little.
+/// Plans a purge up to the last of `rolls` if nothing has to be copied, and otherwise up to the first. Returns `None`
+/// if the purge would free too little for what it copies.
 pub(super) fn plan(
     expiry: &Expiry,
     timers: &Upcoming,
@@ -285,7 +304,7 @@ pub(super) fn plan(
     plan.has_promised = !planner.moves(first, |_| promised)?.is_empty();
     let pays = match pressure {
         _ if plan.moves.is_empty() => true,
-        // Otherwise there would be no headroom.
+        // `Headroom` asks for an early copy only if the copy is worth making.
         Pressure::Early => true,
         Pressure::Lossless | Pressure::Forced => {
             planner.triage(&mut plan, promised)?

@@ -1,4 +1,23 @@
-//! Moves the messages that are still needed out of the segments that retention is about to purge.
+//! Copies the protected messages out of the oldest segments, and tells retention when those segments may be purged.
+//!
+//! A purge is safe only once the copies are durable. So the broker plans the purge (`plan.rs`), has the leader commit
+//! the copies as packs (`packing.rs`), waits up to 5 s (`APPLY_TIMEOUT`) to apply them, and flushes its log. What is
+//! protected can change meanwhile, so the broker plans again until nothing is left to copy, at most 4 times per pass
+//! (`ROUNDS_MAX`). A broker whose disk is too full to receive the packs purges once they are committed.
+//!
+//! If copying fails, the segments stay. Waiting for ever would leave a full broker refusing sends for good, but purging
+//! at the first failure would turn a leader election into data loss. So the last resort, a purge with uncopied backlog,
+//! requires all of the following:
+//!
+//! - The pressure is `Forced`, and this broker's disk has no room for a message.
+//! - The cause lies with this broker, and has lasted 20 s in one Raft term, or 5 s since the previous last resort
+//!   (`FAILING_MAX` and `FAILING_AGAIN_MAX` in `obstacle.rs`).
+//! - Every other voter answers, and none is in a better position to save the messages (`last_copy.rs`).
+//! - No message to be copied is within its topic's `retention.time`.
+//!
+//! An early copy (`headroom.rs`) can itself push the usage above `diskSpaceCleanForciblyRatio`, which must not cause a
+//! loss. So the pressure stays `Early` until the copy is complete, even across a restart (`early_copy.rs`), unless
+//! copying keeps failing for another reason than a full disk.
 
 use std::{
     collections::BTreeSet,
@@ -27,12 +46,12 @@ use crate::{
     timers::Upcoming,
 };
 
-/// How long a member waits until it has applied the packs, and the interval at which it looks.
+/// How long a broker waits to apply the committed packs, and the interval at which it checks.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const APPLY_POLL: Duration = Duration::from_millis(10);
-/// How often the needs are checked again before one purge. They change while messages move.
+/// Most plans for one purge in one pass. The protected messages change while they are being copied.
 const ROUNDS_MAX: usize = 4;
-/// Most topics in a line of the log.
+/// Most topics that the warning about a loss names.
 const NAMED_MAX: usize = 10;
 
 #[derive(Debug)]
@@ -68,15 +87,16 @@ impl Relocator {
         }
     }
 
-    /// Whether the pressure is [`Pressure::Early`]. It stays so above the watermark: the space that early copies take must not
-    /// be the reason for a loss.
+    /// Whether the pressure is [`Pressure::Early`]. Early pressure goes on above `diskSpaceCleanForciblyRatio`, because
+    /// the space that the early copies take must not cause a loss.
     pub(super) fn is_early(&mut self, is_above_watermark: bool) -> bool {
         let may_go_on = self.is_early || !is_above_watermark;
         self.is_early = self.early_copy.is_unfinished() || may_go_on && self.headroom.is_due();
         self.is_early
     }
 
-    /// Returns one of these roll points before which nothing is needed any more; `None` if the log has to stay for now.
+    /// Copies the protected messages, and returns the roll point up to which the log may now be purged; `None` if the
+    /// log has to stay for now. As a last resort, the log before that roll point still holds uncopied backlog.
     pub(super) async fn evacuate(
         &mut self,
         rolls: &[RollPoint],
@@ -134,7 +154,8 @@ impl Relocator {
         topics.cloned().collect()
     }
 
-    /// `dispensable` gets the plan that has failed, if it moves nothing that is promised.
+    /// Plans and copies until nothing is left to copy. `abandonable` receives the latest plan with copies, unless that
+    /// plan has promised messages, so that the caller can purge without the copies after a failure.
     async fn try_to_evacuate(
         &self,
         mut rolls: &[RollPoint],
@@ -182,7 +203,7 @@ impl Relocator {
 
     async fn has_applied(&self, entries: u64) -> bool {
         let applying = async {
-            // One more look, since the consume queue follows the state.
+            // Sleeps once more after the state has applied the entries, because the consume queue is updated later.
             loop {
                 let has_applied = self.node.machine.state().applied_index() >= entries;
                 sleep(APPLY_POLL).await;

@@ -1,29 +1,29 @@
-//! Retention: decides which part of the log to delete, by RocketMQ's rules.
+//! The retention loop: decides up to which point this broker purges its log, and purges it.
 //!
-//! Segments expire after `fileReservedTime`. Expired segments are deleted in the hours of `deleteWhen`; at
-//! any hour if the disk usage exceeds `diskMaxUsedSpaceRatio` or an administrator asks for it. If the usage
-//! exceeds `diskSpaceCleanForciblyRatio`, segments are deleted before they expire, unless
-//! `cleanFileForciblyEnable` is false. To delete segments, the checkpoint at a segment boundary becomes the
-//! Raft snapshot, and Raft purges the log up to it. Every replica decides for itself.
+//! Raft can drop log entries only if a snapshot replaces them. So a purge ends at a roll point, a segment boundary with
+//! a checkpoint, and that checkpoint becomes the snapshot. Disks differ, so every broker decides for itself. A pass
+//! runs every 10 s (`CLEAN_INTERVAL`), or every 1 s (`FORCED_INTERVAL`) while unexpired or damaged segments must go.
 //!
-//! Messages that are still needed move to the end of the log first; see [`super::relocation`]. If their copies would
-//! not fit at `diskSpaceCleanForciblyRatio`, that begins earlier; see [`super::headroom`].
+//! The base rules are RocketMQ's. A segment expires after `fileReservedTime`. Expired segments are purged in the hours
+//! of `deleteWhen`, above `diskMaxUsedSpaceRatio`, or at an administrator's request. Above
+//! `diskSpaceCleanForciblyRatio`, a pass purges up to the oldest roll point even if nothing has expired, unless
+//! `cleanFileForciblyEnable` is false. Those rules alone would delete messages that are still to be delivered, so this
+//! module adds the following:
 //!
-//! Popped messages may be needed again if their consumers fail. So they are kept for twice the time, if the
-//! disk has the space and no administrator asks for a cleanup.
+//! - Before a purge, `relocation.rs` copies the messages that must stay, and may postpone the purge. `headroom.rs` can
+//!   start such purges below `diskSpaceCleanForciblyRatio`.
+//! - A popped message is delivered again if its consumer fails. So its segment expires only after twice
+//!   `fileReservedTime`, unless the usage is above `diskMaxUsedSpaceRatio` or an administrator asks for the purge.
+//! - A segment with an undelivered delayed or timer message does not expire. The exception is a disk above
+//!   `diskMaxUsedSpaceRatio` with `cleanFileForciblyEnable=false`, where only expiry can free space for deliveries.
+//! - Ages are checked against wrong clocks (`ages.rs`). The time between a backup and its restore does not count,
+//!   unless an administrator asks for the purge.
+//! - Segments that are not archived yet stay until the usage is above `diskSpaceCleanForciblyRatio` or an early copy is
+//!   due. Then they go one roll point at a time: a gap in the archive is better than a broker that refuses sends.
+//! - A damaged range that all peers have purged cannot be repaired. It is purged with everything before it, uncopied.
 //!
-//! Delayed and timer messages wait for at most half of `fileReservedTime` at a time, and are then stored
-//! again. Those that wait for longer, because that time was reduced or a clock was ahead, do not expire.
-//!
-//! The messages of a restored group have not aged while they were only in the archive.
-//!
-//! What the archive lacks is kept until unexpired segments have to go: a gap in the archive is better than a broker that
-//! takes no messages.
-//!
-//! A damaged range that all peers have deleted cannot be repaired. It is deleted here too, with everything
-//! before it.
-//!
-//! Retention also detects damage in the consume queue. A leader with such damage hands over to another node.
+//! Each pass also deletes damaged files of the consume queue. A leader with such damage transfers the leadership, at
+//! most every 600 s (`TRANSFER_INTERVAL`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -49,8 +49,8 @@ const CLEAN_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval while unexpired segments have to be deleted. Each pass deletes one, while the writes that fill
 /// the disk go on.
 const FORCED_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between two hand-overs because of a damaged consume queue: the other nodes may be no better, or
-/// elect this one again.
+/// Least interval between two leadership transfers because of a damaged consume queue: the other brokers may be no
+/// better, or may elect this broker again.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(600);
 const MS_PER_HOUR: u64 = 3_600_000;
 
@@ -59,7 +59,7 @@ const MS_PER_HOUR: u64 = 3_600_000;
 struct Situation {
     /// The time by which messages age. Unit: ms since 1970.
     now_ms: u64,
-    /// Messages stamped until then have expired; 0 while no clock can tell.
+    /// Messages with a store time up to this time have expired; 0 while the clock cannot be trusted.
     expired_ms: u64,
     /// Whether the local hour is one of `deleteWhen`, or an administrator asks for a cleanup.
     delete_now: bool,
@@ -119,7 +119,8 @@ fn decide(situation: Situation, rolls: &[RollPoint], purged: Option<u64>) -> Opt
         .and_then(|_| candidates.first().map(|roll| **roll))
 }
 
-/// Returns the points up to which the log may be purged if the archive has it up to the address `archived`.
+/// Returns the unpurged roll points up to the address `archived`, where the archive ends. If `is_pressed`, the oldest
+/// roll point is returned even if the archive lacks its segments.
 fn limit_to_archived(
     mut rolls: Vec<RollPoint>,
     purged: Option<u64>,
@@ -138,7 +139,7 @@ impl Situation {
         self.delete_now || self.disk_used > self.max_used
     }
 
-    /// Whether expired messages may be kept for a while.
+    /// Whether segments with popped, unacknowledged messages are kept for twice `fileReservedTime`.
     fn keeps_popped(&self) -> bool {
         !self.is_asked && self.disk_used <= self.max_used && self.gone_until.is_none()
     }
@@ -233,7 +234,7 @@ async fn clean(
     });
     while let Some(&last) = rolls.last() {
         let evacuated = match situation.gone_until {
-            // The members that have purged it have moved what was needed.
+            // The brokers that have purged the damaged range have already copied what had to stay.
             Some(_) => Some(last),
             None => relocator.evacuate(&rolls, pressure).await,
         };
@@ -249,7 +250,7 @@ async fn clean(
     node.machine.index().set_min_physical(log.min_physical());
     tidy(node).await;
     if pressure == Pressure::Early {
-        // The last measurement may be of the copies beside their segment, which would look like a full disk.
+        // The last measurement may include both the copies and the purged segment, which would look like a full disk.
         let node = Arc::clone(node);
         let _ = blocking(move || disk_space::look(&node)).await;
     }
@@ -274,7 +275,7 @@ fn pressure(node: &Node, situation: &Situation, relocator: &mut Relocator) -> Pr
     }
 }
 
-/// Returns whether it has succeeded.
+/// Purges the log up to `roll`, and waits until the files are deleted. Returns whether the purge has succeeded.
 async fn purge(node: &Arc<Node>, roll: RollPoint, disk_used: u8) -> bool {
     let (log, consensus) = (node.machine.log(), &node.consensus);
     tracing::info!(
@@ -286,7 +287,8 @@ async fn purge(node: &Arc<Node>, roll: RollPoint, disk_used: u8) -> bool {
     let before = log.segment_bases();
     let purged = consensus.begin_purge(roll.id.index).await;
     let begin = log.min_physical();
-    // Consumers learn of it at once, as the files may take minutes. The next decision needs their space counted.
+    // Consumers see the new start of the log at once, because deleting the files may take minutes. The next pass must
+    // see the freed space, so this pass waits for the deletion.
     node.machine.index().set_min_physical(begin);
     consensus.await_removals().await;
     let pruner = Arc::clone(node);
@@ -412,7 +414,7 @@ async fn waiting_from(node: &Arc<Node>, upcoming: &Arc<Upcoming>) -> Option<u64>
         let delayed = oldest_in(&reader.machine, queues);
         timer.into_iter().chain(delayed).min()
     });
-    // As above.
+    // A task that does not panic is lost only when the runtime shuts down.
     oldest.await.ok().flatten()
 }
 

@@ -1,13 +1,27 @@
-//! Decides whether the needed messages are worth moving out of old segments, and which are given up on a full disk.
+//! Decides which topics lose unconsumed messages when the disk is full of backlog.
+//!
+//! Copying the backlog out of old segments frees only the space of the other messages. The more of the log is backlog,
+//! the more bytes are copied for each byte freed, until the broker copies for ever and refuses sends. Deleting the
+//! oldest segment uncopied would end that, but one abandoned topic would then cost every small topic its backlog too.
+//!
+//! The shares below are of the log without the promised messages (`retention.time`), which are never trimmed:
+//!
+//! - Up to 80 % backlog (`BACKLOG_PERCENT_MAX`), all of the backlog is copied: at most 4 bytes for each byte freed.
+//! - Above 80 %, topics are chosen, largest backlog first, until the backlog of the remaining topics is at most 25 %
+//!   (`SPARED_PERCENT_MAX`). The chosen topics are trimmed: they lose the backlog in the segments being purged.
+//! - Above 60 % (`WARNING_PERCENT`), the backlog is at risk. `headroom.rs` reports that as `UnreadAtRisk` once the disk
+//!   is short of space.
+//!
+//! The choice is made anew for each purge, so trimming stops as soon as the backlog is back within 80 %.
 
 use std::collections::BTreeSet;
 
-/// The needed messages of a topic in the whole log, as large as they would be in packs. Unit: bytes.
+/// The size that the protected messages of a topic in the whole log would have in packs. Unit: bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct TopicBytes {
     pub(super) topic: String,
     pub(super) promised: u64,
-    /// Besides the promised ones.
+    /// The backlog without the promised messages.
     pub(super) backlog: u64,
 }
 
@@ -18,23 +32,23 @@ impl TopicBytes {
     }
 }
 
-/// Segments are purged by age if at most this share of them has to move. So kept messages take twice their size at most.
+/// Expired segments are purged if at most this share of them has to be copied. So retained messages hold at most twice
+/// their size on the disk.
 pub(super) const MOVED_PERCENT_MAX: u64 = 50;
-/// The same when the disk is short of space.
+/// Replaces `MOVED_PERCENT_MAX` when the disk is short of space.
 pub(super) const PRESSED_MOVED_PERCENT_MAX: u64 = 90;
-/// Owed messages are all moved while they take at most this share of the log that is not promised. Each byte that is freed
-/// then costs four that are copied.
+/// The whole backlog is copied while it takes at most this share of the log without the promised messages.
 const BACKLOG_PERCENT_MAX: u64 = 80;
-/// From this share on, an administrator is warned.
+/// Above this share of the log without the promised messages, the backlog is reported as at risk.
 const WARNING_PERCENT: u64 = 60;
-/// Beyond the limit, the smallest backlogs are moved, up to this share.
+/// Above `BACKLOG_PERCENT_MAX`, only the smallest backlogs are copied, up to this share in total.
 const SPARED_PERCENT_MAX: u64 = 25;
 
 pub(super) fn is_within(bytes: u64, percent: u64, whole: u64) -> bool {
     u128::from(bytes) * 100 <= u128::from(whole) * u128::from(percent)
 }
 
-/// Returns the owed bytes, and the part of the log that they can have.
+/// Returns the size of the backlog, and the size of the log without the promised messages.
 fn backlog_and_room(by_topic: &[TopicBytes], log_bytes: u64) -> (u64, u64) {
     let promised = by_topic.iter().map(|entry| entry.promised).sum();
     (
@@ -43,13 +57,13 @@ fn backlog_and_room(by_topic: &[TopicBytes], log_bytes: u64) -> (u64, u64) {
     )
 }
 
-/// Whether owed messages are close to being given up.
+/// Whether the backlog is close to the size at which topics are trimmed.
 pub(super) fn is_at_risk(by_topic: &[TopicBytes], log_bytes: u64) -> bool {
     let (backlog, room) = backlog_and_room(by_topic, log_bytes);
     !is_within(backlog, WARNING_PERCENT, room)
 }
 
-/// Returns the topics whose oldest owed messages are deleted to make room: those with the largest backlogs.
+/// Returns the topics whose oldest backlog is deleted to make room: the topics with the largest backlogs.
 pub(super) fn topics_to_trim(by_topic: &[TopicBytes], log_bytes: u64) -> BTreeSet<&str> {
     let (mut backlog, room) = backlog_and_room(by_topic, log_bytes);
     if is_within(backlog, BACKLOG_PERCENT_MAX, room) {
