@@ -134,8 +134,10 @@ impl Services {
             registry,
             role,
         } = parts;
-        let stats = Arc::new(Stats::new(0));
         let sessions: Arc<Sessions> = Arc::default();
+        let mut stats = Stats::new(0);
+        stats.readers = Arc::clone(&sessions.activity);
+        let stats = Arc::new(stats);
         let commits: Arc<OffsetCommits> = Arc::default();
         let mover = Arc::new(Mover {
             node: Arc::clone(&node),
@@ -165,7 +167,6 @@ impl Services {
         let metadata = Arc::new(MetadataService::new(
             remover,
             Arc::clone(&sessions),
-            Arc::clone(&stats),
             Arc::clone(&registry),
             Arc::clone(&catalog),
         ));
@@ -190,7 +191,6 @@ impl Services {
             Arc::clone(&clients),
             Arc::clone(&sessions),
             Arc::clone(&starts),
-            Arc::clone(&stats),
         ));
 
         let produce = Arc::new(ProduceService::new(
@@ -261,7 +261,6 @@ impl Services {
             Arc::clone(&node),
             Arc::clone(&sessions),
             Arc::clone(&filters),
-            Arc::clone(&stats),
             Arc::new(Arc::clone(&peers)),
         ));
         let monitoring = Arc::new(MonitoringService::new(

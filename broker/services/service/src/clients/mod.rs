@@ -1,5 +1,6 @@
 //! Connected producers and consumers, and their groups.
 
+pub(crate) mod activity;
 mod heartbeat;
 mod inspect;
 mod join;
@@ -12,6 +13,11 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
+use self::{
+    activity::ConsumerActivity,
+    notices::Notices,
+    session::{Changed, Sessions},
+};
 pub use self::{
     heartbeat::{CheckSubscription, Heartbeat, UnregisterClient},
     inspect::{
@@ -19,10 +25,6 @@ pub use self::{
         ListProducers,
     },
     members::{ClientPeers, ListConsumers, ListLocalConsumers},
-};
-use self::{
-    notices::Notices,
-    session::{Changed, Sessions},
 };
 use crate::{catalog::Registry, filter::FilterParser, node::Node};
 
@@ -56,6 +58,11 @@ impl ClientService {
             registry,
             peers,
         }
+    }
+
+    /// Returns how consumer groups currently read from this broker.
+    pub(crate) fn activity(&self) -> &ConsumerActivity {
+        &self.sessions.activity
     }
 
     /// Drops silent clients and sends deferred notices, for as long as the process runs.

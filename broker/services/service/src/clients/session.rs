@@ -15,7 +15,7 @@ use raftmq_remoting::body::{ConsumerData, HeartbeatData, SubscriptionData};
 use raftmq_state::limits::{CLIENT_ID_BYTES_MAX, NAME_BYTES_MAX};
 use tokio::time::Instant;
 
-use super::subscriptions::Wish;
+use super::{activity::ConsumerActivity, subscriptions::Wish};
 use crate::channel::ClientChannel;
 
 /// Silence after which a client is dropped. Source: RocketMQ's channel expiry, 120 s; heartbeats come every
@@ -155,6 +155,8 @@ struct Inner {
 #[derive(Debug, Default)]
 pub struct Sessions {
     inner: Mutex<Inner>,
+    /// What consumers have recently read. It has its own locks.
+    pub(crate) activity: Arc<ConsumerActivity>,
 }
 
 /// What a heartbeat or a leaving client changed.

@@ -28,7 +28,6 @@ use crate::{
     clients::session::Sessions,
     filter::FilterParser,
     node::{Node, disk_queue::DiskQueue},
-    stats::Stats,
 };
 
 /// Concurrent searches for messages by key, over all clients. Each keeps a thread and the disk busy for up to
@@ -43,7 +42,6 @@ pub struct MessageService {
     node: Arc<Node>,
     sessions: Arc<Sessions>,
     filters: Arc<FilterParser>,
-    stats: Arc<Stats>,
     peers: Arc<dyn TracePeers>,
     /// The index of messages by key.
     keys: Arc<Keys>,
@@ -56,14 +54,12 @@ impl MessageService {
         node: Arc<Node>,
         sessions: Arc<Sessions>,
         filters: Arc<FilterParser>,
-        stats: Arc<Stats>,
         peers: Arc<dyn TracePeers>,
     ) -> Self {
         Self {
             node,
             sessions,
             filters,
-            stats,
             peers,
             keys: Arc::default(),
             searches: DiskQueue::new(SEARCHES_MAX, SEARCH_TIMEOUT),

@@ -7,10 +7,10 @@ use raftmq_state::{ClaimChange, Command, level::LEVEL_MOVES};
 use super::{MetadataService, removal::retry_topics_of_pair};
 use crate::{
     access::{Action, Authorized, Operation, Permission},
+    clients::activity::Way,
     clients::subscriptions,
     error::{Cause, Error},
     offsets::starts::forget_beginning,
-    stats::readers::Way,
 };
 
 /// Deletes what this broker name has about a group in a topic: offsets, popped messages and their retries.
@@ -51,7 +51,11 @@ impl MetadataService {
         let (node, group, topic) = (&self.node, request.group, request.topic);
         node.require_level(LEVEL_MOVES, "deleting the offsets of one topic needs")?;
         // Not every consumer sends heartbeats, and none does right after a restart.
-        let waits = |way| self.stats.readers.reads(group, topic, way, Duration::ZERO);
+        let waits = |way| {
+            self.sessions
+                .activity
+                .reads(group, topic, way, Duration::ZERO)
+        };
         if self.sessions.subscribes(group, topic) || waits(Way::Pull) || waits(Way::Pop) {
             let text = format!(
                 "a member of group {group} subscribes to {topic}, or still waits for its messages: stop it first, or change \

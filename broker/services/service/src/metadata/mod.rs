@@ -28,7 +28,7 @@ pub use self::{
 };
 use crate::{
     catalog::Registry, clients::session::Sessions, cluster::CatalogService, node::Node,
-    offsets::commits::OffsetCommits, stats::Stats,
+    offsets::commits::OffsetCommits,
 };
 
 /// Begins the refusal of a duration with a unit, below its feature level.
@@ -42,7 +42,6 @@ pub struct MetadataService {
     registry: Arc<dyn Registry>,
     catalog: Arc<CatalogService>,
     sessions: Arc<Sessions>,
-    stats: Arc<Stats>,
     remover: Remover,
 }
 
@@ -50,7 +49,6 @@ impl MetadataService {
     pub(crate) fn new(
         remover: Remover,
         sessions: Arc<Sessions>,
-        stats: Arc<Stats>,
         registry: Arc<dyn Registry>,
         catalog: Arc<CatalogService>,
     ) -> Self {
@@ -59,7 +57,6 @@ impl MetadataService {
             commits: Arc::clone(&remover.commits),
             remover,
             sessions,
-            stats,
             catalog,
             registry,
         }

@@ -11,8 +11,8 @@ use raftmq_replica::lag;
 use super::MonitoringService;
 use crate::{
     access::{Action, Authorized, Operation, Permission},
+    clients::activity::Way,
     error::{Cause, Error},
-    stats::readers::Way,
 };
 
 /// How long a topic counts as read after the last pull or pop.
@@ -222,7 +222,8 @@ impl MonitoringService {
         if let Some(online) = self.sessions.consumer_group(group)
             && !online.subscriptions.is_empty()
         {
-            let reads = |topic: &str, way| self.stats.readers.reads(group, topic, way, READ_LATELY);
+            let reads =
+                |topic: &str, way| self.sessions.activity.reads(group, topic, way, READ_LATELY);
             let is_current = |topic: &str| {
                 online.subscriptions.contains_key(topic)
                     || reads(topic, Way::Pull)
@@ -240,7 +241,7 @@ impl MonitoringService {
     /// Returns for each queue the offset up to which the group was given messages.
     fn delivered(&self, group: &str, progress: &TopicProgress) -> Vec<u64> {
         let topic = &progress.topic;
-        let pulled = self.stats.readers.pulled(group, topic);
+        let pulled = self.sessions.activity.pulled(group, topic);
         let state = self.node.machine.state();
         let of_queue = |(queue_id, queue): (u32, &QueueProgress)| {
             let in_order = state

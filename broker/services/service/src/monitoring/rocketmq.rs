@@ -286,7 +286,7 @@ impl MonitoringService {
 
     fn add_progress(&self, sum: &mut Progress, group: &str, topic: &str) {
         let machine = &self.node.machine;
-        let pulled = self.stats.readers.pulled(group, topic);
+        let pulled = self.sessions.activity.pulled(group, topic);
         for (queue_id, queue) in (0..).zip(lag::queues_of(machine, group, topic)) {
             let lag = queue.messages(machine);
             let (popped, oldest_popped) = {

@@ -127,7 +127,7 @@ impl OffsetService {
         let Some(queue) = lookup::queue_number(&self.node, topic, request.queue_id) else {
             return Ok(committed);
         };
-        self.stats.readers.note_tended(group, topic, queue_id);
+        self.sessions.activity.note_tended(group, topic, queue_id);
         if committed.is_none() {
             // A consumer that asks has no offset of its own.
             let asked = stale::Asked {
@@ -288,7 +288,7 @@ impl OffsetService {
             return Err(Error::new(Cause::InvalidArgument, text));
         };
         if has_queue {
-            self.stats.readers.note_tended(group, topic, queue_id);
+            self.sessions.activity.note_tended(group, topic, queue_id);
         }
         let commit = Commit {
             group,

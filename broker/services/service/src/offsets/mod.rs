@@ -34,7 +34,6 @@ use self::{commits::OffsetCommits, mover::Mover, starts::Starts};
 use crate::{
     clients::{ClientService, session::Sessions},
     node::Node,
-    stats::Stats,
 };
 
 /// What [`OffsetService`] asks of other members.
@@ -65,7 +64,6 @@ pub struct OffsetService {
     sessions: Arc<Sessions>,
     mover: Arc<Mover>,
     starts: Arc<Starts>,
-    stats: Arc<Stats>,
     /// The version of the held offsets that their file has. Locked while the file is written.
     saved: Mutex<u64>,
 }
@@ -76,7 +74,6 @@ impl OffsetService {
         clients: Arc<ClientService>,
         sessions: Arc<Sessions>,
         starts: Arc<Starts>,
-        stats: Arc<Stats>,
     ) -> Self {
         Self {
             node: Arc::clone(&mover.node),
@@ -85,7 +82,6 @@ impl OffsetService {
             sessions,
             mover,
             starts,
-            stats,
             saved: Mutex::default(),
         }
     }

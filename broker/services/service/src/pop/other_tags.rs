@@ -19,7 +19,7 @@ use super::{
     stranded::{Destination, QUIET_TIME, Stranded},
     take::earlier_deliveries,
 };
-use crate::{node::Node, pull::read::Found, stats::readers::Way};
+use crate::{clients::activity::Way, node::Node, pull::read::Found};
 
 fn has_tag(view: &MessageView<'_>, wanted: &TagExpression) -> bool {
     let tag = view.property(PROPERTY_TAGS);
@@ -88,8 +88,8 @@ impl PopService {
         // Until a member has begun to read that topic, they would be moved back as stranded.
         let reads = |way| {
             self.parts
-                .stats
-                .readers
+                .clients
+                .activity()
                 .reads(group, &retries, way, QUIET_TIME)
         };
         let is_early = is_retried && !reads(Way::Pull) && !reads(Way::Pop);

@@ -17,12 +17,12 @@ use super::{
 use crate::{
     access::Authorized,
     arrivals::Arrival,
+    clients::activity::Way,
     context::Context,
     error::{Cause, Error},
     lookup::bounds_of,
     node::Node,
     quotas::Amount,
-    stats::readers::Way,
 };
 
 /// Interval at which a parked pop looks again, as for pulls.
@@ -60,7 +60,7 @@ impl PopService {
             pop.tags = request.filter.map(|filter| filter.text);
         }
         let Queues { group, topic, .. } = pop.queues;
-        let _reading = self.parts.stats.readers.enter(group, topic, Way::Pop);
+        let _reading = self.parts.clients.activity().enter(group, topic, Way::Pop);
         self.poll(&pop, context).await
     }
 
@@ -171,7 +171,7 @@ impl PopService {
     ) -> Result<Polled<()>, Error> {
         let pop = check_pop(&self.parts, request.caller(), &request.0, context).await?;
         let Queues { group, topic, .. } = pop.queues;
-        let _reading = self.parts.stats.readers.enter(group, topic, Way::Pop);
+        let _reading = self.parts.clients.activity().enter(group, topic, Way::Pop);
         if self.has_message(&pop).await? {
             return Ok(Polled::Found(()));
         }

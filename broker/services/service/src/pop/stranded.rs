@@ -34,6 +34,7 @@ use super::{
 };
 use crate::{
     catalog::{PERM_READ_WRITE, ensure_topic},
+    clients::activity::Way,
     error::{Cause, Error},
     filter::Filter,
     node::purged,
@@ -42,7 +43,6 @@ use crate::{
         leave_popped,
         read::{Found, Range},
     },
-    stats::readers::Way,
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -95,7 +95,7 @@ impl PopService {
         let mut warned = None::<Instant>;
         loop {
             sleep(node.until_tick(CHECK_INTERVAL)).await;
-            self.parts.stats.readers.forget_idle();
+            self.parts.clients.activity().forget_idle();
             let term = node.serving_term();
             leading = leading.filter(|(led, _)| Some(*led) == term);
             leading = leading.or(term.map(|term| (term, Instant::now())));
@@ -118,7 +118,7 @@ impl PopService {
     }
 
     fn stranded(&self) -> Vec<Stranded> {
-        let (node, readers) = (&self.parts.node, &self.parts.stats.readers);
+        let (node, readers) = (&self.parts.node, self.parts.clients.activity());
         let reads = |group: &str, topic: &str, way| readers.reads(group, topic, way, QUIET_TIME);
         let mut found = Vec::new();
         let mut add = |group: &str, destination: Destination, mut sources: Vec<Source>| {
@@ -164,7 +164,7 @@ impl PopService {
     }
 
     fn has_room(&self, group: &str, retry: &str) -> bool {
-        let pulled = self.parts.stats.readers.pulled(group, retry);
+        let pulled = self.parts.clients.activity().pulled(group, retry);
         let state = self.parts.node.machine.state();
         let first = state.topic(retry).and_then(|topic| topic.queue(0));
         let read = state

@@ -38,6 +38,7 @@ pub use self::{
 };
 use crate::{
     access::{Authorized, Caller},
+    clients::activity::{Span, Way},
     clients::session::Sessions,
     cluster::layout,
     context::Context,
@@ -50,8 +51,7 @@ use crate::{
         moves::PendingMoves,
     },
     quotas::{Allowance, Amount, QuotaService},
-    stats::Delivery,
-    stats::{Stats, pulls::Span, readers::Way},
+    stats::{Delivery, Stats},
 };
 
 /// Longest time a pull is parked. Clients ask for 15 to 20 s; a silent connection is closed after 120 s.
@@ -200,9 +200,11 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             return Ok(answer);
         }
         self.commit();
-        let reading = stats
-            .readers
-            .enter(self.pull.group, self.pull.topic, Way::Pull);
+        let reading =
+            self.parts
+                .sessions
+                .activity
+                .enter(self.pull.group, self.pull.topic, Way::Pull);
         let deadline = Instant::now() + self.suspend;
         let selector = target.filter.selector.as_ref();
         let (mut looked, began) = (0, self.pull.offset);

@@ -5,14 +5,12 @@
 //! restart, as in RocketMQ.
 
 mod longest;
-pub(crate) mod pulls;
-pub(crate) mod readers;
 mod summary;
 
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{
-        Mutex, MutexGuard, PoisonError, RwLock,
+        Arc, Mutex, MutexGuard, PoisonError, RwLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -24,6 +22,9 @@ use raftmq_remoting::{
     name::SCHEDULE_TOPIC,
 };
 use raftmq_state::limits::NAME_BYTES_MAX;
+
+// Only for `produce/redrive.rs`, like the field `Stats::readers`.
+pub(crate) use crate::clients::activity as readers;
 
 /// Interval between samples of the broker's totals.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -271,7 +272,8 @@ pub type Rates = [f64; 3];
 /// The counters of one broker process.
 #[derive(Debug)]
 pub struct Stats {
-    pub(crate) readers: readers::Readers,
+    /// The same table as `Sessions::activity`, which other code uses. Only `produce/redrive.rs` reads it here.
+    pub(crate) readers: Arc<readers::ConsumerActivity>,
     pub(crate) longest_send: longest::Longest,
     pub(crate) longest_read: longest::Longest,
     stored: Item,
@@ -302,7 +304,7 @@ impl Stats {
             ..Totals::default()
         };
         Self {
-            readers: readers::Readers::default(),
+            readers: Arc::default(),
             longest_send: longest::Longest::default(),
             longest_read: longest::Longest::default(),
             stored: Item::new(now_ms),

@@ -20,10 +20,10 @@ use super::{
 };
 use crate::{
     access::{Action, Authorized, Operation, Permission},
+    clients::activity::Way,
     filter::{Filter, wants},
     messages::MessageService,
     node::members::ask_each,
-    stats::readers::Way,
 };
 
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(400);
@@ -155,7 +155,7 @@ impl MessageService {
     }
 
     fn own_sightings(&self, asked: &AskSightings) -> Sightings {
-        let (readers, topic) = (&self.stats.readers, asked.topic.as_str());
+        let (readers, topic) = (&self.sessions.activity, asked.topic.as_str());
         let of_group = |group: &String| {
             let reads = |way| readers.reads(group, topic, way, PRESENT_FOR);
             let mut seen = Sighting {

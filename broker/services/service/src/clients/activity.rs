@@ -1,4 +1,9 @@
-//! How each group reads each topic from this node at present: by pulls or by pops, and how far it has pulled.
+//! How each consumer group currently reads each topic from this broker: by pulls or by pops, and how far it has pulled.
+//!
+//! Delivery depends on this table. For example, `pop/stranded.rs` uses it to find retry topics that a consumer group no
+//! longer reads. Monitoring and message traces read the table too. It is in memory only and is not replicated.
+
+mod spans;
 
 use std::{
     collections::BTreeMap,
@@ -8,7 +13,8 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::pulls::{Span, Spans};
+pub(crate) use self::spans::Span;
+use self::spans::Spans;
 
 /// How long a reader is remembered after its last call.
 const KEPT_FOR: Duration = Duration::from_secs(600);
@@ -48,9 +54,9 @@ fn lock(reader: &Shared) -> MutexGuard<'_, Reader> {
     reader.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// By group and topic.
+/// The recent pulls, pops and offset requests at this broker, by consumer group and topic.
 #[derive(Debug, Default)]
-pub(crate) struct Readers(RwLock<BTreeMap<String, BTreeMap<String, Shared>>>);
+pub(crate) struct ConsumerActivity(RwLock<BTreeMap<String, BTreeMap<String, Shared>>>);
 
 /// Counts as a call in progress until it is dropped.
 #[derive(Debug)]
@@ -75,7 +81,7 @@ impl Drop for Reading {
     }
 }
 
-impl Readers {
+impl ConsumerActivity {
     fn get(&self, group: &str, topic: &str) -> Option<Shared> {
         let groups = self.0.read().unwrap_or_else(PoisonError::into_inner);
         groups.get(group)?.get(topic).cloned()
@@ -98,7 +104,8 @@ impl Readers {
         lock(&reader).tended.insert(queue_id, Instant::now());
     }
 
-    /// Whether a client keeps the group's offset in a queue, so that its next commit would undo that of another.
+    /// Whether a client has queried or committed the consumer group's offset in a queue within `TENDED_FOR`. Such a
+    /// client keeps the offset in its own memory, so its next commit would overwrite an offset that the broker sets.
     pub(crate) fn is_tended(&self, group: &str, topic: &str, queue_id: u32) -> bool {
         let reader = self.get(group, topic);
         let last = reader.and_then(|reader| lock(&reader).tended.get(&queue_id).copied());
