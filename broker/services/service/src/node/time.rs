@@ -1,6 +1,24 @@
-//! The time by which a broker delivers and deletes messages. It is that of the machine's clock while there is
-//! no reason to doubt it. Otherwise it is that of the other members, or the last good time carried on by the monotonic
-//! clock. `membership/clocks.rs` collects the evidence, and `time/judge.rs` weighs it.
+//! The time by which a broker delivers, stamps and expires messages, protected against a wrong system clock.
+//!
+//! A system clock that jumps ahead would fire timers early and expire the whole log. A clock that is behind would stamp
+//! messages so that they look old after its correction. The monotonic clock has neither fault, but it does not survive
+//! a restart and means nothing to other brokers. So `GroupTime` keeps the time as an offset from the monotonic clock,
+//! and changes the offset by more than 5 s (`TOLERANCE_MS`) only when `time/judge.rs` decides so.
+//! `membership/clocks.rs` reads the clocks of the other brokers of the Raft group for that decision.
+//!
+//! Which error is harmless depends on the use, so there are four readings:
+//!
+//! - `GroupTime::now_ms`, for deliveries, is the system clock while that clock is trusted. Otherwise it is the time of
+//!   the other brokers, or the last trusted time continued by the monotonic clock. A jump is ignored even before it has
+//!   been judged.
+//! - `StoreTime`, for store times, is the later time if two times may be right. A late store time only keeps a message
+//!   longer, but an early one would hide the message from searches by time.
+//! - `GroupTime::expired_ms`, for expiry, uses the earliest time that may have been right during the lifetime in
+//!   question. It returns 0, so that nothing expires, while the system clock is in doubt.
+//! - `GroupTime::earliest_stamp`, for searches by time, moves the start of a search back by the known clock steps.
+//!
+//! The last two readings include the steps that other brokers report, because this broker may have been down during a
+//! step. Deliveries of delayed and timer messages and redeliveries wait for the first comparison (`until_checked`).
 
 mod judge;
 
@@ -27,12 +45,12 @@ pub(crate) struct GroupTime {
     wall: Arc<dyn Clock>,
     started: Instant,
     judge: Mutex<Judge>,
-    /// The judge's last word, for readers without the lock.
+    /// The offset that the judge trusts, copied here for readers without the lock.
     offset: AtomicI64,
     follows_wall: AtomicBool,
     /// See [`Judge::later`]; `Offset::MIN` if there is none.
     later: AtomicI64,
-    /// Whether the other members have had their say since the start.
+    /// Whether the clock has been compared with the other brokers since the start, or the wait for them has ended.
     is_checked: watch::Sender<bool>,
     /// The steps that other members have seen, by member, with the uptime at which they were heard.
     heard: Mutex<Heard>,
@@ -76,7 +94,7 @@ impl GroupTime {
         self.wall.now_ms()
     }
 
-    /// Returns the time, if it goes back to a majority of clocks. Unit: ms since 1970.
+    /// Returns the time if it derives from a majority of clocks. Unit: ms since 1970.
     pub(crate) fn agreed_ms(&self) -> Option<u64> {
         let is_agreed = self.judge().is_agreed();
         is_agreed.then(|| self.now_ms())
@@ -87,7 +105,8 @@ impl GroupTime {
         self.judge().is_skewed()
     }
 
-    /// Lets the time follow a small correction of the machine's clock. Returns false if that needs witnesses.
+    /// Lets the time follow a small correction of the machine's clock. Returns false if the clock has jumped or is in
+    /// doubt, so that it must be compared with the other brokers.
     pub(crate) fn follow(&self) -> bool {
         let own = self.offset_of(self.wall_ms(), Instant::now());
         let mut judge = self.judge();
@@ -96,8 +115,8 @@ impl GroupTime {
         follows
     }
 
-    /// Judges the machine's clock by what other members have just told. Returns the offset of the majority, if that
-    /// disagrees with it.
+    /// Compares the machine's clock with fresh readings of the other brokers. Returns the offset of the majority if the
+    /// majority disagrees with the machine's clock.
     pub(crate) fn compare(&self, others: &[PeerClock]) -> Option<Offset> {
         let now = Instant::now();
         let own = self.offset_of(self.wall_ms(), now);
@@ -133,7 +152,7 @@ impl GroupTime {
         of_others.fold(own_ms, u64::min)
     }
 
-    /// Takes note of the steps that another member knows. This one may have been down then.
+    /// Records the clock steps that another broker reports. This broker may have been down during those steps.
     pub(crate) fn hear(&self, member: u64, steps: Vec<ClockStep>) {
         self.heard()
             .insert(member, (self.uptime_ms(Instant::now()), steps));
@@ -193,7 +212,8 @@ impl GroupTime {
         }
     }
 
-    /// Like [`Self::expired_ms`], when an administrator asks: a clock without witnesses then counts from the start.
+    /// Like [`Self::expired_ms`], for an administrator's request: does not wait for the grace period after a start
+    /// without a majority.
     pub(crate) fn expired_on_request_ms(&self, span_ms: u64) -> u64 {
         let uptime_ms = self.uptime_ms(Instant::now());
         let lowest = self.judge().lowest_offset(uptime_ms, span_ms);
@@ -231,7 +251,7 @@ impl Clock for GroupTime {
     }
 }
 
-/// The time that messages are stamped with: the same, unless a later one may be right.
+/// The clock for store times: `GroupTime`, or the later time if two times may be right.
 #[derive(Debug)]
 pub(crate) struct StoreTime(pub Arc<GroupTime>);
 

@@ -1,5 +1,18 @@
-//! Decides how old the segments before a roll point are. Its own time is only that of its last message, which a wrong
-//! clock may have stamped.
+//! Decides how old the segments before a roll point are, without trusting a single store time.
+//!
+//! A roll point records only the store time of its last message, and store times need not rise along the log. If a
+//! clock that was days behind stamped that message, the roll point looks expired at once, and purging up to it would
+//! delete every fresh message before it. So a roll point expires only in one of these ways:
+//!
+//! - Its store time has expired, and the consume queue shows no earlier message with a store time 60 s or more later
+//!   (`SET_BACK_MAX_MS`). Store times 60 s or more in the future are ignored, because they are wrong themselves. If the
+//!   consume queue cannot be read, the store time of the roll point is not trusted.
+//! - A later roll point has expired in the first way.
+//! - This process has known the roll point for the whole retention time, measured by the monotonic clock. So segments
+//!   expire even while the wall clock cannot be trusted. A restart begins this count again.
+//!
+//! `Ages::assign_times` rewrites the times in retention's copy of the roll points accordingly, so that `retention.rs`
+//! can compare them with the present time. `node/time.rs` decides which store times count as expired.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,7 +21,7 @@ use raftmq_replica::checkpoint::RollPoint;
 
 use crate::node::Node;
 
-/// How far store times go back without a wrong clock. Unit: ms.
+/// How far store times may go back along the log without a wrong clock. Unit: ms.
 const SET_BACK_MAX_MS: u64 = 60_000;
 
 /// What retention has found out about the roll points, by their indexes.
@@ -17,16 +30,15 @@ pub(super) struct Ages(BTreeMap<u64, Seen>);
 
 #[derive(Clone, Copy, Debug)]
 struct Seen {
-    /// The uptime at which it was first seen. Unit: ms.
+    /// The uptime at which retention first saw the roll point. Unit: ms.
     since_ms: u64,
-    /// A message before it has a later time, so its own says nothing. It expires with a later roll point.
+    /// Whether an earlier message has a later store time, so that the roll point's own time proves nothing.
     is_behind: bool,
 }
 
 impl Ages {
-    /// Gives each roll point a time by which all messages before it were stored, as far as that matters when those up to
-    /// `expired_ms` have expired and it is `now_ms`. Store times are used only if `is_due`, because checking them may
-    /// read the disk.
+    /// Sets the time of each roll point to a time by which all messages before it were certainly stored. Store times up
+    /// to `expired_ms` have expired. Store times are used only if `is_due`, because checking them may read the disk.
     pub(super) async fn assign_times(
         &mut self,
         node: &Node,
@@ -54,7 +66,7 @@ impl Ages {
                 expired_until = (is_behind == Some(false)).then_some(stored_ms);
             }
             if stored_ms > 0 {
-                // Time that has passed here needs no clock.
+                // Time that has passed in this process does not depend on the wall clock.
                 let seen_ms = now_ms.saturating_sub(uptime_ms - seen.since_ms).max(1);
                 let own_ms = expired_until.map(|until_ms| {
                     if is_candidate {
@@ -69,8 +81,8 @@ impl Ages {
     }
 }
 
-/// Whether a message before a roll point has a later time; `None` if the consume queue is damaged. Times that are still
-/// to come do not count: they are wrong themselves.
+/// Whether a message before `roll` has a later store time than `roll`; `None` if the consume queue is damaged. Store
+/// times in the future do not count, because they are wrong themselves.
 async fn is_behind(node: &Node, roll: &RollPoint) -> Option<bool> {
     if roll.physical_offset <= node.machine.log().min_physical() {
         return Some(false);

@@ -1,4 +1,30 @@
-//! Decides which clock to believe. It reads none itself.
+//! Decides which clock to trust. The caller passes in every reading, so this module reads no clock itself.
+//!
+//! A broker cannot tell from its own clock whether that clock has just gone wrong or has just been corrected, nor
+//! whether a gap after the newest message is downtime or a jump. Following every jump would expire messages early, and
+//! following none would keep a wrong time for ever. So clocks are compared as offsets from the uptime. Two clocks agree
+//! within 5 s (`TOLERANCE_MS`). The first rule that applies gives the time:
+//!
+//! 1. A majority: at least 2 clocks that agree, and more than half of the clocks heard, this broker's included.
+//! 2. If this broker's time does not derive from a majority: the time of another broker whose time does.
+//! 3. If neither does: the earliest clock that is not behind the newest message at the start, if that clock is earlier
+//!    than the present time. In the first 5 min (`JUMP_HELD_MS`), this broker's own clock is a candidate too, and
+//!    another broker's clock may also replace a time that is behind the newest message.
+//! 4. The previous time, continued. A jump of this broker's clock is followed only after it has lasted 5 min
+//!    (`JUMP_HELD_MS`) while no other broker shows the previous time.
+//!
+//! Following a step must not make messages look older. So the judge remembers the offsets by which messages may have
+//! been stamped, 64 of them separately (`FORMER_MAX`), and expiry uses the lowest offset within the lifetime in
+//! question:
+//!
+//! - A step forward counts toward a message's age only after a whole lifetime has passed since the step.
+//! - Without a majority, downtime is treated as such a step, and nothing expires in the first 1 h after a start
+//!   (`STARTUP_GRACE_MS`), or in the first lifetime if that is shorter. With a majority, downtime counts after that
+//!   time.
+//! - Nothing expires while the clock is in doubt (`is_skewed`): it is overruled, disputed, or has an unconfirmed jump.
+//!
+//! Steps from earlier runs (`recall`) age only while the broker runs, so a wrong clock cannot make the judge forget
+//! them.
 
 use std::{cmp::Reverse, collections::VecDeque};
 
@@ -11,8 +37,8 @@ pub(crate) type Offset = i64;
 pub(crate) const TOLERANCE_MS: u64 = 5_000;
 /// How long a jump that no other clock confirms or contradicts must last before the time follows it. Unit: ms.
 const JUMP_HELD_MS: u64 = 300_000;
-/// How long a clock must run after a start before its word counts for the time in which the broker was down: that of
-/// a majority, that is. A lone clock has no word at all until then. Unit: ms.
+/// How long after a start downtime does not count toward ages, even with a majority. Without a majority, nothing
+/// expires during this time. Unit: ms.
 const STARTUP_GRACE_MS: u64 = 3_600_000;
 /// Former offsets that are remembered separately.
 const FORMER_MAX: usize = 64;
@@ -38,29 +64,31 @@ pub(super) fn total_ms(steps: impl Iterator<Item = ClockStep>, span_ms: u64) -> 
     recent.fold(0, |sum_ms, step| sum_ms.saturating_add(step.behind_ms))
 }
 
-/// What another member has told.
+/// A reading of another broker's clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerClock {
-    /// Its machine's clock.
+    /// The offset of that broker's system clock.
     pub wall: Offset,
-    /// Its time, if that goes back to a majority.
+    /// The offset of the time that the other broker uses, if that time derives from a majority.
     pub agreed: Option<Offset>,
 }
 
 #[derive(Debug)]
 pub(super) struct Judge {
-    /// The time that is believed.
+    /// The offset of the trusted time.
     offset: Offset,
-    /// Whether that goes back to a majority.
+    /// Whether `offset` derives from a majority of clocks.
     is_agreed: bool,
-    /// The lowest offset by which messages have been stamped since the last step of that time.
+    /// The lowest offset by which messages have been stamped since the last step of `offset`.
     stamped: Offset,
+    /// Whether the machine's clock is overruled, is disputed without a majority, or a later time may be right.
     is_skewed: bool,
-    /// The uptime since which the machine's clock has shown another time that nobody contradicts, and which.
+    /// A jump of the machine's clock that no other clock confirms or contradicts: the uptime at which the jump was
+    /// first seen, and the new offset.
     jump: Option<(u64, Offset)>,
-    /// The time as if the broker had started at its newest message.
+    /// The offset that the clock would have if the broker had started at the store time of its newest message.
     newest_message: Option<Offset>,
-    /// The same, or as if it had started when it is last known to have run, if that is later.
+    /// Like `newest_message`, or the last time at which the broker is known to have run, if that is later.
     without_downtime: Option<Offset>,
     /// Offsets by which messages may have been stamped, each with the uptime at which that ended. Oldest first.
     former: VecDeque<(i64, Offset)>,
@@ -101,8 +129,8 @@ impl Judge {
         self.is_skewed
     }
 
-    /// Returns a later time that may be the right one. Messages are stamped by it: a time that is too late keeps them
-    /// for longer, but one that is too early would hide them from searches.
+    /// Returns a later offset than the trusted one, if the later offset may be right. Messages are stamped by that
+    /// offset: a late store time only keeps a message longer, but an early one would hide it from searches.
     pub(super) fn later(&self, uptime_ms: u64) -> Option<Offset> {
         let jumped = self.jump.map(|(_, to)| to);
         let later = jumped.max(self.unconfirmed_start(uptime_ms));
@@ -127,8 +155,8 @@ impl Judge {
         follows
     }
 
-    /// Weighs the machine's clock against others. Returns the offset of the majority, if there is one: at least two
-    /// clocks, and most of those that were heard.
+    /// Compares the machine's clock with the clocks of other brokers, and updates the trusted time. Returns the offset
+    /// of the majority, if there is one: at least two clocks, and more than half of the clocks heard.
     pub(super) fn compare(
         &mut self,
         uptime_ms: u64,
@@ -179,7 +207,7 @@ impl Judge {
         }
     }
 
-    /// The time goes on as before, unless a jump has lasted and nobody shows the old time.
+    /// Returns the offset to trust if no majority decides: rules 3 and 4 of the module documentation.
     fn without_majority(&mut self, uptime_ms: u64, own: Offset, others: &[PeerClock]) -> Offset {
         // Of the clocks that fit the log, the earliest delivers nothing too soon. The machine's own is among them only at
         // first: machines often set their clocks after their services have started.
@@ -323,13 +351,14 @@ impl Judge {
         by_other.into_iter().chain(by_log).fold(by_steps, u64::min)
     }
 
-    /// Whether ages of `span_ms` may be judged yet. The newest message may itself stem from a wrong clock.
+    /// Whether the broker has a majority, or has run long enough, to expire anything with a lifetime of `span_ms`. The
+    /// store time of the newest message is no proof, because a wrong clock may have stamped it.
     pub(super) fn may_expire(&self, uptime_ms: u64, span_ms: u64) -> bool {
         self.is_agreed || uptime_ms >= span_ms.min(STARTUP_GRACE_MS)
     }
 
-    /// Returns the lowest offset that was believed in the last `span_ms`; `None` while the clock is in doubt. Nothing
-    /// that was stamped in that time looks older than `span_ms` by it, so a step never shortens a life.
+    /// Returns the lowest offset that was trusted in the last `span_ms`; `None` while the clock is in doubt. By that
+    /// offset, no message stamped in that period looks older than `span_ms`, so a clock step never shortens a lifetime.
     pub(super) fn lowest_offset(&self, uptime_ms: u64, span_ms: u64) -> Option<Offset> {
         let during_grace = self
             .newest_message
