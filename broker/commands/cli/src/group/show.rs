@@ -1,6 +1,6 @@
 //! Lists groups, and shows the settings and members of one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_remoting::body::{ConsumerConnection, SubscriptionGroupConfig};
 use raftmq_remoting::code::version;
@@ -80,7 +80,7 @@ async fn rows(context: &mut Context, args: &ListArgs) -> Result<Vec<GroupRow>, C
 /// Returns the brokers that know a group, each with its settings of the group.
 ///
 /// # Errors
-/// When no broker knows the group.
+/// When no broker that answers knows the group.
 pub(super) async fn find(
     context: &mut Context,
     group: &str,
@@ -97,9 +97,21 @@ pub(super) async fn find_among(
 ) -> Result<Vec<(String, SubscriptionGroupConfig)>, CliError> {
     let found = find_at(context, brokers, group).await?;
     if found.is_empty() {
-        return Err(CliError::no_group(group));
+        return Err(not_found(group, context.down.names()));
     }
     Ok(found)
+}
+
+/// Returns the error for a group that no answering broker name has. A `silent` broker name may still have the group.
+fn not_found(group: &str, silent: &BTreeSet<String>) -> CliError {
+    if silent.is_empty() {
+        return CliError::no_group(group);
+    }
+    let names = Vec::from_iter(silent.iter().map(String::as_str)).join(", ");
+    CliError::Failed(format!(
+        "it is unknown whether group {group} exists: the broker names that answer do not have it, and there is no \
+         answer from {names}; `raftmq health` shows which brokers run"
+    ))
 }
 
 /// Like [`find_among`], but returns an empty list when none knows the group.
@@ -260,6 +272,23 @@ pub(super) async fn online(
 mod tests {
     use super::*;
     use crate::output::assert_documented;
+
+    #[test]
+    fn a_group_is_unknown_while_a_broker_name_is_silent() {
+        let text = not_found("billing", &BTreeSet::new()).to_string();
+        assert!(text.starts_with("there is no group billing;"), "{text}");
+
+        let silent = BTreeSet::from(["broker-b", "broker-c"].map(str::to_owned));
+        let text = not_found("billing", &silent).to_string();
+        assert!(
+            text.starts_with("it is unknown whether group billing exists"),
+            "{text}"
+        );
+        assert!(
+            text.contains("no answer from broker-b, broker-c;"),
+            "{text}"
+        );
+    }
 
     #[test]
     fn the_page_has_the_fields() {
