@@ -73,7 +73,7 @@ pub enum Committed {
     Applied,
     /// Only this slave knows the offset until it has a master again.
     Held,
-    /// Ignored: the group was moved, and its consumer has not followed yet.
+    /// Ignored: the offset contradicts a pending move, such as a reset, that the consumer has not followed yet.
     Superseded,
 }
 
@@ -267,14 +267,14 @@ impl OffsetCommits {
     }
 
     /// Whether a commit contradicts a pending move.
-    pub(super) fn is_outdated(&self, node: &Node, commit: &Commit<'_>) -> bool {
+    pub(super) fn contradicts_move(&self, node: &Node, commit: &Commit<'_>) -> bool {
         let pending = self.moves.get(node, commit.queue());
         pending.is_some_and(|pending| !pending.to.allows(commit.offset))
     }
 
     /// Every commit of a client begins here. Returns its outcome, or `None` if it is to be written to the log.
     fn admit(&self, node: &Node, commit: &Commit<'_>) -> Result<Option<Committed>, Error> {
-        if self.is_outdated(node, commit) {
+        if self.contradicts_move(node, commit) {
             return Ok(Some(Committed::Superseded));
         }
         if !node.has_lost_master() {
@@ -289,15 +289,15 @@ impl OffsetCommits {
         Ok(Some(Committed::Held))
     }
 
-    /// Writes a commit at once, for a client that waits for the outcome. `is_progress`: whether that is a consumer, which
-    /// only reports how far it is.
+    /// Writes a commit at once, for a client that waits for the outcome. Unless the commit `is_from_consumer`, it
+    /// counts as the decision of a tool, and ends a pending move of the kind `OfflineReset` or `Deletion`.
     pub(super) async fn commit(
         &self,
         node: &Node,
         commit: Commit<'_>,
-        is_progress: bool,
+        is_from_consumer: bool,
     ) -> Result<Committed, Error> {
-        if !is_progress
+        if !is_from_consumer
             && let Some(pending) = self.moves.stored(node, commit.queue())
             && pending.to.kind.yields_to_tools()
             && node.is_serving()

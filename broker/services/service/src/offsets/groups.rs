@@ -130,14 +130,14 @@ impl OffsetService {
         self.sessions.activity.note_tended(group, topic, queue_id);
         if committed.is_none() {
             // A consumer that asks has no offset of its own.
-            let asked = stale::Asked {
+            let asked = stale::PullPosition {
                 client: request.caller().address,
                 offset: 0,
                 is_forwarded: false,
             };
             self.commits
                 .stale
-                .judged(&self.node, (group, topic, queue_id), asked, None);
+                .record_pull(&self.node, (group, topic, queue_id), asked, None);
         }
         if committed.is_some() || !request.zero_if_young {
             return Ok(committed);
@@ -158,7 +158,8 @@ impl OffsetService {
         Ok(stored.is_err().then_some(oldest))
     }
 
-    /// Returns the first message that a group without an offset is owed in a queue; `None` if it is new to the topic.
+    /// Returns where the backlog of a consumer group begins ("owed" means unconsumed), in a queue in which the group
+    /// has no committed offset. `None` if the consumer group is new to the topic.
     pub async fn first_owed(
         &self,
         request: Authorized<'_, QueryOffset<'_>>,
@@ -189,15 +190,15 @@ impl OffsetService {
     async fn commit_now(
         &self,
         request: Authorized<'_, CommitOffset<'_>>,
-        is_progress: bool,
+        is_from_consumer: bool,
     ) -> Result<Committed, Error> {
         let (commit, _) = self.check(&request)?;
         let is_of_tool = || !self.sessions.has_consumers(commit.group);
-        if let Some(doubt) = self.doubt(&commit, request.caller(), false)
-            && Box::pin(stale::instead_of(
+        if let Some(unverified) = self.check_stale(&commit, request.caller(), false)
+            && Box::pin(stale::rewind_target(
                 &self.node,
                 (commit.queue(), commit.offset),
-                doubt,
+                unverified,
                 is_of_tool(),
             ))
             .await?
@@ -207,7 +208,9 @@ impl OffsetService {
                         reset the group";
             return Err(Error::new(Cause::Conflict, text));
         }
-        self.commits.commit(&self.node, commit, is_progress).await
+        self.commits
+            .commit(&self.node, commit, is_from_consumer)
+            .await
     }
 
     /// Commits an offset without waiting. Clients do so every five seconds; these commits are collected briefly and
@@ -215,7 +218,7 @@ impl OffsetService {
     pub fn commit_later(&self, request: Authorized<'_, CommitOffset<'_>>) -> Result<(), Error> {
         let (commit, has_queue) = self.check(&request)?;
         // A commit for a missing queue would be rejected when applied, and take memory until then.
-        if has_queue && self.doubt(&commit, request.caller(), true).is_none() {
+        if has_queue && self.check_stale(&commit, request.caller(), true).is_none() {
             self.commits.add(&self.node, &commit);
         }
         Ok(())
@@ -300,16 +303,16 @@ impl OffsetService {
         Ok((commit, has_queue))
     }
 
-    /// See [`stale`]. A consumer ends the doubt with its next pull, and commits again.
-    fn doubt(
+    /// See [`stale`]. A consumer's next pull verifies its connection, and the consumer then commits again.
+    fn check_stale(
         &self,
         commit: &Commit<'_>,
         caller: &Caller,
         is_periodic: bool,
-    ) -> Option<stale::Doubt> {
+    ) -> Option<stale::Unverified> {
         let commits = || self.sessions.commits_offsets(commit.group);
         let stale = &self.commits.stale;
-        stale.doubt_of_commit(
+        stale.check_commit(
             &self.node,
             (commit.queue(), commit.offset),
             (caller.address, is_periodic),

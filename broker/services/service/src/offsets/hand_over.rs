@@ -115,7 +115,7 @@ impl OffsetService {
         if !self.commits.flush(node).await {
             return Err(Error::disk_full());
         }
-        valid.retain(|held| !self.commits.is_outdated(node, &held.commit()));
+        valid.retain(|held| !self.commits.contradicts_move(node, &held.commit()));
         // Checked right before the proposal, so that it is ordered with respect to deletions of topics.
         valid.retain(|held| held.is_current(&node.machine.state()));
         let commits: Vec<OffsetCommit> = valid.iter().map(|held| held.commit().into()).collect();

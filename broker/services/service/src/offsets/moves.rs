@@ -16,13 +16,15 @@ use self::redirects::Redirects;
 use super::stale::GroupQueue;
 use crate::{error::Error, node::Node};
 
-/// A move, and the table that has it. Each table counts its ids by itself.
+/// A pending move, and whether it is in the replicated state or only in memory. The two tables assign ids separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pending {
     pub to: Move,
     pub is_logged: bool,
 }
 
+/// Finds and changes pending moves: the offsets at which consumer groups must continue, for example after a reset.
+///
 /// Owns its locks. They are held for map operations only, and the state's lock is never taken under them.
 #[derive(Debug, Default)]
 pub struct PendingMoves {
@@ -69,7 +71,7 @@ impl PendingMoves {
 
     /// Returns the move of a queue if it is in memory only.
     pub(crate) fn unlogged_of(&self, node: &Node, queue: GroupQueue<'_>) -> Option<Pending> {
-        // A copy at another member may have ended at the leader. It is only a reason to ask there.
+        // A follower's copy of a move may have ended at the leader, so it is only a reason to forward the pull.
         let is_used =
             || node.is_serving() || node.machine.level() < LEVEL_MOVES && !node.has_lost_master();
         if !self.has_unlogged.load(Ordering::Acquire) || !is_used() {
@@ -97,7 +99,7 @@ impl PendingMoves {
         stored.filter(|pending| !self.redirects.is_followed(queue, *pending))
     }
 
-    /// Makes a change on the leader. Returns its term if the change is in memory only.
+    /// Changes the pending moves, on the leader. Returns the leader's term if the change is in memory only.
     pub(super) async fn change(
         &self,
         node: &Node,
@@ -108,7 +110,7 @@ impl PendingMoves {
             return node.propose(command_of(change.clone())).await.and(Ok(None));
         }
         let term = node.serving_term().ok_or_else(|| node.why_no_leader())?;
-        // The commit that belongs to it would fail.
+        // The offset commit that follows the move would fail.
         if !node.accepts_metadata() {
             return Err(Error::disk_full());
         }
@@ -117,7 +119,7 @@ impl PendingMoves {
         Ok(Some(term))
     }
 
-    /// Ends a move. For one in the log, only the leader can.
+    /// Ends a move. Only the leader can end a move that is in the log.
     pub(crate) async fn end(
         &self,
         node: &Node,
@@ -138,7 +140,7 @@ impl PendingMoves {
         self.edit_unlogged(term, |moves| moves.apply(&end, pending.to.time_ms));
     }
 
-    /// Writes the moves from before feature level 15 to the log, once the group has that level.
+    /// Writes the moves from before feature level 15 to the log, once the Raft group has that level.
     pub(super) async fn log_unlogged(&self, node: &Node) -> Result<(), Error> {
         if !self.has_unlogged.load(Ordering::Acquire) || node.machine.level() < LEVEL_MOVES {
             return Ok(());

@@ -218,11 +218,11 @@ fn queues(node: &Node, reset: &ResetOffsets<'_>) -> Result<Vec<Queue>, Error> {
         return Err(Error::new(Cause::GroupNotFound, text));
     }
     let readable = topic.config.read_queue_nums;
-    // The group is also owed the messages of hidden queues.
-    let owed = (0..)
+    // Queues that were hidden when the topic shrank may still hold a backlog, so they are reset too.
+    let consumable = (0..)
         .zip(&topic.queues)
         .filter(|(id, queue)| *id < readable || queue.next_offset > 0);
-    let wanted = (owed.map(|(id, _)| id)).filter(|id| {
+    let wanted = (consumable.map(|(id, _)| id)).filter(|id| {
         reset
             .queue_id
             .is_none_or(|only| only == *id && only < readable)

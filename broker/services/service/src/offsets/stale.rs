@@ -1,14 +1,14 @@
 //! Protects consumers that have outlived a restore, a recovery or a forced promotion. Their offsets may lie beyond the
 //! point where the log has branched, and new messages make those valid again: the consumer would skip them.
 //!
-//! A client's offsets in a queue are in doubt until its connection has asked for no more than the committed offset in this
+//! A client's offsets in a queue are in unverified until its connection has asked for no more than the committed offset in this
 //! term. Until then its pulls are sent back there, and such commits are refused. Nothing has to be logged for
-//! this: a failover only renews the doubt, and costs duplicates.
+//! this: a failover only renews the unverified, and costs duplicates.
 //!
 //! A recovery or a promotion loses only the end of the log. There the first pull of a queue speaks for the whole group, so that
 //! consumers can go on moving between members.
 
-mod readers;
+mod connections;
 
 use std::{
     collections::BTreeMap,
@@ -18,24 +18,26 @@ use std::{
 
 use raftmq_replica::{lag, raft::has_ancestor};
 
-pub(crate) use self::readers::Asked;
-use self::readers::Readers;
+use self::connections::Connections;
+pub(crate) use self::connections::PullPosition;
 use crate::{error::Error, lookup, node::Node};
 
 /// A group, a topic and a queue id.
 pub(crate) type GroupQueue<'a> = (&'a str, &'a str, u32);
 
-/// Why an offset may be from another history.
+/// Why a client's offset is not trusted yet: it may come from the history that the log has abandoned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
-    /// Nobody of the group has pulled in this term. If it has passed the branch point, this is an ordinary failover.
-    First,
-    /// Another connection has. This one may be of a member that was paused or cut off meanwhile.
-    Latecomer,
+pub(crate) enum Unverified {
+    /// No consumer of the group has pulled from the queue in this term. If the committed offset is past the branch
+    /// point, the term began with an ordinary failover, and the offset is accepted.
+    FirstInTerm,
+    /// The consumer group has pulled from the queue in this term, but this connection is not verified. Its consumer may
+    /// have been paused or cut off since before the log branched.
+    LateConnection,
 }
 
-/// A term, and what was seen in it.
-type Seen = (u64, BTreeMap<(String, String, u32), Readers>);
+/// A term, and the connections that have pulled in that term, by consumer group, topic and queue id.
+type Seen = (u64, BTreeMap<(String, String, u32), Connections>);
 
 #[derive(Debug, Default)]
 pub(crate) struct StaleOffsets(Mutex<Seen>);
@@ -44,9 +46,9 @@ fn owned((group, topic, queue_id): GroupQueue<'_>) -> (String, String, u32) {
     (group.to_owned(), topic.to_owned(), queue_id)
 }
 
-/// Whether a group's offsets can be from another history. Those of a group without a committed offset can, only if it
-/// `commits`: others read wherever they like.
-pub(crate) fn is_exposed(
+/// Whether a consumer group's offsets in a queue can come from an abandoned history, and so must be checked. A group
+/// without a committed offset is checked only if `commits` says that it commits offsets to the broker.
+pub(crate) fn may_be_stale(
     node: &Node,
     queue: GroupQueue<'_>,
     commits: impl FnOnce() -> bool,
@@ -73,87 +75,86 @@ impl StaleOffsets {
         seen
     }
 
-    /// For a group that [`is_exposed`].
-    pub(crate) fn doubt_of_pull(
+    /// Returns `None` if the offset of the pull is trusted. Call it only if [`may_be_stale`] is true.
+    pub(crate) fn check_pull(
         &self,
         node: &Node,
         queue: GroupQueue<'_>,
-        pull: Asked,
-    ) -> Option<Doubt> {
-        self.doubt(node, queue, |readers| readers.pulls(pull))
+        pull: PullPosition,
+    ) -> Option<Unverified> {
+        self.check(node, queue, |connections| connections.trusts_pull(pull))
     }
 
-    /// Notes the offset with which a pull was told to go on.
-    pub(crate) fn delivered(
+    /// Records the offset at which the response to a pull tells the client to continue.
+    pub(crate) fn record_next_offset(
         &self,
         node: &Node,
         queue: GroupQueue<'_>,
         client: SocketAddr,
         next: u64,
     ) {
-        if let Some(readers) = self.seen(node).1.get_mut(&owned(queue)) {
-            readers.delivered(client, next);
+        if let Some(connections) = self.seen(node).1.get_mut(&owned(queue)) {
+            connections.record_next_offset(client, next);
         }
     }
 
-    /// `is_periodic`: whether it is one that only consumers send. `commits`: whether the members of the group commit with
-    /// their pulls.
-    pub(crate) fn doubt_of_commit(
+    /// Returns `None` if the offset of the commit is trusted. `is_periodic` marks a commit that expects no response,
+    /// which only consumers send. `commits` says whether the consumers of the group commit inside their pulls.
+    pub(crate) fn check_commit(
         &self,
         node: &Node,
         (queue, offset): (GroupQueue<'_>, u64),
         (client, is_periodic): (SocketAddr, bool),
         commits: impl Fn() -> bool,
-    ) -> Option<Doubt> {
-        if !is_exposed(node, queue, || is_periodic || commits()) {
+    ) -> Option<Unverified> {
+        if !may_be_stale(node, queue, || is_periodic || commits()) {
             return None;
         }
         let commits = commits();
-        self.doubt(node, queue, |readers| {
-            readers.commits(client, offset, commits)
+        self.check(node, queue, |connections| {
+            connections.trusts_commit(client, offset, commits)
         })
     }
 
-    fn doubt(
+    fn check(
         &self,
         node: &Node,
         queue: GroupQueue<'_>,
-        is_believed: impl FnOnce(&mut Readers) -> Option<bool>,
-    ) -> Option<Doubt> {
-        let trusts_strangers = !node.was_restored();
+        is_trusted: impl FnOnce(&mut Connections) -> Option<bool>,
+    ) -> Option<Unverified> {
+        let trusts_unknown = !node.was_restored();
         match self.seen(node).1.get_mut(&owned(queue)) {
-            Some(readers) => {
-                (!is_believed(readers).unwrap_or(trusts_strangers)).then_some(Doubt::Latecomer)
-            }
-            None => Some(Doubt::First),
+            Some(connections) => (!is_trusted(connections).unwrap_or(trusts_unknown))
+                .then_some(Unverified::LateConnection),
+            None => Some(Unverified::FirstInTerm),
         }
     }
 
-    /// Notes a pull that was in doubt: it goes on, or is sent back to `place`.
-    pub(crate) fn judged(
+    /// Records the outcome of an unverified pull: accepted, or redirected to `rewind_to`.
+    pub(crate) fn record_pull(
         &self,
         node: &Node,
         queue: GroupQueue<'_>,
-        pull: Asked,
-        place: Option<u64>,
+        pull: PullPosition,
+        rewind_to: Option<u64>,
     ) {
         if node.may_have_branch() && node.group(queue.0).is_some() {
             self.seen(node)
                 .1
                 .entry(owned(queue))
                 .or_default()
-                .judged(pull, place);
+                .record_pull(pull, rewind_to);
         }
     }
 }
 
-/// Returns where a group that is in doubt continues, if `offset` lies beyond that. Even one below the branch point may be
-/// from another history, that of an earlier restore, unless it `is_chosen` by a tool.
-pub(crate) async fn instead_of(
+/// Returns the offset to which an unverified consumer must rewind, or `None` if `offset` is safe. Even an offset below
+/// the branch point may be stale, from an earlier restore, unless a tool has chosen the offset (`is_from_tool`).
+pub(crate) async fn rewind_target(
     node: &Arc<Node>,
     ((group, topic, queue_id), offset): (GroupQueue<'_>, u64),
-    doubt: Doubt,
-    is_chosen: bool,
+    unverified: Unverified,
+    is_from_tool: bool,
 ) -> Result<Option<u64>, Error> {
     let number = lookup::queue_number(node, topic, queue_id.cast_signed());
     let Some((branch, number)) = node.branch().await?.zip(number) else {
@@ -161,10 +162,15 @@ pub(crate) async fn instead_of(
     };
     let reader = Arc::clone(node);
     let find = move || lag::first_from(&reader.machine, number, branch.physical);
-    let shared = node.cold_reads.run(find).await??;
+    let branch_offset = node.cold_reads.run(find).await??;
     let committed = node.machine.state().consumer_offset(group, topic, queue_id);
-    let place = committed.unwrap_or(shared);
-    let trusted = if is_chosen { shared } else { place };
-    let is_suspect = place <= shared || doubt == Doubt::Latecomer && !is_chosen;
-    Ok((offset > trusted && is_suspect).then_some(place))
+    let rewind_to = committed.unwrap_or(branch_offset);
+    let trusted = if is_from_tool {
+        branch_offset
+    } else {
+        rewind_to
+    };
+    let is_suspect =
+        rewind_to <= branch_offset || unverified == Unverified::LateConnection && !is_from_tool;
+    Ok((offset > trusted && is_suspect).then_some(rewind_to))
 }

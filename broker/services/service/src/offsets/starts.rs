@@ -42,16 +42,16 @@ use crate::{
 
 /// Most starts in one answer.
 const STARTS_MAX: usize = 10_000;
-/// How long it is kept what other names have said about one group and topic: a consumer asks for each of its queues.
-const ANSWER_KEPT: Duration = Duration::from_secs(3);
-/// How long a name that the name servers have dropped counts as silent. Unit: ms.
-const MISSED_MS: u64 = 600_000;
-/// Ages differ from answer to answer by the time of a call. Unit: ms.
+/// How long the answers of other broker names about one group and topic are cached. A consumer asks once per queue.
+const ANSWER_TTL: Duration = Duration::from_secs(3);
+/// A broker name that the name servers have dropped counts as silent for this long after its last answer. Unit: ms.
+const UNLISTED_SILENT_MS: u64 = 600_000;
+/// Tolerance when start times are compared: they are computed from ages, and vary with network delay. Unit: ms.
 const SLACK_MS: u64 = 10_000;
-/// How long after a restore a new group may be one that returns. Unit: ms.
-const RETURNING_MS: u64 = 86_400_000;
+/// For this long after a restore, a consumer group that looks new may have lost its offsets in the restore. Unit: ms.
+const AFTER_RESTORE_MS: u64 = 86_400_000;
 /// How long the list of broker names is kept.
-const NAMES_KEPT: Duration = Duration::from_secs(5);
+const NAMES_TTL: Duration = Duration::from_secs(5);
 
 impl OffsetService {
     pub fn list_starts(&self, asked: Authorized<'_, ListStarts>) -> StartList {
@@ -125,12 +125,12 @@ fn version_of(state: &State) -> String {
 
 /// The other broker names, each with the client addresses of its members.
 type Names = Arc<BTreeMap<String, Vec<String>>>;
-type Answer = Arc<OnceCell<Told>>;
+type Answer = Arc<OnceCell<RemoteStart>>;
 
-/// What the other names say about one group and topic.
+/// What the other broker names report about one consumer group and topic.
 #[derive(Clone, Debug, Default)]
-struct Told {
-    /// Its earliest start there. Unit: ms since 1970.
+struct RemoteStart {
+    /// The consumer group's earliest start under those broker names. Unit: ms since 1970.
     start_ms: Option<u64>,
     /// The names that have answered.
     answered: Vec<String>,
@@ -156,7 +156,7 @@ struct Known {
     met: BTreeMap<String, roster::Met>,
     /// The names that have refused to answer in the last round.
     refusing: Vec<String>,
-    /// The names that had other users or rules then.
+    /// The broker names whose users or access rules differed from the local ones in the last round.
     with_other_users: Vec<String>,
     /// A revision of the users, and their digest.
     users: Option<(u64, u32)>,
@@ -164,7 +164,7 @@ struct Known {
     emptied: Option<Instant>,
     /// The other names as of the last round.
     listed: Option<Names>,
-    /// When the last round began, and whom it has not heard.
+    /// When the last round began, and who did not answer in that round.
     round: Option<(Instant, Vec<String>)>,
 }
 
@@ -183,18 +183,19 @@ impl Starts {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the first offset that a group is owed in the queue with this number; `None` if it is new to the topic.
+    /// Returns the first offset of a consumer group's backlog in the queue with this internal number; `None` if the
+    /// consumer group is new to the topic.
     pub(crate) async fn first_owed(
         &self,
         group: &str,
         topic: &str,
         queue: u32,
     ) -> Result<Option<u64>, Error> {
-        Ok(self.owed(group, topic, queue).await?.0)
+        Ok(self.backlog_start(group, topic, queue).await?.0)
     }
 
-    /// Also returns the earliest start that is known. Unit: ms since 1970.
-    async fn owed(
+    /// Returns the same as [`Self::first_owed`], and the time of the earliest known start. Unit: ms since 1970.
+    async fn backlog_start(
         &self,
         group: &str,
         topic: &str,
@@ -215,16 +216,17 @@ impl Starts {
         };
         let began_ms = own.map_or_else(|| node.clock.now_ms(), |own| own.time_ms);
         let restored = self.restored_before(group, began_ms).await?;
-        let place = own
+        let address = own
             .map(|own| own.physical_offset)
             .into_iter()
             .chain(restored)
             .min();
         let reader = Arc::clone(node);
         let find = move || -> Result<Option<u64>, Error> {
-            let by_place = place.map(|place| lag::first_from(&reader.machine, queue, place));
+            let by_address =
+                address.map(|address| lag::first_from(&reader.machine, queue, address));
             let by_time = elsewhere_ms.map(|time_ms| reader.offset_since(queue, time_ms));
-            let offsets = [by_place.transpose()?, by_time.transpose()?];
+            let offsets = [by_address.transpose()?, by_time.transpose()?];
             Ok(offsets.into_iter().flatten().min())
         };
         let starts_ms = own.map(|own| own.time_ms).into_iter().chain(elsewhere_ms);
@@ -237,7 +239,7 @@ impl Starts {
         let is_recent = |branch: &Branch| {
             let is_soon = branch
                 .since_ms
-                .is_none_or(|since_ms| began_ms < since_ms + RETURNING_MS);
+                .is_none_or(|since_ms| began_ms < since_ms + AFTER_RESTORE_MS);
             is_soon && is_restored(&branch.formation) && has_ancestor(&branch.formation)
         };
         let branch = self
@@ -248,8 +250,9 @@ impl Starts {
         Ok(branch.filter(is_recent).map(|branch| branch.physical))
     }
 
-    /// Returns where a group without an offset begins if it does not ask for the oldest message; `None` if that is up
-    /// to its consumer. The second offset is that of the oldest message. Records a beginning that may pass messages.
+    /// Returns the latest offset at which a consumer group without a committed offset may begin, and the oldest offset
+    /// of the queue; `None` if the consumer may choose freely. If the consumer group may skip messages by beginning
+    /// there, this is recorded for [`late`].
     pub(crate) async fn begin_of(
         &self,
         group: &str,
@@ -261,7 +264,7 @@ impl Starts {
         if self.node.cold_reads.run(is_young).await?? {
             return Ok(Some((0, 0)));
         }
-        let (first, start_ms) = self.owed(group, topic, queue).await?;
+        let (first, start_ms) = self.backlog_start(group, topic, queue).await?;
         let (min, _) = lookup::bounds_of(&self.node, queue).await?;
         if first.is_none_or(|first| first > min) {
             Box::pin(self.note_beginning(group, topic, start_ms)).await;
@@ -272,17 +275,14 @@ impl Starts {
     /// Returns `None` if no name server answers.
     async fn names(&self) -> Option<Names> {
         let mut kept = self.names.lock().await;
-        if kept
-            .as_ref()
-            .is_none_or(|(at, _)| at.elapsed() > NAMES_KEPT)
-        {
+        if kept.as_ref().is_none_or(|(at, _)| at.elapsed() > NAMES_TTL) {
             let names = self.registry.other_names().await.map(Arc::new);
             *kept = Some((Instant::now(), names));
         }
         kept.as_ref()?.1.clone()
     }
 
-    /// Any member of a name can answer. Only the first two are asked, because a consumer may be waiting.
+    /// Any broker of a broker name can answer. Only the first two are asked, because a consumer may be waiting.
     async fn ask(&self, addresses: &[String], asked: &ListStarts) -> Result<StartList, Untold> {
         let mut answer = Err(Untold::Silent);
         for address in addresses.iter().take(2) {
@@ -294,14 +294,14 @@ impl Starts {
         answer
     }
 
-    /// Under a silent name, the group may have begun right after its last answer, or at any time if there was none. What
-    /// cannot be asked at all is made up for in [`late`].
-    async fn ask_all(&self, group: &str, topic: &str) -> Told {
+    /// Asks all other broker names for a consumer group's start. Under a silent broker name the group may have started
+    /// right after that name's last answer, or at any time if it never answered. [`late`] covers unknown broker names.
+    async fn ask_all(&self, group: &str, topic: &str) -> RemoteStart {
         let pair = (group.to_owned(), topic.to_owned());
         let answer = {
             let answers = &mut self.known().answers;
-            if !answers.contains_key(&pair) || answers[&pair].0.elapsed() > ANSWER_KEPT {
-                answers.retain(|_, (asked, _)| asked.elapsed() <= ANSWER_KEPT);
+            if !answers.contains_key(&pair) || answers[&pair].0.elapsed() > ANSWER_TTL {
+                answers.retain(|_, (asked, _)| asked.elapsed() <= ANSWER_TTL);
             }
             let new = || (Instant::now(), Answer::default());
             Arc::clone(&answers.entry(pair.clone()).or_insert_with(new).1)
@@ -335,10 +335,10 @@ impl Starts {
             let (starts, answered): (Vec<_>, Vec<_>) = join_all(each).await.into_iter().unzip();
             let known = self.known();
             let gone = known.heard.iter().filter(|(name, heard_ms)| {
-                !names.contains_key(*name) && now_ms.saturating_sub(**heard_ms) < MISSED_MS
+                !names.contains_key(*name) && now_ms.saturating_sub(**heard_ms) < UNLISTED_SILENT_MS
             });
             let gone = gone.map(|(_, heard_ms)| *heard_ms);
-            Told {
+            RemoteStart {
                 start_ms: starts.into_iter().flatten().chain(gone).min(),
                 answered: answered.into_iter().flatten().collect(),
             }

@@ -195,8 +195,8 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         {
             return Ok(answer);
         }
-        let is_exposed = self.is_exposed();
-        if is_exposed && let Some(answer) = Box::pin(self.end_doubt(target)).await? {
+        let may_be_stale = self.may_be_stale();
+        if may_be_stale && let Some(answer) = Box::pin(self.verify_offset(target)).await? {
             return Ok(answer);
         }
         self.commit();
@@ -234,7 +234,7 @@ impl<'a, F: PullForwarder> Call<'a, F> {
             found.next,
             self.span(target, began, &found),
         );
-        if is_exposed {
+        if may_be_stale {
             self.note_next(found.next);
         }
         let bytes = found.body.len();

@@ -7,7 +7,7 @@ use super::{Call, Found, NO_LEADER_PAUSE, Pull, PullForwarder, Pulled, Status, T
 use crate::{
     error::Error,
     node::purged,
-    offsets::stale::{self, Asked, GroupQueue},
+    offsets::stale::{self, GroupQueue, PullPosition},
 };
 
 /// For this long after a restore, a consumer that keeps its own offsets is sent back too. Unit: ms.
@@ -59,8 +59,8 @@ impl<F: PullForwarder> Call<'_, F> {
         }
     }
 
-    pub(super) fn asked(&self) -> (GroupQueue<'_>, Asked) {
-        let asked = Asked {
+    pub(super) fn asked(&self) -> (GroupQueue<'_>, PullPosition) {
+        let asked = PullPosition {
             client: self.caller.address,
             offset: u64::try_from(self.pull.offset).unwrap_or(0),
             is_forwarded: self.context.channel.is_none(),
@@ -69,9 +69,9 @@ impl<F: PullForwarder> Call<'_, F> {
     }
 
     /// Whether the group's offsets may be from before a restore, see [`stale`].
-    pub(super) fn is_exposed(&self) -> bool {
+    pub(super) fn may_be_stale(&self) -> bool {
         // Members that broadcast commit nothing, so the group's offset says nothing about theirs.
-        stale::is_exposed(&self.parts.node, self.asked().0, || self.may_commit())
+        stale::may_be_stale(&self.parts.node, self.asked().0, || self.may_commit())
             && !self.broadcasts()
     }
 
@@ -95,7 +95,7 @@ impl<F: PullForwarder> Call<'_, F> {
         self.parts
             .commits
             .stale
-            .delivered(&self.parts.node, queue, asked.client, next);
+            .record_next_offset(&self.parts.node, queue, asked.client, next);
     }
 
     /// Whether a group without an offset may be one that began after the moment that was restored. Its consumers pull
@@ -109,27 +109,27 @@ impl<F: PullForwarder> Call<'_, F> {
     }
 
     /// Returns the answer for such a consumer, unless its pull can go on here.
-    pub(super) async fn end_doubt(
+    pub(super) async fn verify_offset(
         &self,
         target: &Target,
     ) -> Result<Option<Pulled<F::Answer>>, Error> {
         let (node, stale, (queue, asked)) =
             (&self.parts.node, &self.parts.commits.stale, self.asked());
-        let Some(doubt) = stale.doubt_of_pull(node, queue, asked) else {
+        let Some(unverified) = stale.check_pull(node, queue, asked) else {
             return Ok(None);
         };
         // It may only have seemed so before it was read when the log branched.
-        if node.branch().await?.is_none() || !self.is_exposed() {
+        if node.branch().await?.is_none() || !self.may_be_stale() {
             return Ok(None);
         }
-        let place = stale::instead_of(node, (queue, asked.offset), doubt, false).await?;
+        let place = stale::rewind_target(node, (queue, asked.offset), unverified, false).await?;
         // The leader must see a pull, or it goes on refusing the commits.
         if let Some(answer) = self.ask_leader().await {
-            stale.judged(node, queue, asked, place);
+            stale.record_pull(node, queue, asked, place);
             return Ok(Some(answer));
         }
         if node.is_serving() || node.has_lost_master() {
-            stale.judged(node, queue, asked, place);
+            stale.record_pull(node, queue, asked, place);
         } else if place.is_some() {
             sleep(NO_LEADER_PAUSE).await;
             return Err(node.why_no_leader());

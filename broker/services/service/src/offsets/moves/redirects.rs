@@ -15,8 +15,9 @@ use tokio::time::Instant;
 use super::Pending;
 use crate::offsets::stale::GroupQueue;
 
-/// A client that ignores this many redirects over this much time keeps its own offsets, and gets its way.
-const IGNORED: (u32, Duration) = (10, Duration::from_secs(60));
+/// A client that has ignored this many redirects, for at least `GIVE_UP_AFTER`, manages its own offsets. The move ends.
+const REDIRECTS_MAX: u32 = 10;
+const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
 type Key = (String, String, u32);
 
@@ -73,7 +74,7 @@ impl Redirects {
             let has_no_earlier = offset == 0 || commit == Some(offset) || seen.redirects > 0;
             let agrees =
                 pending.to.allows(offset) && (has_no_earlier || pending.to.kind != MoveKind::Reset);
-            let insists = seen.redirects >= IGNORED.0 && seen.since.elapsed() >= IGNORED.1;
+            let insists = seen.redirects >= REDIRECTS_MAX && seen.since.elapsed() >= GIVE_UP_AFTER;
             seen.is_followed |= agrees || insists;
             seen.redirects = seen.redirects.saturating_add(1);
             seen.is_followed
@@ -174,7 +175,7 @@ mod tests {
         let (hasty, slow) = (Redirects::default(), Redirects::default());
         let follows = |redirects: &Redirects| redirects.follows(QUEUE, reset, (30, None));
         assert!(!(0..100).any(|_| follows(&hasty)) && !follows(&slow));
-        tokio::time::advance(IGNORED.1).await;
+        tokio::time::advance(GIVE_UP_AFTER).await;
         assert!(follows(&hasty) && !follows(&slow));
     }
 }
