@@ -1,14 +1,26 @@
-//! Batches consumer offset commits before they go into the log.
+//! Checks consumer offset commits, and batches them before they go into the log.
 //!
-//! Clients commit each queue every five seconds and with many pulls, and most of these commits change
-//! nothing. As log entries of their own they would fill the log. A commit that matches the state, or one that
-//! is already in flight, is dropped at once. The others wait up to [`GATHER`] and are written in a few
-//! commands. An offset counts only once it is applied: a leader answers queries from the state, so an
-//! answer never goes back after a failover.
+//! Clients commit each queue every 5 s and inside many pulls, and most of these commits change nothing. One log entry
+//! per commit would fill the log. So a commit is dropped if the applied offset, or a commit in flight, already covers
+//! it. The other commits are merged per queue for up to 100 ms (`GATHER`), and written in commands of at most 1,024
+//! (`COMMITS_MAX`). A commit inside a pull only raises the offset, because the pull may be late; an explicit commit
+//! sets the offset. If the client waits for the outcome, the batch is flushed and the commit is written on its own.
 //!
-//! Waiting commits belong to the term in which they arrived. Another node may have led between two terms of
-//! this one, and its clients may have committed later offsets there. So a commit of an earlier term is never
-//! proposed in a later one, neither here nor by the proposer, which receives the term too.
+//! Losing a batched commit is safe: the client repeats it, and at worst messages are consumed twice. Applying an old
+//! commit late is the hazard, because it overwrites a newer offset. These rules prevent that:
+//!
+//! - A batch belongs to the term in which its commits arrived. Another broker may have led between two terms of this
+//!   broker, and accepted newer offsets. So a batch is never proposed in a later term, here or by the proposer.
+//! - A commit that contradicts a pending move, such as a reset (`moves.rs`), is dropped. This is checked when the
+//!   commit arrives, before a batch is proposed, and, for moves in the log, when the state machine applies the commit.
+//! - A batched commit is left out if its queue no longer exists, or if its offset is from a deleted topic of that name.
+//!
+//! After a proposal with an unknown outcome, the applied offset may still change. Until a later batch is applied,
+//! commits are therefore written even if they equal the applied offset (`Gathered::is_certain`).
+//!
+//! The leader answers offset queries from the applied state, never from a batch, so a failover cannot take back an
+//! offset that a client has read. A slave whose master is unreachable cannot write to the log, and holds commits
+//! locally instead (`held.rs`).
 
 use std::{
     collections::BTreeMap,

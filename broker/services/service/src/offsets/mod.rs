@@ -1,4 +1,12 @@
 //! Offsets of queues and of consumer groups.
+//!
+//! The heads of these files explain the design, and are best read in this order:
+//!
+//! - `commits.rs`: how a consumer's offset commit gets into the log.
+//! - `reset.rs`: what an offset reset does for pull consumers, pop consumers and stopped consumer groups.
+//! - `moves.rs`: how a running pull consumer is made to follow a reset, also across a failover.
+//! - `starts.rs`: where a consumer group begins in a queue in which it has no committed offset.
+//! - `stale.rs`: how consumers are kept from skipping messages after the log was restored or lost its end.
 
 pub(crate) mod commits;
 mod epochs;

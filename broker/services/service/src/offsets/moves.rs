@@ -1,7 +1,29 @@
-//! Finds and changes the pending moves of groups, see [`raftmq_state::Moves`].
+//! Pending moves: how a running pull consumer is made to continue at another offset, for example after a reset.
 //!
-//! From feature level 15 on they are in the log. Below it, the leader has the same table in memory, for its term. It tells the
-//! other members of each move, so that they forward the pulls of that queue.
+//! A pull consumer keeps its position in memory, and commits it every 5 s and inside its pulls. Changing the committed
+//! offset therefore does not reach the consumer, and its next commit undoes the change. Redirecting one pull fails too:
+//! the response may be lost, or reach a consumer that has just given up the queue. So a *move*
+//! ([`raftmq_state::Moves`]) holds a target offset for one consumer group and queue until a consumer has followed it.
+//! The move of a reset allows only the target. A move to the start of a backlog (`starts.rs`) also allows lower
+//! offsets, and the move that a deleted topic leaves has the target 0. While a move is pending:
+//!
+//! 1. Commits of an offset that the move does not allow are dropped (`commits.rs`).
+//! 2. Every pull from such an offset is redirected to the target with `PULL_OFFSET_MOVED`. Waiting long polls are woken
+//!    and redirected too. Followers forward the pulls of the queue to the leader (`pull/moves.rs`).
+//! 3. A new pull from an allowed offset ends the move. The leader first flushes the batched commits, so that the move
+//!    still filters them, then logs the end of the move by its id, which spares any newer move, and serves the pull.
+//!
+//! A running consumer may be at the target by chance, with earlier messages in its cache. So a `MoveKind::Reset` ends
+//! only if the pull also commits the target, comes after a redirect, or has offset 0. A client that ignores 10
+//! redirects (`REDIRECTS_MAX`) for 60 s (`GIVE_UP_AFTER`) manages its own offsets, and the move is given up. A pop ends
+//! a move without a redirect, because pops begin at the committed offset. Broadcasting consumer groups ignore moves.
+//!
+//! From feature level 15 (`LEVEL_MOVES`) on, moves are in the log, so a new leader continues to drop commits and to
+//! redirect pulls. Only the redirect counts (`moves/redirects.rs`) are lost, which may cost one more redirect.
+//!
+//! Below level 15, the leader keeps the moves in memory for its term, announces each move to the followers so that they
+//! forward pulls, and logs the pending moves when the level rises. A failover loses these *unlogged* moves. The new
+//! committed offsets survive, but a running pull consumer that has not followed yet overwrites them.
 
 mod redirects;
 

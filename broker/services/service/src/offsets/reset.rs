@@ -1,5 +1,28 @@
-//! Resets a group to a time or an offset. The new offsets are committed, and a move makes the consumer of each queue follow
-//! with its next pull. With `useServerSideResetOffset=false` consumers are notified at once instead.
+//! Resets a consumer group's offsets in a topic: to a time, to an offset, or to the end of the queues.
+//!
+//! Overwriting the committed offsets is not enough. A running pull consumer keeps its position in memory and would
+//! commit that position again within seconds. So the leader first stores a *move* for each queue, a record of where the
+//! consumer group must continue (`moves.rs`). Then the leader commits the new offsets, and only then reports success.
+//!
+//! - A running pull consumer, which includes Java's push consumer, is redirected to the target by its next pull. Until
+//!   the consumer pulls from the target, commits of any other offset are dropped.
+//! - A pop consumer has no position of its own: each pop begins at the committed offset. So the next pop begins at the
+//!   target, and ends the move. Messages that were popped earlier and not acknowledged are still retried.
+//! - A stopped consumer group queries the committed offset when it starts, and its first pull or pop ends the move. The
+//!   move is stored even if no consumer is known (as `MoveKind::OfflineReset`), because after a broker restart or a
+//!   lost connection, running consumers pull before their next heartbeat. The move of a reset has no timeout.
+//! - A broadcasting consumer group keeps its offsets in the clients. Nothing is committed: the connected consumers are
+//!   notified, and the reset fails if none is connected.
+//!
+//! The committed offsets are in the log, and from feature level 15 on so are the moves. A reset that has succeeded
+//! therefore survives a failover. The two writes are not atomic: after a failure between them, pull consumers follow
+//! the move but pop consumers do not, so a reset that has failed must be repeated.
+//!
+//! A reset also invalidates the offsets that a slave holds for the consumer group (`epochs.rs`), and keeps a start that
+//! is reported late from rewinding the reset queues (`starts/late.rs`).
+//!
+//! With `useServerSideResetOffset=false` no move is stored. The leader commits the offsets and notifies the consumers
+//! that are connected to it. A running consumer that misses the notification undoes the reset with its next commit.
 
 use std::sync::Arc;
 

@@ -1,12 +1,29 @@
-//! Protects consumers that have outlived a restore, a recovery or a forced promotion. Their offsets may lie beyond the
-//! point where the log has branched, and new messages make those valid again: the consumer would skip them.
+//! Keeps consumers from skipping messages after a restore, a recovery or a forced promotion.
 //!
-//! A client's offsets in a queue are in unverified until its connection has asked for no more than the committed offset in this
-//! term. Until then its pulls are sent back there, and such commits are refused. Nothing has to be logged for
-//! this: a failover only renews the unverified, and costs duplicates.
+//! These operations continue the log from an earlier point, the *branch point*, and abandon what came after it. A
+//! consumer that kept running may be at offset 900 of a queue that now ends at 500. A range check does not protect the
+//! consumer: once 400 new messages have arrived, offset 900 is valid again, and the consumer skips all 400. A single
+//! move (`moves.rs`) would not do either: the first consumer ends it, and a paused consumer may return later.
 //!
-//! A recovery or a promotion loses only the end of the log. There the first pull of a queue speaks for the whole group, so that
-//! consumers can go on moving between members.
+//! So while the branch point is in the log, each connection starts *unverified* for each consumer group and queue:
+//!
+//! - An unverified pull is compared with the committed offset, or, if there is none, with the queue's offset at the
+//!   branch point. A pull at or below that offset verifies the connection. A pull beyond it is redirected there.
+//! - An unverified commit that expects no response is dropped. A commit that waits for its response is compared like a
+//!   pull, and refused where a pull would be redirected. While the consumer group has no connected consumer, the commit
+//!   is taken to come from a tool, and the check is looser (`rewind_target`).
+//!
+//! Three exceptions avoid needless duplicates:
+//!
+//! - If the committed offset is already past the branch point, the consumer group has consumed in the new history, and
+//!   the first pull of a term is accepted at any offset.
+//! - A recovery or a promotion loses only the end of the log. After those, once any consumer of the group has pulled
+//!   from the queue in this term, unknown connections are trusted, so that consumers can move between brokers. After a
+//!   restore, each connection is verified separately.
+//! - The pulls of broadcasting consumer groups are not checked, because the committed offset says nothing about them.
+//!
+//! Nothing is logged. The verified connections (`stale/connections.rs`) are kept in memory for one term, so after a
+//! failover they are verified again, which can cause duplicates. `pull/place.rs` applies these rules to pulls.
 
 mod connections;
 

@@ -1,8 +1,30 @@
-//! Where a group begins in a queue in which it has no offset. It is owed every message that was stored after it first
-//! consumed the topic under any broker name of the cluster: a queue that was added since begins at its first message.
+//! Decides where a consumer group begins in a queue in which it has no committed offset.
 //!
-//! Names tell each other their own starts, and those of names that are gone. They tell ages, because their clocks may
-//! differ.
+//! By default a consumer without an offset begins at the end of the queue. That is right for a new consumer group, but
+//! an existing group would skip the first messages of a queue or a broker name that was added later. Always beginning
+//! at the oldest message is wrong too, because a new consumer group would get the whole history of the topic.
+//!
+//! The rule: a consumer group's *start* in a topic is the moment at which it first consumed the topic under any broker
+//! name. Every message stored since the start is part of the group's backlog (in identifiers, the group is "owed" the
+//! message). The backlog of a queue begins at the earliest of:
+//!
+//! - the log address of the local start, which the state machine records from feature level 9 (`LEVEL_DELIVERY`) on;
+//! - the start under other broker names. The leader copies these starts into its log every 30 s (`starts/adoption.rs`).
+//!   Without such a copy, the other broker names are asked at once, and their answers are cached for 3 s
+//!   (`ANSWER_TTL`). Starts are sent as ages, because the clocks of broker names may differ;
+//! - the point to which the log was restored, if the consumer group starts here before the restore or within 24 hours
+//!   of it (`AFTER_RESTORE_MS`). The group may only look new because the restore has removed its offsets.
+//!
+//! When in doubt, extra messages are preferred to skipped ones. If a broker name does not answer, the consumer group is
+//! assumed to have started there at that name's last answer, or at time 0 if this process has had no answer. A broker
+//! name that the name servers have dropped counts in this way for 10 minutes after its last answer
+//! (`UNLISTED_SILENT_MS`). If a broker name reports an earlier start afterwards, the group is rewound
+//! (`starts/late.rs`). Broker names also pass on the starts that they have copied from broker names that are gone.
+//!
+//! A pop begins no later than the backlog (`pop/sources.rs`). A pull consumer gets the beginning of the backlog as the
+//! answer to its offset query. If the consumer may want older messages, it chooses for itself, and a move (`moves.rs`)
+//! keeps it from choosing a later offset (`groups.rs`). A queue whose message at offset 0 is within one segment of the
+//! end of the log begins at 0 for every consumer group.
 
 mod adoption;
 mod late;
