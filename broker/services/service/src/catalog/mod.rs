@@ -1,4 +1,7 @@
-//! Topics and groups that come into being when clients use them, and what the name servers know of them.
+//! Not the catalog that broker names share, which is in [`crate::cluster`].
+//!
+//! This module creates topics and consumer groups when clients first use them, and defines what services ask of the
+//! name servers ([`Registry`]).
 
 mod groups;
 mod lite;

@@ -8,7 +8,7 @@ use raftmq_remoting::body::QueueData;
 use super::start_list::{ListStarts, StartList, Untold};
 use crate::cluster::NamePeers;
 
-/// The name servers with which this broker registers.
+/// The name servers with which this broker registers, and also the way to call other broker names.
 pub trait Registry: Debug + Send + Sync {
     /// Waits, for a limited time, until the name servers know the newest topic: clients in some languages fail to
     /// start without a route, and RocketMQ responds only then, too.

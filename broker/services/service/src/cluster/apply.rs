@@ -17,13 +17,13 @@ use super::{
     call::Exchange,
     change::OBJECTS_MAX,
     groups::{self, GroupRecord},
-    records::{self, Order},
+    records::{self, DeletionOrder},
     topics::{self, TopicRecord},
     users,
 };
 use crate::error::{Cause, Error};
 
-/// A deletion that finds a message stored later than this after it was ordered comes too late. Unit: ms.
+/// A topic is not deleted if it has a message that was stored more than this long after the deletion order. Unit: ms.
 const LATE_MS: u64 = 2_000;
 /// How often records are applied again because a topic or user has changed meanwhile.
 const ATTEMPTS: usize = 4;
@@ -59,8 +59,8 @@ impl CatalogService {
         loop {
             let (keys, sequence) = {
                 let state = self.node.machine.state();
-                let is_bound = records::is_bound(&state, &self.name);
-                let basis = self.node.serving_term().map(|term| (term, is_bound));
+                let has_ever_joined = records::has_ever_joined(&state, &self.name);
+                let basis = self.node.serving_term().map(|term| (term, has_ever_joined));
                 if std::mem::replace(&mut applied.basis, basis) != basis {
                     applied.sequence = 0;
                 }
@@ -103,14 +103,15 @@ impl CatalogService {
         }
     }
 
-    /// Both of the above, for a push.
+    /// Applies pushed records, and waits until the name servers have the resulting routes.
     pub(super) async fn apply_for(&self, keys: &[Key]) -> Result<(), Error> {
         self.apply_here(keys).await?;
         self.announce(keys).await;
         Ok(())
     }
 
-    /// Does what earlier calls have left. Fails while there is no room for a record.
+    /// Retries the records that could not be applied, and has the name servers forget deleted topics. Fails while a
+    /// record still cannot be applied.
     pub(super) async fn apply_rest(&self) -> Result<(), Error> {
         let (deleted, failure) = {
             let mut applied = self.applied.lock().await;
@@ -149,11 +150,11 @@ impl CatalogService {
         for key in &keys {
             applied.failed.remove(key);
             if key.0 == Kind::Topic {
-                self.note_spreading(&key.1);
+                self.note_creation_elsewhere(&key.1);
             }
             let order = self.order_for(&self.node.machine.state(), key);
             if let Some(order) = order {
-                if self.carry_out(key, order).await? {
+                if self.delete_unless_reused(key, order).await? {
                     applied
                         .deleted
                         .extend((key.0 == Kind::Topic).then(|| key.1.clone()));
@@ -191,7 +192,7 @@ impl CatalogService {
         Ok(())
     }
 
-    fn order_for(&self, state: &State, (kind, name): &Key) -> Option<Order> {
+    fn order_for(&self, state: &State, (kind, name): &Key) -> Option<DeletionOrder> {
         let orders = match kind {
             Kind::Topic => records::read::<TopicRecord>(state, *kind, name)?.deletions,
             Kind::Group => records::read::<GroupRecord>(state, *kind, name)?.deletions,
@@ -207,7 +208,7 @@ impl CatalogService {
             Kind::User => Vec::from_iter(users::command(state, name)),
             Kind::Group => Vec::from_iter(groups::command(state, &self.name, name)),
             Kind::Mode => Vec::from_iter(groups::mode_command(state, name)),
-            Kind::Topic if records::is_bound(state, &self.name) => {
+            Kind::Topic if records::has_ever_joined(state, &self.name) => {
                 let prefix = groups::mode_key(name, "");
                 let modes = state.catalog.with_prefix(Kind::Mode, &prefix);
                 let modes = modes.filter_map(|mode| groups::mode_command(state, &mode.name));
@@ -220,26 +221,31 @@ impl CatalogService {
         }
     }
 
-    /// A name that was cut off may have served a successor since. It then keeps the topic or group, and this returns false.
-    async fn carry_out(&self, (kind, name): &Key, order: Order) -> Result<bool, Error> {
+    /// Deletes a topic or consumer group. Keeps it and returns false if clients may have used it since the order was
+    /// issued, which can happen while this broker name is cut off from the others.
+    async fn delete_unless_reused(
+        &self,
+        (kind, name): &Key,
+        order: DeletionOrder,
+    ) -> Result<bool, Error> {
         let mut deletion = Deletion::new(*kind, name, order.id);
         deletion.clean_offset = order.clean_offset;
-        let (messages, has_successor) = {
+        let (messages, is_recreated) = {
             let state = self.node.machine.state();
             let topic = records::read::<TopicRecord>(&state, Kind::Topic, name);
-            let has_successor = match kind {
+            let is_recreated = match kind {
                 Kind::Topic => topic.is_some_and(|record| record.place(&self.name).is_some()),
                 _ => records::read::<GroupRecord>(&state, *kind, name)
                     .is_some_and(|record| record.is_at(&self.name)),
             };
-            (state.messages_of(name), has_successor)
+            (state.messages_of(name), is_recreated)
         };
         if *kind == Kind::Topic && messages == 0 {
             deletion.messages = Some(0);
         } else if *kind == Kind::Topic {
-            // Only the giver's clock can tell the messages of a successor from older ones.
+            // Only the issuer's clock can tell the messages of a recreated topic from older ones.
             let age_ms = match self.age_ms(order).await {
-                None if !has_successor => self.node.clock.now_ms().checked_sub(order.time_ms),
+                None if !is_recreated => self.node.clock.now_ms().checked_sub(order.time_ms),
                 None => Some(u64::MAX),
                 known => known,
             };
@@ -248,8 +254,8 @@ impl CatalogService {
                 deletion.messages = Some(messages);
                 deletion.is_declined = self.newest_message_ms(name).await? > limit_ms;
             }
-        } else if has_successor {
-            // Offsets have no time, so any may be the successor's.
+        } else if is_recreated {
+            // Offsets have no time, so any offset may belong to the recreated consumer group.
             let age_ms = self.age_ms(order).await;
             deletion.is_declined = age_ms.is_none_or(|age_ms| age_ms > LATE_MS);
         }
@@ -258,14 +264,14 @@ impl CatalogService {
     }
 
     /// Returns the age of an order by the clock of the name that has given it, unless that is silent or was set back.
-    async fn age_ms(&self, order: Order) -> Option<u64> {
-        let is_giver = |name: &String| body_crc(name.as_bytes()) == order.by;
-        let now_ms = if is_giver(&self.name) {
+    async fn age_ms(&self, order: DeletionOrder) -> Option<u64> {
+        let is_issuer = |name: &String| body_crc(name.as_bytes()) == order.by;
+        let now_ms = if is_issuer(&self.name) {
             self.node.clock.now_ms()
         } else {
             let members = records::members(&self.node.machine.state());
-            let giver = members.into_keys().find(is_giver)?;
-            let answer = Box::pin(self.ask(&giver, Exchange::default())).await;
+            let issuer = members.into_keys().find(is_issuer)?;
+            let answer = Box::pin(self.ask(&issuer, Exchange::default())).await;
             answer.ok()?.now_ms
         };
         (order.time_ms <= now_ms + LATE_MS).then(|| now_ms.saturating_sub(order.time_ms))

@@ -78,7 +78,7 @@ impl Operation for Exchange {
     }
 }
 
-/// How a broker name stands to the catalog.
+/// Whether a broker name has a catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Standing {
     /// RocketMQ, an earlier release, or a lower feature level.

@@ -20,7 +20,7 @@ use crate::error::{Cause, Error};
 
 /// Objects in one change. Longer lists take several.
 pub(super) const OBJECTS_MAX: usize = 256;
-/// How often a change is drafted again because another came between.
+/// How often a change is drafted before it fails because of concurrent changes.
 const ATTEMPTS: usize = 16;
 /// How long a change waits for this name to join, and the interval at which it looks.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ impl CatalogService {
 
     async fn await_joined(&self) -> Result<(), Error> {
         let since = Instant::now();
-        while !records::is_bound(&self.node.machine.state(), &self.name) {
+        while !records::has_ever_joined(&self.node.machine.state(), &self.name) {
             if since.elapsed() > JOIN_TIMEOUT {
                 let trouble = self.known().trouble.clone();
                 let why = trouble.map(|why| format!(": {why}")).unwrap_or_default();
@@ -102,7 +102,7 @@ impl CatalogService {
         }
         let records = match self.apply_here(&keys).await {
             Err(error) if error.cause == Cause::LimitReached => {
-                self.take_back(&replaced).await;
+                self.roll_back(&replaced).await;
                 return Err(error);
             }
             applied => applied.map(|()| self.records_of(&keys))?,
@@ -129,8 +129,9 @@ impl CatalogService {
             .collect()
     }
 
-    /// Undoes a change that this name has no room for. If that fails, the change waits until there is room.
-    async fn take_back(&self, replaced: &Replaced) {
+    /// Undoes a change that exceeds a limit of this broker name. If undoing fails, the change stays in the catalog, and
+    /// is applied once the limit allows.
+    async fn roll_back(&self, replaced: &Replaced) {
         let undo = |draft: &mut Draft<'_>| {
             for record in replaced {
                 draft.set_text(record.kind, &record.name, record.value.clone());
@@ -142,7 +143,7 @@ impl CatalogService {
         }
     }
 
-    /// Has a change numbered and merged here, and tells nobody else.
+    /// Has the owner assign versions to a change, and merges the result into the local copy. Pushes nothing.
     pub(super) async fn commit(&self, edit: &dyn Edit) -> Result<Replaced, Error> {
         if !self.node.is_serving() {
             return Err(raftmq_replica::raft::ChangeError::NotLeader.into());
@@ -166,7 +167,7 @@ impl CatalogService {
             // Kept after a conflict, which may be with this very write, if its first answer was lost.
             replaced.clone_from(&bases);
             let is_written = match owner == self.name {
-                true => self.number(version, writes).await?,
+                true => self.assign_versions(version, writes).await?,
                 false => self.write_at(&owner, version, (writes, bases)).await?,
             };
             if is_written {
@@ -227,7 +228,7 @@ impl CatalogService {
                 || Error::new(Cause::FeatureDisabled, "this broker name has no catalog");
             let (version, owner) = now().ok_or_else(no_catalog)?;
             if owner.name == self.name {
-                self.inform(version).await;
+                self.catch_up_as_owner(version).await;
             } else {
                 let answer = self.pull(&owner.name, Exchange::default()).await;
                 let answer = answer.map_err(|error| match error.cause {
@@ -248,8 +249,9 @@ impl CatalogService {
         }
     }
 
-    /// Whether this name is the owner, with another log.
-    pub(super) fn is_heir(&self) -> bool {
+    /// Whether the owner record names this broker name but another log, as after a wipe or a restore. Such a broker
+    /// name must take the catalog over again before it assigns versions.
+    pub(super) fn is_owner_with_other_log(&self) -> bool {
         let owner = records::owner(&self.node.machine.state());
         owner.is_some_and(|(_, owner)| owner.name == self.name) && !self.is_owner()
     }
@@ -261,27 +263,31 @@ impl CatalogService {
         })
     }
 
-    /// Merges from the other members once in a term. This copy may be older than theirs.
-    async fn inform(&self, version: Version) {
+    /// Pulls from all other broker names once per term and owner version, because the owner's copy may be behind.
+    async fn catch_up_as_owner(&self, version: Version) {
         let now = self.node.serving_term().map(|term| (term, version));
-        let mut informed = self.informed.lock().await;
-        if *informed != now
+        let mut caught_up = self.caught_up.lock().await;
+        if *caught_up != now
             && records::members(&self.node.machine.state())
                 .keys()
                 .any(|name| *name != self.name)
         {
             Box::pin(self.pull_all()).await;
         }
-        *informed = now;
+        *caught_up = now;
     }
 
-    /// As the owner, numbers records. Returns false if they were drafted from a stale copy.
-    pub(super) async fn number(&self, owner: Version, records: Vec<Record>) -> Result<bool, Error> {
+    /// As the owner, writes records with new versions. Returns false if the records were drafted from a stale copy.
+    pub(super) async fn assign_versions(
+        &self,
+        owner: Version,
+        records: Vec<Record>,
+    ) -> Result<bool, Error> {
         let own = records::owner(&self.node.machine.state());
         if own.is_none_or(|(version, _)| version != owner) {
             return Ok(false);
         }
-        self.inform(owner).await;
+        self.catch_up_as_owner(owner).await;
         if !self.is_owner() {
             return Err(Error::new(Cause::Consensus, HAS_OTHER_LOG));
         }

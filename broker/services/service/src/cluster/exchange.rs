@@ -29,7 +29,7 @@ use crate::{
 const ASK_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long the list of broker names is kept.
 const NAMES_KEPT: Duration = Duration::from_secs(10);
-/// How long no change waits for a name that was silent. It pulls in about that time.
+/// How long pushes skip a broker name whose call has timed out. That name pulls from the owner about this often.
 const SILENT_FOR: Duration = Duration::from_secs(5);
 /// Size from which an answer takes no more records. Unit: bytes.
 const PAGE_BYTES: usize = 256 << 10;
@@ -83,7 +83,7 @@ impl CatalogService {
             trouble: self.known().trouble.clone(),
             ..Exchanged::default()
         };
-        if answer.trouble.is_none() && self.is_heir() {
+        if answer.trouble.is_none() && self.is_owner_with_other_log() {
             answer.trouble = Some(super::change::HAS_OTHER_LOG.to_owned());
         }
         let is_outside = matches!(answer.standing, Standing::Off | Standing::Undecided);
@@ -103,7 +103,7 @@ impl CatalogService {
         let keys = Vec::from_iter(asked.records.iter().map(|one| (one.kind, one.name.clone())));
         self.merge(std::mem::take(&mut asked.records)).await?;
         if !asked.writes.is_empty() {
-            answer.is_written = self.number(asked.owner, asked.writes).await?;
+            answer.is_written = self.assign_versions(asked.owner, asked.writes).await?;
         }
         if asked.applies {
             self.apply_for(&keys).await?;
@@ -276,7 +276,8 @@ impl CatalogService {
         Ok(answer)
     }
 
-    /// Merges from all names that are listed. Returns how they stand; `None` if no name server answers.
+    /// Pulls from all broker names that the name servers list. Returns for each whether it has a catalog; `None` if no
+    /// name server answers.
     pub(super) async fn pull_all(&self) -> Option<BTreeMap<String, Result<Standing, Error>>> {
         let names = self.list_names().await?;
         let looks = names.keys().map(|name| async {
@@ -304,7 +305,7 @@ impl CatalogService {
         Some(standings)
     }
 
-    /// Brings records to all other members. Returns those that have applied them.
+    /// Sends records to the other broker names of the catalog. Returns the broker names that have applied the records.
     pub(super) async fn push(&self, records: Vec<Record>) -> BTreeSet<String> {
         let mut others = records::members(&self.node.machine.state());
         others.remove(&self.name);

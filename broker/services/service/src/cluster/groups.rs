@@ -6,7 +6,7 @@ use raftmq_remoting::body::SubscriptionGroupConfig;
 use raftmq_state::{Command, State, catalog::Kind, changed_attributes};
 use serde::{Deserialize, Serialize};
 
-use super::records::{self, Draft, Order, Orders, Reach};
+use super::records::{self, DeletionOrder, DeletionOrders, Draft, Reach};
 use crate::error::Error;
 
 /// Namespace of the modes in the key-value table.
@@ -23,7 +23,7 @@ pub(super) struct GroupRecord {
     pub config: Option<SubscriptionGroupConfig>,
     /// The broker names under which it was deleted since its last change.
     absent: BTreeSet<String>,
-    pub deletions: Orders,
+    pub deletions: DeletionOrders,
 }
 
 impl GroupRecord {
@@ -78,7 +78,7 @@ pub(super) fn publish(draft: &mut Draft<'_>, group: &str) {
     store(draft, group, &record);
 }
 
-pub(super) fn delete(draft: &mut Draft<'_>, group: &str, order: Order, reach: Reach) {
+pub(super) fn delete(draft: &mut Draft<'_>, group: &str, order: DeletionOrder, reach: Reach) {
     let mut record: GroupRecord = draft.get(Kind::Group, group).unwrap_or_default();
     if record
         .deletions
@@ -106,7 +106,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, group: &str, order: Order, reach: Re
 pub(super) fn drop_orders(
     draft: &mut Draft<'_>,
     group: &str,
-    is_done: impl Fn(&str, &Order) -> bool,
+    is_done: impl Fn(&str, &DeletionOrder) -> bool,
 ) {
     if let Some(mut record) = draft.get::<GroupRecord>(Kind::Group, group) {
         record.deletions.retain(|name, order| !is_done(name, order));

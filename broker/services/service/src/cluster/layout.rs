@@ -16,12 +16,12 @@ use crate::{
     node::{Node, opened::Opened},
 };
 
-/// What a sender knows of the layout.
+/// Who has chosen the queue of a send, which says how old the layout behind that choice can be.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Sender {
-    /// It has chosen the queue from a route of any age.
+    /// A producer has chosen the queue, from a cached route of any age.
     Client,
-    /// The same, and it would not learn of a refusal.
+    /// Like `Client`, but the send is one-way, so the producer would not learn of a refusal.
     OneWay,
     /// A broker has chosen the queue from the layout with this number.
     Broker(u64),
@@ -32,7 +32,7 @@ fn of<'a>(state: &'a State, own: &str, topic: &str) -> Option<&'a Layout> {
     state
         .catalog
         .layout(topic)
-        .filter(|_| records::is_bound(state, own))
+        .filter(|_| records::has_ever_joined(state, own))
 }
 
 pub(crate) fn being_resized(topic: &str) -> Error {
@@ -82,14 +82,15 @@ pub(crate) fn awaits_commits(state: &State, topic: &str) -> bool {
     matches!(phase, Some(Phase::Preparing | Phase::Sealed))
 }
 
-/// Whether keys of a topic are here, and a drain moves them to other names. Until then it takes their messages.
+/// Whether the layout of a topic has queues under this broker name, and another broker name can take over their keys.
+/// A draining broker name keeps accepting the topic's messages until that resize is done.
 pub(crate) fn has_keys_to_move(state: &State, own: &str, topic: &str) -> bool {
-    let has_heir = || {
+    let has_destination = || {
         let record: Option<TopicRecord> = records::read(state, Kind::Topic, topic);
         let wanted = record.map(|record| record.wanted(&records::members(state)));
         wanted.is_some_and(|wanted| wanted.keys().any(|name| name != own))
     };
-    of(state, own, topic).is_some_and(|layout| layout.queues.contains_key(own)) && has_heir()
+    of(state, own, topic).is_some_and(|layout| layout.queues.contains_key(own)) && has_destination()
 }
 
 /// Lists in words what a drain of this name waits for in the catalog.
@@ -149,7 +150,7 @@ impl Node {
         let layout = of(&state, &self.config().broker_name, topic)?;
         for queues in route
             .iter_mut()
-            .filter(|one| records::is_bound(&state, &one.broker_name))
+            .filter(|one| records::has_ever_joined(&state, &one.broker_name))
         {
             queues.perm &= !PERM_WRITE;
         }

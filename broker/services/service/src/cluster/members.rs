@@ -98,10 +98,12 @@ impl CatalogService {
     pub(super) async fn found(&self) -> Result<(), Error> {
         let random = random_number() >> (u64::BITS - LINEAGE_RANDOM_BITS);
         let lineage = !(self.node.clock.now_ms() << LINEAGE_RANDOM_BITS | random);
-        self.crown(&self.name, Version::from([lineage, 1, 0])).await
+        self.set_owner(&self.name, Version::from([lineage, 1, 0]))
+            .await
     }
 
-    async fn crown(&self, name: &str, version: Version) -> Result<(), Error> {
+    /// Makes a broker name the owner of the catalog.
+    async fn set_owner(&self, name: &str, version: Version) -> Result<(), Error> {
         let formation = {
             let state = self.node.machine.state();
             let other = records::members(&state)
@@ -160,7 +162,7 @@ impl CatalogService {
         }
         match self.is_owner() {
             true => Ok(()),
-            false => self.crown(&self.name, self.next_epoch()).await,
+            false => self.set_owner(&self.name, self.next_epoch()).await,
         }
     }
 
@@ -175,11 +177,11 @@ impl CatalogService {
 
     /// Keeps what the catalog says of this name true.
     pub(super) async fn keep_membership(&self) -> Result<(), Error> {
-        if self.is_heir() {
+        if self.is_owner_with_other_log() {
             self.check_claim(Kind::Owner)?;
             self.hear_all().await?;
-            if self.is_heir() {
-                self.crown(&self.name, self.next_epoch()).await?;
+            if self.is_owner_with_other_log() {
+                self.set_owner(&self.name, self.next_epoch()).await?;
                 self.known().claimed.insert(Kind::Owner);
             }
         }
@@ -221,7 +223,7 @@ impl CatalogService {
             for (name, _) in members.iter().filter(|(_, member)| !member.is_draining) {
                 let answer = self.ask(name, Exchange::default()).await;
                 if answer.is_ok_and(|answer| answer.standing == Standing::On) {
-                    return self.crown(name, self.next_epoch()).await;
+                    return self.set_owner(name, self.next_epoch()).await;
                 }
             }
         }
@@ -235,7 +237,7 @@ impl CatalogService {
         let (is_first, intent) = {
             let state = self.node.machine.state();
             (
-                !records::is_bound(&state, &self.name),
+                !records::has_ever_joined(&state, &self.name),
                 state.catalog.intent(),
             )
         };

@@ -89,8 +89,8 @@ pub struct CatalogService {
     /// Held by changes that do not go through the catalog, so that joining one can wait for them.
     bypass: RwLock<()>,
     applied: tokio::sync::Mutex<apply::Applied>,
-    /// The term and the version of the owner in which this node has heard the other names, as an owner must.
-    informed: tokio::sync::Mutex<Option<(u64, Version)>>,
+    /// The term, and the version of the owner record, in which this broker last pulled from all broker names as owner.
+    caught_up: tokio::sync::Mutex<Option<(u64, Version)>>,
     pushes: Semaphore,
     known: Mutex<Known>,
     /// Notified when all names are to be asked now.
@@ -117,7 +117,7 @@ struct Known {
     /// Since when a name server has been silent.
     silent_servers: BTreeMap<String, Instant>,
     /// When ordered topics that this name lacks were last changed, if that was recently.
-    spreading: BTreeMap<String, Instant>,
+    created_elsewhere: BTreeMap<String, Instant>,
 }
 
 impl CatalogService {
@@ -139,7 +139,7 @@ impl CatalogService {
             incarnation: random_number(),
             bypass: RwLock::default(),
             applied: tokio::sync::Mutex::default(),
-            informed: tokio::sync::Mutex::default(),
+            caught_up: tokio::sync::Mutex::default(),
             pushes: Semaphore::new(PUSHES_MAX),
             known: Mutex::default(),
             wanted: Notify::new(),
@@ -176,7 +176,7 @@ impl CatalogService {
             .collect()
     }
 
-    /// Waits until this broker may be given traffic: it has the catalog, or no name could tell it.
+    /// Waits until this broker may be given traffic: it has fetched the catalog, or no broker name could provide it.
     pub async fn until_informed(&self) {
         self.node.startup.until(Stage::Informed).await;
     }

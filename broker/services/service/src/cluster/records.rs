@@ -40,7 +40,7 @@ pub(crate) enum Reach {
 /// Tells one broker name to delete a topic or group. It is dropped once that is known to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Order {
+pub(super) struct DeletionOrder {
     pub id: u64,
     /// A checksum of the formation id that the name had. A log that was restored since is not meant.
     pub log: u32,
@@ -52,7 +52,7 @@ pub(super) struct Order {
 }
 
 /// By broker name.
-pub(super) type Orders = BTreeMap<String, Order>;
+pub(super) type DeletionOrders = BTreeMap<String, DeletionOrder>;
 
 pub(super) fn read<T: DeserializeOwned>(state: &State, kind: Kind, name: &str) -> Option<T> {
     serde_json::from_str(state.catalog.value(kind, name)?).ok()
@@ -73,7 +73,7 @@ pub(super) fn owner(state: &State) -> Option<(Version, Owner)> {
 
 pub(super) fn members(state: &State) -> Members {
     let all = state.catalog.all(Kind::Member);
-    let all = all.filter(|record| is_bound(state, &record.name));
+    let all = all.filter(|record| has_ever_joined(state, &record.name));
     all.filter_map(|record| {
         Some((
             record.name.clone(),
@@ -84,7 +84,7 @@ pub(super) fn members(state: &State) -> Members {
 }
 
 /// Whether a name has ever joined this catalog. Until then it keeps its topics as they are.
-pub(super) fn is_bound(state: &State, name: &str) -> bool {
+pub(super) fn has_ever_joined(state: &State, name: &str) -> bool {
     let lineage = state.catalog.version(Kind::Owner, "").lineage;
     let record = state.catalog.get(Kind::Member, name);
     record.is_some_and(|record| record.version.lineage == lineage)
@@ -95,9 +95,9 @@ pub(super) fn due(
     state: &State,
     own: &str,
     (kind, name): (Kind, &str),
-    orders: &Orders,
-) -> Option<Order> {
-    let is_meant = |order: &&Order| order.log == body_crc(formation(state).as_bytes());
+    orders: &DeletionOrders,
+) -> Option<DeletionOrder> {
+    let is_meant = |order: &&DeletionOrder| order.log == body_crc(formation(state).as_bytes());
     let order = orders.get(own).filter(is_meant)?;
     (!state.catalog.has_done(kind, name, order.id)).then_some(*order)
 }
@@ -168,13 +168,13 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns this order for each broker name that it is to reach.
-    pub(super) fn address(&self, order: Order, reach: Reach) -> Orders {
+    pub(super) fn address(&self, order: DeletionOrder, reach: Reach) -> DeletionOrders {
         let others = self.members().iter();
         let others = others.filter(|_| reach == Reach::Everywhere);
         let logs = others.map(|(name, member)| (name.as_str(), member.formation.as_str()));
         let to = |(name, formation): (&str, &str)| {
             let log = body_crc(formation.as_bytes());
-            (name.to_owned(), Order { log, ..order })
+            (name.to_owned(), DeletionOrder { log, ..order })
         };
         logs.chain([(self.own, formation(self.state))])
             .map(to)
@@ -187,7 +187,7 @@ impl<'a> Draft<'a> {
         let differs = |((kind, name), value): &((Kind, String), String)| {
             let present = catalog.get(*kind, name);
             // A record of a catalog that was given up counts only once it is written again.
-            let is_foreign = *kind == Kind::Member && !is_bound(self.state, name);
+            let is_foreign = *kind == Kind::Member && !has_ever_joined(self.state, name);
             is_foreign || present.is_none_or(|present| present.value != *value)
         };
         let changed = self.values.into_iter().filter(differs);

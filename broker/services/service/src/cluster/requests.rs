@@ -15,7 +15,7 @@ use super::{
     change::OBJECTS_MAX,
     groups::{self, GroupRecord, mode_key},
     quotas,
-    records::{self, Draft, Order, Reach},
+    records::{self, DeletionOrder, Draft, Reach},
     resize::Routes,
     topics,
 };
@@ -193,7 +193,7 @@ impl CatalogService {
         let mut reached = None;
         // One at a time, because each has to be carried out before it counts as late.
         for name in names {
-            let order = Order {
+            let order = DeletionOrder {
                 id: random_number().max(1),
                 log: 0,
                 by: body_crc(self.name.as_bytes()),
@@ -212,7 +212,7 @@ impl CatalogService {
                 })
                 .await?;
             let Some(reached) = &reached else { continue };
-            let is_done = |name: &str, given: &Order| {
+            let is_done = |name: &str, given: &DeletionOrder| {
                 given.id == order.id && (name == self.name || reached.contains(name))
             };
             // Without its order, a name that returns to an old copy of its data keeps what that has. If this fails, it does not.

@@ -42,14 +42,14 @@ use crate::{
 pub(crate) const PAUSE: &str = "resize.pause";
 pub(crate) const PAUSE_SECONDS_MAX: u64 = 60;
 const PAUSE_DEFAULT: Duration = Duration::from_secs(2);
-/// The part of the pause that is left for telling the outcome.
-const TELLING_TIME: Duration = Duration::from_millis(400);
-/// Interval between looks, and between those during a seal.
+/// The part of the pause that is reserved for writing the next phase and pushing it to all broker names.
+const PUBLISH_TIME: Duration = Duration::from_millis(400);
+/// Interval between checks of a resize, and between checks of the backlogs while the topic is sealed.
 const POLL: Duration = Duration::from_secs(1);
 const SEAL_POLL: Duration = Duration::from_millis(25);
-/// Bounds of the time between two seals. It doubles with each that is lifted.
-const REST_MIN: Duration = Duration::from_secs(5);
-const REST_MAX: Duration = Duration::from_secs(80);
+/// Bounds of the wait before a topic is sealed again. The wait doubles each time consumers do not finish in time.
+const BACKOFF_MIN: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(80);
 /// The attribute of a topic that says how long after the name servers all producers have a route, and its highest value.
 /// Unit: seconds.
 pub(crate) const WAIT: &str = "resize.wait";
@@ -62,10 +62,10 @@ const ROUTES_EXPIRE: Duration = Duration::from_secs(130);
 const CREATION_TIME: Duration = Duration::from_secs(2);
 /// Topics that are looked at or sealed at a time.
 const TOPICS_AT_A_TIME: usize = 16;
-/// Most groups that a name tells of.
+/// Most consumer groups with a backlog that one broker name reports.
 const NAMED_MAX: usize = 10;
 
-/// A topic whose layout is not at rest.
+/// A topic that is being resized, or whose layout differs from the wanted queues.
 #[derive(Debug)]
 pub(super) struct Resize {
     version: Version,
@@ -104,7 +104,7 @@ fn phase_name(phase: Phase) -> &'static str {
     }
 }
 
-/// What the name servers say to a resize.
+/// Whether the name servers serve a layout to producers.
 pub(super) enum Routes {
     /// Why it cannot be checked that producers get the layout.
     Foreign(String),
@@ -122,9 +122,9 @@ enum Usage {
     Used,
 }
 
-/// The times of one resize.
+/// The timers of one resize. They are in memory only, so a new leader starts them again.
 struct Timers {
-    rest: Duration,
+    backoff: Duration,
     /// The number of a layout, and since when all name servers serve it.
     served: Option<(u64, Instant)>,
     /// The name servers that served it at the last look.
@@ -185,7 +185,7 @@ impl CatalogService {
     }
 
     /// Returns the resize of a topic, if this name has something to do for it.
-    fn look(&self, topic: &str) -> Option<Resize> {
+    fn pending_resize(&self, topic: &str) -> Option<Resize> {
         let resize = {
             let state = self.node.machine.state();
             Resize::of(&state, &records::members(&state), topic)?
@@ -203,11 +203,11 @@ impl CatalogService {
 
     async fn resize(&self, topic: String, turns: &Semaphore) -> String {
         let mut timers = Timers {
-            rest: REST_MIN,
+            backoff: BACKOFF_MIN,
             served: None,
             servers: BTreeSet::new(),
         };
-        while let Some(resize) = self.look(&topic) {
+        while let Some(resize) = self.pending_resize(&topic) {
             let (queues, is_wanted) =
                 (&resize.layout.queues, resize.wanted != resize.layout.queues);
             // The semaphore is never closed. A seal is not left waiting.
@@ -227,7 +227,7 @@ impl CatalogService {
                     .await
                     .map(|()| POLL),
                 Phase::Sealed => {
-                    self.finish(&topic, &resize, Instant::now(), &mut timers)
+                    self.switch_or_unseal(&topic, &resize, Instant::now(), &mut timers)
                         .await
                 }
                 _ => self.prepare(&topic, &resize, &mut timers).await,
@@ -237,7 +237,7 @@ impl CatalogService {
                 self.note_waits(&topic, vec![format!("the catalog: {error}")]);
                 POLL / 4
             });
-            // A change of the topic ends a long rest.
+            // A change of the topic ends a long backoff.
             let (until, before) = (Instant::now() + pause, self.records_of(&keys_of(&topic)));
             while Instant::now() < until && before == self.records_of(&keys_of(&topic)) {
                 sleep(POLL.min(until - Instant::now())).await;
@@ -297,7 +297,8 @@ impl CatalogService {
         self.commit(&edit).await.map(drop)
     }
 
-    /// Seals the topic once its groups have nearly caught up. Like the following steps, it returns the time until the next.
+    /// Seals the topic once its consumer groups have nearly caught up. Returns the time to wait before the next step,
+    /// as the functions for the other phases do.
     async fn prepare(
         &self,
         topic: &str,
@@ -310,7 +311,9 @@ impl CatalogService {
             Routes::Foreign(why) => (Vec::new(), Some(why)),
         };
         let names = BTreeSet::from_iter(resize.layout.queues.keys().chain(resize.wanted.keys()));
-        let (behind, _) = self.survey(topic, names, Some(resize.pause / 2)).await;
+        let (behind, _) = self
+            .probe_backlogs(topic, names, Some(resize.pause / 2))
+            .await;
         waits.extend(behind);
         if !waits.is_empty() {
             self.note_waits(topic, waits);
@@ -320,22 +323,22 @@ impl CatalogService {
             tracing::warn!(topic, "keys may be reordered when they move: {why}");
         }
         let began = Instant::now();
-        // The survey brings it to the names that matter, so one that is slow costs them no time.
+        // Not pushed: the probes carry the seal to the broker names that matter, so a slow one delays no other.
         self.write_step(topic, resize, &resize.layout.queues, Phase::Sealed)
             .await?;
         match self
-            .look(topic)
+            .pending_resize(topic)
             .filter(|sealed| sealed.layout.phase == Phase::Sealed)
         {
             Some(sealed) if sealed.wanted == resize.wanted => {
-                self.finish(topic, &sealed, began, timers).await
+                self.switch_or_unseal(topic, &sealed, began, timers).await
             }
             _ => Ok(Duration::ZERO),
         }
     }
 
-    /// Switches if all groups finish in time, and lifts the seal otherwise.
-    async fn finish(
+    /// Switches to the new queues if all consumer groups finish their backlogs in time, and unseals the topic otherwise.
+    async fn switch_or_unseal(
         &self,
         topic: &str,
         resize: &Resize,
@@ -343,13 +346,13 @@ impl CatalogService {
         timers: &mut Timers,
     ) -> Result<Duration, Error> {
         let (deadline, old) = (
-            began + resize.pause.saturating_sub(TELLING_TIME),
+            began + resize.pause.saturating_sub(PUBLISH_TIME),
             &resize.layout.queues,
         );
         let names = BTreeSet::from_iter(old.keys().chain(resize.wanted.keys()));
         let mut waits = vec!["all broker names to answer".to_owned()];
         while let Ok((behind, usage)) =
-            timeout_at(deadline, self.survey(topic, names.clone(), None)).await
+            timeout_at(deadline, self.probe_backlogs(topic, names.clone(), None)).await
         {
             if behind.is_empty() {
                 let phase = if usage == Usage::None {
@@ -371,9 +374,9 @@ impl CatalogService {
         let seconds = resize.pause.as_secs();
         let late = |what| format!("{what} within a pause of {seconds} s (attribute {PAUSE})");
         self.note_waits(topic, waits.into_iter().map(late).collect());
-        let rest = timers.rest;
-        timers.rest = REST_MAX.min(2 * rest);
-        Ok(rest)
+        let backoff = timers.backoff;
+        timers.backoff = BACKOFF_MAX.min(2 * backoff);
+        Ok(backoff)
     }
 
     /// Opens the topic to all producers once they have the new route.
@@ -384,7 +387,7 @@ impl CatalogService {
         timers: &mut Timers,
     ) -> Result<Duration, Error> {
         let (number, all) = (resize.layout.number, self.served(topic).await);
-        if let Routes::Awaited(waits) = self.judge(&all, number)
+        if let Routes::Awaited(waits) = self.check_routes(&all, number)
             && !waits.is_empty()
             && timers.served.is_none_or(|(served, _)| served != number)
         {
@@ -418,7 +421,7 @@ impl CatalogService {
         if !self.is_owner() {
             return Ok(Duration::ZERO);
         }
-        timers.rest = REST_MIN;
+        timers.backoff = BACKOFF_MIN;
         self.step(topic, resize, &resize.layout.queues, Phase::Open)
             .await
             .map(|()| Duration::ZERO)
@@ -426,7 +429,7 @@ impl CatalogService {
 
     /// Asks the name servers whether they serve a layout.
     pub(super) async fn routes(&self, topic: &str, number: u64) -> Routes {
-        self.judge(&self.served(topic).await, number)
+        self.check_routes(&self.served(topic).await, number)
     }
 
     async fn served(&self, topic: &str) -> Vec<(String, Served)> {
@@ -436,7 +439,7 @@ impl CatalogService {
         }
     }
 
-    fn judge(&self, all: &[(String, Served)], number: u64) -> Routes {
+    fn check_routes(&self, all: &[(String, Served)], number: u64) -> Routes {
         let mut waits = Vec::new();
         for (address, served) in all {
             let since = self.known().silent_servers.remove(address);
@@ -448,7 +451,10 @@ impl CatalogService {
                 }
                 Served::Layout(served, names) => {
                     let state = self.node.machine.state();
-                    if let Some(name) = names.iter().find(|name| !records::is_bound(&state, name)) {
+                    if let Some(name) = names
+                        .iter()
+                        .find(|name| !records::has_ever_joined(&state, name))
+                    {
                         return Routes::Foreign(format!(
                             "broker name {name} has the topic, and is not in the catalog"
                         ));
@@ -473,18 +479,18 @@ impl CatalogService {
         Routes::Awaited(waits)
     }
 
-    /// Notes a change of a topic, if that may be part of its creation under all names.
-    pub(super) fn note_spreading(&self, topic: &str) {
+    /// Records when an ordered topic that this broker name lacks was changed. A tool may be creating it name by name.
+    pub(super) fn note_creation_elsewhere(&self, topic: &str) {
         let is_elsewhere = {
             let state = self.node.machine.state();
             state.catalog.layout(topic).is_some() && state.topic(topic).is_none()
         };
         if is_elsewhere {
-            let spreading = &mut self.known().spreading;
-            if spreading.len().is_power_of_two() {
-                spreading.retain(|_, at| at.elapsed() < CREATION_TIME);
+            let recent = &mut self.known().created_elsewhere;
+            if recent.len().is_power_of_two() {
+                recent.retain(|_, at| at.elapsed() < CREATION_TIME);
             }
-            spreading.insert(topic.to_owned(), Instant::now());
+            recent.insert(topic.to_owned(), Instant::now());
         }
     }
 
@@ -498,19 +504,26 @@ impl CatalogService {
                 Some(layout) => layout.queues.clone(),
             }
         };
-        let changed = self.known().spreading.get(topic).copied();
-        let is_spreading = changed.is_some_and(|at| at.elapsed() < CREATION_TIME);
-        match self.survey(topic, names.keys().collect(), None).await.1 {
+        let changed = self.known().created_elsewhere.get(topic).copied();
+        let is_being_created = changed.is_some_and(|at| at.elapsed() < CREATION_TIME);
+        match self
+            .probe_backlogs(topic, names.keys().collect(), None)
+            .await
+            .1
+        {
             Usage::None => Timing::AtOnce,
             // Tools create a topic name by name.
-            Usage::Expected if is_spreading && !names.contains_key(&self.name) => Timing::AtOnce,
+            Usage::Expected if is_being_created && !names.contains_key(&self.name) => {
+                Timing::AtOnce
+            }
             _ => Timing::InOrder,
         }
     }
 
-    /// Brings the records of a topic to these names. Returns whom it waits for, and how far they use it. A
-    /// group is not waited for while its messages are younger than `tolerated`.
-    async fn survey(
+    /// Sends the records of a topic to these broker names, and asks for their backlogs. Returns, in words, the silent
+    /// broker names and lagging consumer groups, and whether the topic is in use. A consumer group does not count as
+    /// lagging while its oldest unconsumed message is no older than `tolerated`.
+    async fn probe_backlogs(
         &self,
         topic: &str,
         names: BTreeSet<&String>,
@@ -566,12 +579,12 @@ impl CatalogService {
         let count = move || {
             let is_unused = {
                 let state = machine.state();
-                let is_owed = |group: &String| {
+                let is_consumer = |group: &String| {
                     let has_begun = state.has_started(group, &topic)
                         || lag::parent_of(&state, group) == Some(&topic);
                     has_begun && !state.claims.is_broadcasting(group)
                 };
-                groups.extend(lag::groups(&state).into_iter().filter(is_owed));
+                groups.extend(lag::groups(&state).into_iter().filter(is_consumer));
                 state.messages_of(&topic) == 0
             };
             let age = |group: String| {

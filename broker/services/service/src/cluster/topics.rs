@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     groups,
-    records::{self, Draft, Members, Order, Orders, Reach},
+    records::{self, DeletionOrder, DeletionOrders, Draft, Members, Reach},
 };
 use crate::{
     catalog::PERM_READ_WRITE,
@@ -107,7 +107,7 @@ pub(super) struct TopicRecord {
     pub places: BTreeMap<String, Place>,
     /// The place of every other member, present or future.
     pub spread: Option<Place>,
-    pub deletions: Orders,
+    pub deletions: DeletionOrders,
 }
 
 impl TopicRecord {
@@ -454,7 +454,7 @@ pub(super) fn cancel_resize(draft: &mut Draft<'_>, topic: &str) -> Result<(), Er
     Ok(())
 }
 
-pub(super) fn delete(draft: &mut Draft<'_>, topic: &str, order: Order, reach: Reach) {
+pub(super) fn delete(draft: &mut Draft<'_>, topic: &str, order: DeletionOrder, reach: Reach) {
     let mut record = load(draft, topic);
     let is_here = record.place(draft.own).is_some() || draft.state.topic(topic).is_some();
     let is_ordered = record
@@ -476,7 +476,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, topic: &str, order: Order, reach: Re
 pub(super) fn drop_orders(
     draft: &mut Draft<'_>,
     topic: &str,
-    is_done: impl Fn(&str, &Order) -> bool,
+    is_done: impl Fn(&str, &DeletionOrder) -> bool,
 ) {
     if let Some(mut record) = draft.get::<TopicRecord>(Kind::Topic, topic) {
         record.deletions.retain(|name, order| !is_done(name, order));
@@ -500,8 +500,8 @@ pub(super) fn publish(draft: &mut Draft<'_>, topic: &str, has_keys: bool) {
     let Some(mut place) = local(draft, topic, &record).map(Place::of) else {
         return;
     };
-    let is_bound = records::is_bound(draft.state, draft.own);
-    if record.places.contains_key(draft.own) || is_bound && record.spread.is_some() {
+    let has_ever_joined = records::has_ever_joined(draft.state, draft.own);
+    if record.places.contains_key(draft.own) || has_ever_joined && record.spread.is_some() {
         return;
     }
     if !has_keys && record.is_live() && draft.state.catalog.layout(topic).is_some() {
@@ -538,6 +538,6 @@ pub(crate) fn wanted_config(state: &State, own: &str, topic: &str) -> Option<Top
     let record: TopicRecord = records::read(state, Kind::Topic, topic)?;
     let place = record
         .place(own)
-        .filter(|_| records::is_bound(state, own))?;
+        .filter(|_| records::has_ever_joined(state, own))?;
     Some(record.settings.into_config(topic, place))
 }
