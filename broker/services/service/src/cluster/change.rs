@@ -1,4 +1,26 @@
-//! Changes the catalog: any name drafts a change from its own copy, and the owner numbers it unless that copy was stale.
+//! Changes the shared catalog: any broker name drafts a change, and one broker name, the *owner*, puts changes in order.
+//!
+//! Each broker name is a Raft group of its own, with its own copy of the catalog, and copies are merged by keeping the
+//! highest version of each record. If every broker name assigned versions itself, two concurrent edits of a record would
+//! both succeed, and the merge would silently discard one. So a change is a compare-and-set at the owner:
+//!
+//! 1. The leader that got the request pulls from the owner, and runs the edit on its own copy. The result is a *draft*:
+//!    the new records, each with the version that it replaces.
+//! 2. The owner writes the records to its log with new versions, unless one of them, or the owner, has changed since.
+//!    After such a conflict the edit runs again on a fresh copy, up to 16 times in all (`ATTEMPTS`).
+//! 3. The leader merges the new records, applies them to its own tables (`apply.rs`), and pushes them to the other
+//!    broker names (`exchange.rs`). A broker name that misses the push pulls the records later.
+//!
+//! An edit must be idempotent: if the owner's response is lost, the edit may run again on a copy that already has the
+//! change. Even an edit that changes nothing needs the owner and a confirmed leadership, because the local copy may be
+//! stale. If the new records exceed a limit of this broker name, a second change rolls the first one back.
+//!
+//! While the owner is unreachable, changes fail, and clients are still served from the local tables. If the owner stops
+//! answering during step 2, the error says that the outcome is unknown. Locking a user out does not wait for the owner
+//! (`users.rs`).
+//!
+//! The owner's own copy may be behind the others, so the owner tries to pull from all broker names once per term before
+//! it assigns versions. An owner whose log was wiped or restored must first take the catalog over again (`members.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,25 @@
-//! Makes and answers the calls between broker names.
+//! Spreads the records of the shared catalog between broker names. One call, `Exchange`, pushes and pulls them.
+//!
+//! Broker names share no log, and any of them may be down, new, or restored from an old backup. Pushing each change is
+//! not enough, because a broker name can miss the push. Replacing one copy by another would let an empty or old copy
+//! erase newer records. So the receiver *merges*: it keeps the highest version of each record, and a missing record
+//! removes nothing. Records can therefore arrive twice, in any order and from any broker name. A merge goes through the
+//! receiver's Raft log.
+//!
+//! - A push makes a change visible quickly. A call may take 1.5 s (`ASK_TIMEOUT`). After a timeout, pushes skip that
+//!   broker name for 5 s (`SILENT_FOR`) or until it calls, so that one hanging broker name does not slow every change.
+//! - Pulls repair what pushes have missed. Each leader pulls from the owner of the catalog every 5 s, and from all
+//!   broker names every 30 s (`rounds.rs`).
+//!
+//! A pull carries the digest of the caller's copy, and returns no records if the digests are equal. Otherwise it returns
+//! the records that changed after the caller's *cursor*, in pages of about 256 KiB (`PAGE_BYTES`). A sequence number
+//! alone would not do as a cursor, because a restored broker name uses its sequence numbers again. So the cursor also
+//! has a random id of the answering process (`incarnation`), and a cursor with another id starts at the first record.
+//!
+//! The same call asks the owner to assign versions (`change.rs`), and probes backlogs for a resize (`resize.rs`).
+//!
+//! Records contain the secrets of users, so with access control only the broker's inner user may call. Each call also
+//! states the cluster and broker name that it is meant for, because another broker may have taken over the address.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,22 @@
-//! What the layout of an ordered topic means for the sends that this broker name takes.
+//! Enforces the layout of an ordered topic on the sends that this broker name accepts.
+//!
+//! A producer keeps the messages of a key in order by hashing the key over the topic's writable queues. If that list
+//! were built from the brokers that are registered at the moment, every outage and every added queue would map keys to
+//! other queues, where new messages could overtake unconsumed ones. So an ordered topic has a *layout* in the shared
+//! catalog: a queue count for each broker name, a layout number, and the phase of a resize (`resize.rs`). Brokers
+//! register the layout with the name servers (`register`), and use it when they choose a queue (`Node::lay_out`).
+//!
+//! Publishing the layout is not enough, because producers cache their routes. So `check` refuses a send if:
+//!
+//! - the phase is `Sealed`. The state machine rejects these sends too, because a send that was checked before the seal
+//!   may follow the seal in the log;
+//! - the phase is `Switched`, the producer has chosen the queue, and this broker name is still waiting for producers to
+//!   fetch the new route (`node/opened.rs`). Such a send does not say which layout it is based on;
+//! - a broker has chosen the queue, as for gRPC sends, from a layout with another number;
+//! - the queue is not in the layout, unless all broker names of the layout are other names that have finished a drain.
+//!
+//! A one-way send is refused only in the phase `Sealed`. Its producer would not learn of a refusal, so the message is
+//! stored at the risk of reordering. A broker name that has never joined the catalog ignores layouts.
 
 use raftmq_remoting::body::{LAYOUT_ATTRIBUTE, PERM_WRITE, QueueData, TopicConfig};
 use raftmq_state::{

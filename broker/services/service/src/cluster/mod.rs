@@ -1,4 +1,7 @@
-//! The catalog: the topics, groups, users and quotas that the broker names of a cluster share.
+//! The shared catalog, not Raft membership: the topics, groups, users and quotas that all broker names have in common.
+//!
+//! In this module a "name" is a broker name, which is one Raft group, and a "member" is a broker name that has joined
+//! the catalog. The membership of a Raft group is in [`crate::membership`].
 //!
 //! ```text
 //!  any name:   edit its copy ──► the owner numbers the change, if nothing came between ──► push to all names

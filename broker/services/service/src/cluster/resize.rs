@@ -1,13 +1,28 @@
-//! The owner moves the layout of an ordered topic to the queues that are wanted, without reordering a key.
+//! Changes the queues of an ordered topic without reordering the messages of any key.
 //!
-//! ```text
-//!  Open ──► Preparing ───────────────► Sealed ─────────────────► Switched ──────────────────────► Open
-//!           the new queues exist;      no name takes sends;      gRPC sends use the new queues;
-//!           groups catch up       ◄─── groups finish, or else    others wait for their next route
-//! ```
+//! A new layout (`layout.rs`) maps keys to other queues. If it took effect at once, a key's next message could be
+//! consumed from the new queue while earlier messages still wait in the old queue. Stopping sends until consumers have
+//! caught up could take hours. So the owner of the catalog stops sends only when little is left, and only briefly:
 //!
-//! Each phase is a record, so a new leader or owner goes on from there. Only the times start again. The last step
-//! needs no decision, so each name also takes it for itself.
+//! 1. `Open` to `Preparing`: the wanted queues differ from the layout. Sends continue with the old layout.
+//! 2. `Preparing` to `Sealed`: the name servers serve the layout, all old and new broker names answer, and no consumer
+//!    group has an unconsumed message older than half the pause. The pause is the topic attribute `resize.pause`, by
+//!    default 2 s (`PAUSE_DEFAULT`). While the topic is sealed, all sends are refused.
+//! 3. `Sealed` to `Switched`: every old and new broker name has logged the seal and reports no backlog. The layout gets
+//!    the new queues. If that does not happen within the pause, less 400 ms (`PUBLISH_TIME`), the topic returns to
+//!    `Preparing`, and the next attempt waits 5 s, doubling up to 80 s (`BACKOFF_MIN`, `BACKOFF_MAX`).
+//! 4. `Switched` to `Open`: the name servers have served the new layout for `resize.wait`, by default 35 s
+//!    (`WAIT_DEFAULT`), because RocketMQ's clients refresh their routes every 30 s. Until then, sends are refused if the
+//!    producer has chosen the queue and waits for a response. gRPC sends, for which a broker chooses, resume at once.
+//!
+//! A stopped consumer group with a backlog holds up the resize; a broadcasting one does not. A topic that has never had
+//! a message goes from `Sealed` straight to `Open` if no producer is connected. A name server that does not answer is
+//! waited for up to 130 s (`ROUTES_EXPIRE`). If a name server cannot serve layouts, or a broker name outside the catalog
+//! has the topic, the resize continues with a warning that keys may be reordered.
+//!
+//! Each phase is a catalog record, so a new leader or a new owner continues from that phase, and only the timers start
+//! again. Step 4 needs no coordination, so each broker name also takes it locally, and sends resume even if the owner is
+//! down. In the other steps only the owner acts: a sealed topic stays sealed while there is no working owner.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
