@@ -5,21 +5,21 @@
 //! memory only, and a new leader checks all records again. A record that exceeds a limit of this broker name is retried
 //! in later rounds, and does not block the other records.
 //!
-//! Deletions cannot work by comparison. A broker name that missed both the deletion and the re-creation of a topic would
-//! see no difference and keep the old messages, and a broker name restored from a backup would delete the data that was
-//! just restored. So a deletion is an explicit `DeletionOrder`, addressed to one log of one broker name. The state
-//! machine records the id of the order, so that the order is carried out or declined only once.
+//! Deletions cannot work by comparison. A broker name that missed both the deletion and the re-creation of a topic
+//! would see no difference and keep the old messages, and a broker name restored from a backup would delete the data
+//! that was just restored. So a deletion is an explicit `DeletionOrder`, addressed to one log of one broker name. The
+//! state machine records the id of the order, so that the order is carried out or declined only once.
 //!
 //! An order may arrive late, when clients have already used the topic or consumer group again. Deleting then would
 //! destroy new data, so the order is declined in these cases:
 //!
 //! - A topic is kept if its newest message was stored more than 2 s (`LATE_MS`) after the order was issued.
-//! - A consumer group is kept if the catalog has created it again under this broker name, and the order is more than 2 s
-//!   old. Offsets have no timestamps, so any of them may be new.
+//! - A consumer group is kept if the catalog has created it again under this broker name, and the order is more than
+//!   2 s old. Offsets have no timestamps, so any of them may be new.
 //!
-//! The clocks of broker names may differ, so the age of an order is measured by the clock of the broker name that issued
-//! it. If that broker name does not answer, or its clock was set back, then a consumer group or a topic with messages
-//! that the catalog has created again is kept. For other topics the local clock is used.
+//! The clocks of broker names may differ, so the age of an order is measured by the clock of the broker name that
+//! issued it. If that broker name does not answer, or its clock was set back, then a consumer group or a topic with
+//! messages that the catalog has created again is kept. For other topics the local clock is used.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,8 +1,8 @@
-//! Changes the shared catalog: any broker name drafts a change, and one broker name, the *owner*, puts changes in order.
+//! Changes the shared catalog: any broker name drafts a change, and one of them, the *owner*, puts changes in order.
 //!
 //! Each broker name is a Raft group of its own, with its own copy of the catalog, and copies are merged by keeping the
-//! highest version of each record. If every broker name assigned versions itself, two concurrent edits of a record would
-//! both succeed, and the merge would silently discard one. So a change is a compare-and-set at the owner:
+//! highest version of each record. If every broker name assigned versions itself, two concurrent edits of a record
+//! would both succeed, and the merge would silently discard one. So a change is a compare-and-set at the owner:
 //!
 //! 1. The leader that got the request pulls from the owner, and runs the edit on its own copy. The result is a *draft*:
 //!    the new records, each with the version that it replaces.

@@ -11,10 +11,11 @@
 //! - Pulls repair what pushes have missed. Each leader pulls from the owner of the catalog every 5 s, and from all
 //!   broker names every 30 s (`rounds.rs`).
 //!
-//! A pull carries the digest of the caller's copy, and returns no records if the digests are equal. Otherwise it returns
-//! the records that changed after the caller's *cursor*, in pages of about 256 KiB (`PAGE_BYTES`). A sequence number
-//! alone would not do as a cursor, because a restored broker name uses its sequence numbers again. So the cursor also
-//! has a random id of the answering process (`incarnation`), and a cursor with another id starts at the first record.
+//! A pull carries the digest of the caller's copy, and returns no records if the digests are equal. Otherwise it
+//! returns the records that changed after the caller's *cursor*, in pages of about 256 KiB (`PAGE_BYTES`). A sequence
+//! number alone would not do as a cursor, because a restored broker name uses its sequence numbers again. So the cursor
+//! also has a random id of the answering process (`incarnation`), and a cursor with another id starts at the first
+//! record.
 //!
 //! The same call asks the owner to assign versions (`change.rs`), and probes backlogs for a resize (`resize.rs`).
 //!

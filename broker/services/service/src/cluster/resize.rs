@@ -12,17 +12,18 @@
 //!    the new queues. If that does not happen within the pause, less 400 ms (`PUBLISH_TIME`), the topic returns to
 //!    `Preparing`, and the next attempt waits 5 s, doubling up to 80 s (`BACKOFF_MIN`, `BACKOFF_MAX`).
 //! 4. `Switched` to `Open`: the name servers have served the new layout for `resize.wait`, by default 35 s
-//!    (`WAIT_DEFAULT`), because RocketMQ's clients refresh their routes every 30 s. Until then, sends are refused if the
-//!    producer has chosen the queue and waits for a response. gRPC sends, for which a broker chooses, resume at once.
+//!    (`WAIT_DEFAULT`), because RocketMQ's clients refresh their routes every 30 s. Until then, sends are refused if
+//!    the producer has chosen the queue and waits for a response. gRPC sends, for which a broker chooses, resume at
+//!    once.
 //!
 //! A stopped consumer group with a backlog holds up the resize; a broadcasting one does not. A topic that has never had
 //! a message goes from `Sealed` straight to `Open` if no producer is connected. A name server that does not answer is
-//! waited for up to 130 s (`ROUTES_EXPIRE`). If a name server cannot serve layouts, or a broker name outside the catalog
-//! has the topic, the resize continues with a warning that keys may be reordered.
+//! waited for up to 130 s (`ROUTES_EXPIRE`). If a name server cannot serve layouts, or a broker name outside the
+//! catalog has the topic, the resize continues with a warning that keys may be reordered.
 //!
 //! Each phase is a catalog record, so a new leader or a new owner continues from that phase, and only the timers start
-//! again. Step 4 needs no coordination, so each broker name also takes it locally, and sends resume even if the owner is
-//! down. In the other steps only the owner acts: a sealed topic stays sealed while there is no working owner.
+//! again. Step 4 needs no coordination, so each broker name also takes it locally, and sends resume even if the owner
+//! is down. In the other steps only the owner acts: a sealed topic stays sealed while there is no working owner.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -352,7 +353,7 @@ impl CatalogService {
         }
     }
 
-    /// Switches to the new queues if all consumer groups finish their backlogs in time, and unseals the topic otherwise.
+    /// Switches to the new queues if all consumer groups catch up in time, and unseals the topic otherwise.
     async fn switch_or_unseal(
         &self,
         topic: &str,

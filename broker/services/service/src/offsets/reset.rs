@@ -10,7 +10,8 @@
 //!   target, and ends the move. Messages that were popped earlier and not acknowledged are still retried.
 //! - A stopped consumer group queries the committed offset when it starts, and its first pull or pop ends the move. The
 //!   move is stored even if no consumer is known (as `MoveKind::OfflineReset`), because after a broker restart or a
-//!   lost connection, running consumers pull before their next heartbeat. The move of a reset has no timeout.
+//!   lost connection, running consumers pull before their next heartbeat. The move of a reset has no timeout, but
+//!   an `OfflineReset` is also ended by a tool's commit, which is one that waits for its response.
 //! - A broadcasting consumer group keeps its offsets in the clients. Nothing is committed: the connected consumers are
 //!   notified, and the reset fails if none is connected.
 //!

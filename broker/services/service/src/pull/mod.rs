@@ -77,6 +77,7 @@ pub struct PullParts {
     pub long_poll: Arc<LongPoll>,
     pub sessions: Arc<Sessions>,
     pub commits: Arc<OffsetCommits>,
+    /// All pending moves, not only those of resets.
     pub resets: Arc<PendingMoves>,
     pub stats: Arc<Stats>,
     pub quotas: Arc<QuotaService>,
