@@ -33,7 +33,10 @@ use std::{
 use raftmq_replica::{checkpoint::RollPoint, disk_guard::room};
 use raftmq_state::{kept::PackedMessage, level::LEVEL_RETENTION};
 use raftmq_store::{CommitLog, HEADER_BYTES, PAYLOAD_BYTES_MAX, StoreError};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
 
 use super::{
     disk_space,
@@ -66,6 +69,8 @@ pub(super) struct Headroom {
     is_due: AtomicBool,
     is_purging: AtomicBool,
     is_failing: AtomicBool,
+    /// Held during an update and during an early purge, so that the two never overlap.
+    turn: Mutex<()>,
 }
 
 /// What becomes of the backlog if the disk goes on filling up.
@@ -88,6 +93,7 @@ impl Headroom {
             is_due: AtomicBool::default(),
             is_purging: AtomicBool::default(),
             is_failing: AtomicBool::default(),
+            turn: Mutex::default(),
         }
     }
 
@@ -116,21 +122,10 @@ impl Headroom {
                 continue;
             }
             last_room = room(log);
-            let mut outlook = Outlook::default();
-            match self.look_ahead().await {
-                Ok(found) => outlook = found,
-                Err(error) => {
-                    tracing::warn!(%error, "failed to add up the unread messages");
-                    outlook.is_at_risk = node.unread_at_risk.load(Ordering::Relaxed);
-                    outlook.margin = u64::MAX;
-                }
-            }
-            let is_failing = self.is_failing.load(Ordering::Relaxed);
-            log.space()
-                .set_headroom(if is_failing { 0 } else { outlook.headroom });
-            node.unread_at_risk
-                .store(outlook.is_at_risk, Ordering::Relaxed);
-            self.is_due.store(outlook.is_due, Ordering::Relaxed);
+            let outlook = {
+                let _turn = self.turn.lock().await;
+                self.update().await
+            };
             step = outlook.margin / MARGIN_PART;
             next = Instant::now()
                 + if outlook.is_due {
@@ -139,6 +134,45 @@ impl Headroom {
                     INTERVAL
                 };
         }
+    }
+
+    /// Runs the purge that follows an early copy. Sends get none of the freed space until the headroom for the next
+    /// copy is known, which cannot be computed while the log is shorter than its files.
+    pub(super) async fn hold_during(
+        self: &Arc<Self>,
+        until: RollPoint,
+        purge: impl Future<Output = bool>,
+    ) -> bool {
+        let _turn = self.turn.lock().await;
+        let (node, log) = (&*self.node, self.node.machine.log());
+        let freed = until.physical_offset.saturating_sub(log.min_physical());
+        let most = headroom_upper_bound(node, &node.consensus.checkpoints().rolls());
+        log.space()
+            .set_headroom(most.min(log.space().headroom() + freed));
+        let is_purged = purge.await;
+        self.update().await;
+        is_purged
+    }
+
+    /// Recomputes and publishes the headroom. The caller holds `turn`.
+    async fn update(self: &Arc<Self>) -> Outlook {
+        let (node, log) = (&*self.node, self.node.machine.log());
+        let mut outlook = Outlook::default();
+        match self.look_ahead().await {
+            Ok(found) => outlook = found,
+            Err(error) => {
+                tracing::warn!(%error, "failed to add up the unread messages");
+                outlook.is_at_risk = node.unread_at_risk.load(Ordering::Relaxed);
+                outlook.margin = u64::MAX;
+            }
+        }
+        let is_failing = self.is_failing.load(Ordering::Relaxed);
+        log.space()
+            .set_headroom(if is_failing { 0 } else { outlook.headroom });
+        node.unread_at_risk
+            .store(outlook.is_at_risk, Ordering::Relaxed);
+        self.is_due.store(outlook.is_due, Ordering::Relaxed);
+        outlook
     }
 
     async fn look_ahead(self: &Arc<Self>) -> Result<Outlook, Error> {

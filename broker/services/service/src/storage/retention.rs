@@ -239,9 +239,15 @@ async fn clean(
             None => relocator.evacuate(&rolls, pressure).await,
         };
         let Some(evacuated) = evacuated else { break };
-        relocator.headroom.note_purging(true);
-        let is_purged = purge(node, evacuated, situation.disk_used).await;
-        relocator.headroom.note_purging(false);
+        let purging = purge(node, evacuated, situation.disk_used);
+        let is_purged = if pressure == Pressure::Early {
+            relocator.headroom.hold_during(evacuated, purging).await
+        } else {
+            relocator.headroom.note_purging(true);
+            let is_purged = purging.await;
+            relocator.headroom.note_purging(false);
+            is_purged
+        };
         if !is_purged {
             break;
         }
