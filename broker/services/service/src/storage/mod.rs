@@ -5,8 +5,7 @@
 //! log, in entries called packs. Each broker purges its own log. With the default settings, it deletes in this order:
 //!
 //! 1. Segments older than `fileReservedTime` (72 h), consumed or not: in the hours of `deleteWhen`, or at any hour
-//!    above `diskMaxUsedSpaceRatio` (75 %). Messages for which a topic or group sets a longer retention are copied
-//!    first.
+//!    above `diskMaxUsedSpaceRatio` (75 %). Messages with a longer retention (`needs.rs`) are copied first.
 //! 2. Above `diskSpaceCleanForciblyRatio` (85 %), consumed messages of any age, oldest segment first. The backlog is
 //!    copied first: unconsumed and unacknowledged messages, pending timers and delays, open transactions, and messages
 //!    with a longer retention. This step begins below 85 % if the copies would not fit later (`headroom.rs`).
@@ -15,10 +14,10 @@
 //! 4. Above 85 %, if sends are refused and copying has failed for 20 s through a fault of this broker: the oldest
 //!    segment with its uncopied backlog, unless another voter is unreachable or can save it (`relocation.rs`).
 //!
-//! A full disk never deletes a message within its topic's `retention.time`. With `cleanFileForciblyEnable=false`, a
-//! full disk deletes no unexpired message at all. Below feature level 12 (`LEVEL_RETENTION`), nothing is copied.
-//! Whatever the disk usage, the leader deletes messages beyond a topic's `retention.time` or `retention.bytes`, or at
-//! an administrator's request, by raising the first readable offset of their queues, the floor (`floors.rs`). A damaged
+//! A full disk never deletes a message within its topic's `retention.time`, and with `cleanFileForciblyEnable=false`
+//! no unexpired message at all. Copies, and so `retention.time`, need feature level 12 (`LEVEL_RETENTION`). Whatever
+//! the disk usage, the leader deletes messages beyond a topic's `retention.time` or `retention.bytes`, or at an
+//! administrator's request, by raising the first readable offset of their queues, the floor (`floors.rs`). A damaged
 //! range that no broker can repair is purged with everything before it.
 //!
 //! The leader refuses sends (`raftmq_replica::disk_guard`, `quorum_space.rs`):
@@ -27,8 +26,7 @@
 //! - if a send would leave less than 16 MiB (`MESSAGE_SPACE`, at most half a segment) plus the headroom for copies;
 //! - while so many other voters are full that the rest are no quorum.
 //!
-//! `scrub.rs` looks for damage in the log, `disk_watch.rs` detects a stalled disk, and `usage.rs` reports a topic's
-//! size.
+//! `scrub.rs` looks for damage, `disk_watch.rs` detects a stalled disk, and `usage.rs` reports a topic's size.
 
 mod ages;
 pub mod disk_space;

@@ -13,7 +13,7 @@ use crate::{
     node::Node,
 };
 
-/// How long moving may fail before a disk that takes no messages gives up owed ones. Space that is missing may come back.
+/// How long copying may fail before a broker that refuses sends deletes backlog. Missing space may come back.
 const FAILING_MAX: Duration = Duration::from_secs(20);
 /// The same after a segment has been given up. Replication takes a moment to use the room.
 const FAILING_AGAIN_MAX: Duration = Duration::from_secs(5);

@@ -16,6 +16,8 @@
 //!   `fileReservedTime`, unless the usage is above `diskMaxUsedSpaceRatio` or an administrator asks for the purge.
 //! - A segment with an undelivered delayed or timer message does not expire. The exception is a disk above
 //!   `diskMaxUsedSpaceRatio` with `cleanFileForciblyEnable=false`, where only expiry can free space for deliveries.
+//!   Such messages are normally stored again within half of `fileReservedTime` (`half_kept_ms`), so this rule matters
+//!   after that setting was reduced or a clock was ahead.
 //! - Ages are checked against wrong clocks (`ages.rs`). The time between a backup and its restore does not count,
 //!   unless an administrator asks for the purge.
 //! - Segments that are not archived yet stay until the usage is above `diskSpaceCleanForciblyRatio` or an early copy is
