@@ -135,9 +135,7 @@ impl Services {
             role,
         } = parts;
         let sessions: Arc<Sessions> = Arc::default();
-        let mut stats = Stats::new(0);
-        stats.readers = Arc::clone(&sessions.activity);
-        let stats = Arc::new(stats);
+        let stats = Arc::new(Stats::new(0));
         let commits: Arc<OffsetCommits> = Arc::default();
         let mover = Arc::new(Mover {
             node: Arc::clone(&node),

@@ -22,10 +22,10 @@ use super::{
 };
 use crate::{
     access::{Action, Authorized, Operation, Permission},
+    clients::activity::Way,
     dead_letters::{Redriven, key_of},
     error::{Cause, Error},
     node::Node,
-    stats::readers::Way,
 };
 
 /// One request sends at most this many messages, in one entry of the log.
@@ -143,7 +143,7 @@ impl ProduceService {
         }
         let (connected, readers) = (
             self.sessions.consumer_group(group).unwrap_or_default(),
-            &self.stats.readers,
+            &self.sessions.activity,
         );
         if readers.reads_any(group, Way::Pop, READS_WITHIN) {
             return None;

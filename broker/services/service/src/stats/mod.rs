@@ -23,9 +23,6 @@ use raftmq_remoting::{
 };
 use raftmq_state::limits::NAME_BYTES_MAX;
 
-// Only for `produce/redrive.rs`, like the field `Stats::readers`.
-pub(crate) use crate::clients::activity as readers;
-
 /// Interval between samples of the broker's totals.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of samples of the totals, enough for a rate over ten minutes.
@@ -272,8 +269,6 @@ pub type Rates = [f64; 3];
 /// The counters of one broker process.
 #[derive(Debug)]
 pub struct Stats {
-    /// The same table as `Sessions::activity`, which other code uses. Only `produce/redrive.rs` reads it here.
-    pub(crate) readers: Arc<readers::ConsumerActivity>,
     pub(crate) longest_send: longest::Longest,
     pub(crate) longest_read: longest::Longest,
     stored: Item,
@@ -304,7 +299,6 @@ impl Stats {
             ..Totals::default()
         };
         Self {
-            readers: Arc::default(),
             longest_send: longest::Longest::default(),
             longest_read: longest::Longest::default(),
             stored: Item::new(now_ms),
