@@ -257,7 +257,7 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
     let found = find_at(&mut context, &all, group).await?;
     // A group that only a drained name had is still owed messages under the others.
     if found.is_empty() && lag_of(&mut context, &all, group, None).await?.lag == 0 {
-        return Err(CliError::no_group(group));
+        return Err(super::show::not_found(group, context.down.names()));
     }
     let mut deletion = GroupDeletion {
         group: group.clone(),

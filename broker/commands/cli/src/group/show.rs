@@ -103,7 +103,7 @@ pub(super) async fn find_among(
 }
 
 /// Returns the error for a group that no answering broker name has. A `silent` broker name may still have the group.
-fn not_found(group: &str, silent: &BTreeSet<String>) -> CliError {
+pub(super) fn not_found(group: &str, silent: &BTreeSet<String>) -> CliError {
     if silent.is_empty() {
         return CliError::no_group(group);
     }
