@@ -78,6 +78,18 @@ impl From<ProposeError> for SubmitError {
     }
 }
 
+/// How soon a client needs the outcome of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Urgency {
+    /// Any delay lowers its rate.
+    High,
+    /// The command may wait a few milliseconds for others, unless the client turns out to wait for each answer.
+    Normal,
+    /// No work depends on it, so the command waits about 10 ms for an entry that is written anyway.
+    Low,
+}
+
 /// Runs once with the outcome. Must not block, since it runs on a runtime thread.
 type Done = Box<dyn FnOnce(Outcome) + Send>;
 
@@ -108,7 +120,7 @@ impl Proposal {
         }
     }
 
-    /// Names the client that has sent it. It may then wait a few milliseconds for others, if that does not slow the client.
+    /// Names the client that has sent it. It then has [`Urgency::Normal`] instead of [`Urgency::High`].
     #[must_use]
     pub fn of_client(mut self, address: SocketAddr) -> Self {
         self.source = Source::Client(address.into());
@@ -302,21 +314,21 @@ impl Proposer {
             .await
     }
 
-    /// Like [`propose_shared`](Self::propose_shared), for requests of this client. Unless it `is_urgent`, the
-    /// command may wait as with [`Proposal::of_client`].
+    /// Like [`propose_shared`](Self::propose_shared), for requests of this client.
     ///
     /// # Errors
     /// See [`SubmitError`].
     pub async fn propose_for(
         &self,
         client: SocketAddr,
-        is_urgent: bool,
+        urgency: Urgency,
         command: EncodedCommand,
         requests: usize,
     ) -> Result<Reply, SubmitError> {
-        let source = match is_urgent {
-            true => Source::Urgent(Some(client.into())),
-            false => Source::Client(client.into()),
+        let source = match urgency {
+            Urgency::High => Source::Urgent(Some(client.into())),
+            Urgency::Normal => Source::Client(client.into()),
+            Urgency::Low => Source::Deferred,
         };
         self.propose_from(source, command, requests).await
     }

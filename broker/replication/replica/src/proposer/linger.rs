@@ -5,7 +5,8 @@
 //! rate of every client that waits for each answer.
 //!
 //! The rule: **while commands overlap, entries are [`SPACING`] apart, unless that would hold somebody up.** That is the
-//! broker itself, or a client in lockstep with its answers (`pace.rs`).
+//! broker itself, or a client in lockstep with its answers (`pace.rs`). A command on which no work depends gets no entry of
+//! its own for [`DEFERRAL`].
 //!
 //! Unless it is full, an entry also waits for what is about to happen, for at most [`WAIT_MAX`]:
 //!
@@ -26,12 +27,14 @@ use super::{
 
 /// The least time between two entries that hold nobody up. The timer of the runtime adds up to a millisecond.
 const SPACING: Duration = Duration::from_millis(2);
+/// How long deferred commands wait for another. From 100 messages a second on, the next send comes in time.
+const DEFERRAL: Duration = Duration::from_millis(10);
 /// How long an entry waits for clients: this much, and [`WAIT_EACH`] for each command. Entries in flight get half
 /// of that, or of the time that the last one took.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 /// Time for one response and the next request on a slow machine.
 const WAIT_EACH: Duration = Duration::from_micros(75);
-/// The longest wait of any kind.
+/// The longest wait for clients or for other entries.
 const WAIT_MAX: Duration = Duration::from_millis(4);
 /// With fewer commands under way, an entry waits neither for clients nor for other entries: there is little to save.
 const COMMANDS_MIN: usize = 4;
@@ -49,6 +52,8 @@ pub(super) enum Source {
     Client(ClientId),
     /// It fills a reserved place, and leaves with the command that has prompted it.
     Reserved,
+    /// A client that has nothing else to do.
+    Deferred,
 }
 
 /// Counts the commands that wait, are in flight, or are expected. A command counts as the requests that it answers.
@@ -71,6 +76,8 @@ pub(super) struct Linger {
     returning: Returning,
     /// The reserved places of the next entry that are still empty, and when the first was reserved.
     reserved: Option<(usize, Instant)>,
+    /// The waiting commands that are deferred, and when the first arrived.
+    deferred: Option<(usize, Instant)>,
 }
 
 /// The commands that clients in lockstep are about to send.
@@ -111,8 +118,12 @@ impl Linger {
                 self.returning.arrived(client, commands);
             }
             Source::Reserved => {}
+            Source::Deferred => self.deferred.get_or_insert((0, now)).0 += commands,
         }
-        self.overlaps[1] |= source != Source::Reserved && self.commands + self.in_flight > 0;
+        if !matches!(source, Source::Reserved | Source::Deferred) {
+            let deferred = self.deferred.map_or(0, |(commands, _)| commands);
+            self.overlaps[1] |= self.commands > deferred || self.in_flight > 0;
+        }
         self.commands += commands;
         self.bytes += bytes;
     }
@@ -148,7 +159,7 @@ impl Linger {
         self.overlaps = [self.overlaps[1], false];
         // What did not fit into the entry has waited already.
         self.is_urgent = self.commands > 0;
-        self.reserved = None;
+        (self.reserved, self.deferred) = (None, None);
     }
 
     /// Records that the commands of an entry are being answered, `commit_time` after it left.
@@ -198,7 +209,12 @@ impl Linger {
             true => self.returns_by().or_else(|| self.half_done_by()),
             false => None,
         };
-        spaced.max(reserved).max(busy).filter(|until| now < *until)
+        let deferred = self
+            .deferred
+            .filter(|(commands, _)| *commands == self.commands);
+        let deferred = deferred.map(|(_, since)| since + DEFERRAL);
+        let until = spaced.max(reserved).max(busy).max(deferred);
+        until.filter(|until| now < *until)
     }
 
     /// Returns whether the waiting commands fill an entry.

@@ -188,6 +188,18 @@ fn a_pop_in_the_entry_of_its_message_is_no_overlap() {
 }
 
 #[test]
+fn a_deferred_command_leaves_with_the_next_or_after_a_while() {
+    let (mut linger, now) = (Linger::default(), Instant::now());
+    linger.left(0, 0, now);
+    linger.arrived(Source::Deferred, 1, 100, now);
+    linger.arrived(Source::Deferred, 2, 100, now + SPACING);
+    assert_eq!(linger.until(now + SPACING), Some(now + DEFERRAL));
+    assert_eq!(linger.until(now + DEFERRAL), None);
+    linger.arrived(waiting(1, 1)[0].source(), 1, 100, now);
+    assert_eq!(linger.until(now), None, "it is not even spaced");
+}
+
+#[test]
 fn silent_clients_are_forgotten() {
     let known = run(600, at_own_pace(50_000, 1_000)).known_clients;
     assert!((1..300).contains(&known), "{known}");

@@ -10,10 +10,12 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use raftmq_replica::proposer::Urgency;
 use raftmq_state::{Places, PopAck};
+use tokio::task::yield_now;
 
 use super::{
-    receipt::{Origin, Receipt, propose_acks},
+    receipt::{Checked, Origin, Receipt, propose_acks},
     waits::PopWaits,
 };
 use crate::{error::Error, node::Node};
@@ -114,6 +116,7 @@ impl Acks {
         }
         let Some(receipt) = last else { return };
         offsets.sort_unstable();
+        let client = (client, self.urgency(&receipt, offsets.len()).await);
         let ack_of = |places| PopAck {
             topic: receipt.topic.to_owned(),
             queue_id: receipt.queue_id,
@@ -121,8 +124,6 @@ impl Acks {
             places,
         };
         let acks = Places::of(offsets).into_iter().map(ack_of).collect();
-        // An ordered consumer gets its next messages only after this.
-        let client = (client, receipt.is_ordered);
         let result = propose_acks(node, client, receipt.group, acks, dones.len()).await;
         if result.is_ok() && receipt.is_ordered {
             // The next messages of the queue may be available now.
@@ -130,6 +131,36 @@ impl Acks {
         }
         for done in dones {
             done(result.clone());
+        }
+    }
+
+    /// An ordered consumer gets its next messages only after its acknowledgement. Nothing depends on the last ones of a
+    /// queue whose group has asked for more messages and found none.
+    async fn urgency(&self, receipt: &Checked<'_>, acks: usize) -> Urgency {
+        if receipt.is_ordered {
+            return Urgency::High;
+        }
+        let (group, topic, queue_id) = (receipt.group, receipt.topic, receipt.queue_id);
+        let is_finished = {
+            let state = self.node.machine.state();
+            let end = state
+                .topic(topic)
+                .and_then(|topic| topic.queues.get(queue_id as usize));
+            state.consumer_offset(group, topic, queue_id) == end.map(|queue| queue.next_offset)
+                && state
+                    .pops
+                    .offsets_in(group, topic, queue_id)
+                    .nth(acks)
+                    .is_none()
+        };
+        if !is_finished {
+            return Urgency::Normal;
+        }
+        // The consumer's next pop may have arrived together with the acknowledgement.
+        yield_now().await;
+        match self.waits.is_awaited(group, topic, queue_id) {
+            true => Urgency::Low,
+            false => Urgency::Normal,
         }
     }
 }

@@ -9,7 +9,7 @@ use raftmq_remoting::{
     name,
     pop::{ORDERED_REVIVE_QUEUE_ID, PopSource, ReceiptHandle},
 };
-use raftmq_replica::proposer::SubmitError;
+use raftmq_replica::proposer::{SubmitError, Urgency};
 use raftmq_state::{Command, Places, Pop as PopCommand, PopAck, PopChange, Reject, Reply, lite};
 use tokio::sync::oneshot;
 
@@ -163,17 +163,27 @@ impl PopService {
         check_level(node)?;
         // A request normally has one group; several are processed one after the other.
         for of_group in request.0.chunk_by(|one, other| one.group == other.group) {
-            let is_ordered = of_group.iter().any(|ack| ack.is_ordered);
+            let urgency = match of_group.iter().any(|ack| ack.is_ordered) {
+                true => Urgency::High,
+                false => Urgency::Normal,
+            };
             let client = request.caller().address;
             let mut acks = Vec::new();
             for ack in of_group {
                 acks.extend(acks_of(node, ack).await?);
                 if acks.len() >= COMMAND_ACKS_MAX {
-                    propose_acks(node, (client, true), ack.group, mem::take(&mut acks), 1).await?;
+                    propose_acks(
+                        node,
+                        (client, Urgency::High),
+                        ack.group,
+                        mem::take(&mut acks),
+                        1,
+                    )
+                    .await?;
                 }
             }
             if let Some(last) = of_group.last().filter(|_| !acks.is_empty()) {
-                propose_acks(node, (client, is_ordered), last.group, acks, 1).await?;
+                propose_acks(node, (client, urgency), last.group, acks, 1).await?;
             }
             for ack in of_group {
                 if ack.is_ordered {
@@ -374,11 +384,10 @@ async fn bounds(node: &Node, topic: &str, queue_id: i32) -> Result<(i64, i64), E
     Ok((signed(min), signed(max)))
 }
 
-/// Proposes the acknowledgements of this many `requests` as one command. It is urgent if more work of the client waits
-/// for it.
+/// Proposes the acknowledgements of this many `requests` as one command.
 pub(super) async fn propose_acks(
     node: &Node,
-    (client, is_urgent): (SocketAddr, bool),
+    (client, urgency): (SocketAddr, Urgency),
     group: &str,
     acks: Vec<PopAck>,
     requests: usize,
@@ -395,7 +404,7 @@ pub(super) async fn propose_acks(
     let command = PopCommand::Ack { group, acks }.encode();
     let reply = node
         .proposer
-        .propose_for(client, is_urgent, command, requests)
+        .propose_for(client, urgency, command, requests)
         .await?;
     if let Reply::Rejected { reason } = reply {
         return Err(Error::rejected(reason, ""));

@@ -8,7 +8,10 @@ use std::{
 use bytes::Bytes;
 use raftmq_host::budget::NoRoom;
 use raftmq_remoting::{name, pop::PopSource};
-use raftmq_replica::{long_poll::TagFilter, proposer::Reservation};
+use raftmq_replica::{
+    long_poll::TagFilter,
+    proposer::{Reservation, Urgency},
+};
 use raftmq_state::{
     Command, CommitMode, OffsetCommit, Places, Pop as PopCommand, PopPart, PopTake, Reject, Reply,
     level::LEVEL_TRACE,
@@ -102,9 +105,13 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Whether a delay of its entry would lower the rate of the consumer, which has more to do than this.
-    fn is_urgent(&self, pop: &Pop<'_>) -> bool {
-        pop.order.is_some() || self.messages >= pop.messages_max || self.rest > 0 || self.is_moving
+    /// A delay of its entry would lower the rate of a consumer that is ordered or has a backlog.
+    fn urgency(&self, pop: &Pop<'_>) -> Urgency {
+        let has_backlog = self.messages >= pop.messages_max || self.rest > 0 || self.is_moving;
+        match has_backlog || pop.order.is_some() {
+            true => Urgency::High,
+            false => Urgency::Normal,
+        }
     }
 }
 
@@ -395,12 +402,12 @@ pub(super) async fn propose_take(
     if node.machine.level() >= LEVEL_TRACE {
         command.set_consumer(pop.caller.address);
     }
-    let (client, is_urgent) = (pop.caller.address, batch.is_urgent(pop));
+    let (client, urgency) = (pop.caller.address, batch.urgency(pop));
     let reply = match place {
         Some(place) => place.propose(command).await?,
         None => {
             node.proposer
-                .propose_for(client, is_urgent, command, 1)
+                .propose_for(client, urgency, command, 1)
                 .await?
         }
     };

@@ -132,6 +132,18 @@ impl PopWaits {
             .map_or(0, |waiting| waiting.members)
     }
 
+    /// Whether a pop of a group waits for a queue, alone or with the others of its topic.
+    pub(super) fn is_awaited(&self, group: &str, topic: &str, queue_id: u32) -> bool {
+        [None, Some(queue_id)].into_iter().any(|queue_id| {
+            let (group, topic) = (group.to_owned(), topic.to_owned());
+            self.waiting(&WaitKey {
+                group,
+                topic,
+                queue_id,
+            }) > 0
+        })
+    }
+
     /// Wakes one pop for each kind of wait on a topic. Used when its retry topic is new and not watched yet.
     pub(super) fn wake(&self, group: &str, topic: &str) {
         let first = WaitKey {
