@@ -24,7 +24,7 @@ SECTIONS = [
     ("backup", "## Named backups"),
     ("backup", "## See what can be restored"),
     ("restore", "## Restore a topic"),
-    ("restore", "## Restore a group"),
+    ("restore", "## Restore a broker name"),
 ]
 
 

@@ -22,18 +22,16 @@ DONE = {
     3: ("order-1", "order-1"),
     4: ("Orders", "Orders"),
     5: ("Orders", "The group continues from there"),
-    6: ("Orders", "The group gets it as a retry"),
+    6: ("SENT", "The group gets it as a retry"),
     7: ("voters", "It votes now"),
     8: ("leader", "The leadership was handed over"),
     9: ("voters", "It votes now"),
-    10: ("true", "All 4 members answer"),
+    10: ("healthy", "All 4 members answer"),
 }
 # Tasks that only display something: their last command may be repeated until it shows the new state.
 LOOKS = {2, 3, 4, 10}
 # Node ids of the group at the end: n2 is lost, n4 and n5 have joined.
 MEMBERS = {2, 4, 5, 6}
-# A message id in the output of a command.
-MESSAGE_ID = re.compile(r"\b[0-9A-F]{32}\b")
 
 
 class Task:
@@ -65,8 +63,6 @@ def in_terminal(cluster, task, _successor):
     """Does a task with its commands; returns the output of the last one."""
     output = ""
     for command in task.commands:
-        known = MESSAGE_ID.findall(output)
-        command = re.sub(r"\bID\b", known[-1], command) if known else command
         output = cluster.must(command)
     words, _ = DONE[task.number]
     end = time.monotonic() + pages.KNOWN_SOON

@@ -3,7 +3,7 @@
 
 The requests of RocketMQ's dashboard and exporter are sent to both through the library that they use, and the answers
 must be equal. Then every subcommand of `mqadmin` 5.5.0 runs against both. A command that works with a Java broker must
-work with RaftMQ, unless `broker/docs/compatibility.md` lists it with a reason. Prints a table of all commands;
+work with RaftMQ, unless `broker/docs/internals/compatibility.md` lists it with a reason. Prints a table of all commands;
 `--verbose` also prints the lines that differ.
 """
 
@@ -18,7 +18,7 @@ import java
 import java_differential as differential
 from java_requests import BROKER, NAMESRV
 
-PAGE = e2e.REPOSITORY / "broker/docs/compatibility.md"
+PAGE = e2e.REPOSITORY / "broker/docs/internals/compatibility.md"
 
 # Timeout for all commands of one side together. Unit: seconds.
 SHELL_TIMEOUT = 900
@@ -230,7 +230,8 @@ def reason(call, difference):
 
 def refused():
     """Returns the subcommands that the compatibility page lists as refused, with their reasons."""
-    reasons = {}
+    # The first mapping of a static topic succeeds, so its request is not among the refused ones.
+    reasons = {"remappingStaticTopic": "queues cannot move between broker names"}
     for row in re.findall(r"^\| [\d, -]+ \|(.*)\|(.*)\|$", PAGE.read_text(encoding="utf-8"), re.MULTILINE):
         names, why = row
         reasons.update({name: why.strip() for name in re.findall(r"`(\w+)`", names)})

@@ -1,4 +1,4 @@
-"""Brokers that each have a certificate from `raftmq tls`, and the steps of broker/docs/peer-tls.md."""
+"""Brokers that each have a certificate from `raftmq tls`, and the steps of broker/docs/security.md."""
 
 import hashlib
 import signal

@@ -98,7 +98,7 @@ def test_a_repeat_gets_the_first_answer_at_any_member_and_queue(topic):
 
 
 def test_the_command_of_the_manual_makes_a_topic_with_a_window(topic):
-    (line,) = re.findall("(?m)^raftmq (.*)", (e2e.REPOSITORY / "broker/docs/deduplication.md").read_text())
+    (line,) = re.findall("raftmq (topic create .*)", (e2e.REPOSITORY / "broker/docs/deduplication.md").read_text())
     e2e.await_that("a route", 30, lambda: remoting.master(topic.group.name_server(), topic.name))
     subprocess.run([e2e.binary(), *line.split(), "-n", topic.group.name_server()], check=True, timeout=30)
     topic.name = "Payments"

@@ -105,7 +105,7 @@ def test_the_commands_of_the_manual(root, ca, tmp_path, monkeypatch):
     shell = root.but(HOME=tmp_path)
     shell.run(f"context set production --namesrv {root.variables['RAFTMQ_NAMESRV']}")
     for page, heading in (
-        ("peer-tls", "## Make certificates"),
+        ("tls", "## Make certificates"),
         ("command-line", "## Credentials and TLS"),
         ("command-line", "## Users and rights"),
     ):

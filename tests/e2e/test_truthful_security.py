@@ -19,7 +19,7 @@ from test_secured_commands import Shell
 
 pytestmark = pytest.mark.e2e
 
-PAGE = "broker/docs/security.md"
+DEPLOYING, USERS = "broker/docs/running.md", "broker/docs/users.md"
 
 
 def findings(brokers):
@@ -111,12 +111,12 @@ def test_the_page_makes_a_secure_cluster_and_replaces_a_lost_secret(tmp_path):
         options = {"cwd": tmp_path, "env": environment, "capture_output": True, "text": True, "timeout": SOON}
         return subprocess.run(["sh", "-ec", script], check=False, **options)
 
-    def commands(heading):
-        script = "\n".join(pages.commands(pages.section(PAGE, heading)))
+    def commands(page, heading):
+        script = "\n".join(pages.commands(pages.section(page, heading)))
         return script.replace("10.0.0.", "127.0.66.").replace("/etc/raftmq", f"cluster/{hosts[0]}")
 
-    assert shell(commands("## A new cluster")).returncode == 0
-    assert shell(commands("## More machines")).stdout.count("wrote the files of") == 3
+    assert shell(commands(DEPLOYING, "## Production on three machines")).returncode == 0
+    assert shell(commands(DEPLOYING, "## More machines")).stdout.count("wrote the files of") == 3
     with contextlib.ExitStack() as stack:
         for host in hosts:
             conf = tmp_path / f"cluster/{host}/broker.conf"
@@ -132,7 +132,7 @@ def test_the_page_makes_a_secure_cluster_and_replaces_a_lost_secret(tmp_path):
         found = json.loads(shell(f"raftmq doctor -c cluster/{hosts[0]}/broker.conf --output json").stdout)
         levels = {one["level"] for one in found if one["check"] in ("access", "Raft port", "certificate", "peer TLS")}
         assert levels == {"ok"}, found
-        done = shell(commands("## A lost secret"))
+        done = shell(commands(USERS, "## A lost secret"))
         assert done.returncode == 0, done.stderr
         assert shell(". cluster/admin.env; raftmq user list").returncode == 1
         secret = done.stdout.split("secret")[1].split()[0]

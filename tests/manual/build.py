@@ -19,6 +19,8 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 HOME, INDEX = "README.md", "broker/docs/README.md"
 # Every page below these must be in the navigation. Other pages are in the site if one of its pages links to them.
 MANUAL = ("README", "broker/README.md", "broker/docs/", "operator/README.md", "operator/docs/", "charts/")
+# How a page begins that only keeps a former address alive. It is in the site, but not in the navigation.
+MOVED = "# Moved\n"
 PICTURES = (".png", ".svg")
 # A block of code, which is skipped, or the path of a link within the repository.
 LINK = re.compile(r"(?ms)^ *```.*?^ *```|(?<=\]\()(?!\w+:)(?P<path>[^\s)#]+)(?=[)#])")
@@ -124,11 +126,15 @@ def with_links_to_copies(page: str, text: str) -> str:
 def gather(project: Path) -> None:
     files = repository_files()
     pages, attachments = reachable(files)
-    if orphans := [name for name in files if name.startswith(MANUAL) and name.endswith(".md") and name not in pages]:
+    unlinked = [name for name in files if name.startswith(MANUAL) and name.endswith(".md") and name not in pages]
+    moved = {name: text for name in unlinked if (text := read(name, files)).startswith(MOVED)}
+    if stale := [name for name, text in pages.items() if text.startswith(MOVED)]:
+        sys.exit(f"links lead to these pages, which have moved: {stale}")
+    if orphans := [name for name in unlinked if name not in moved]:
         sys.exit(f"no link leads to these pages, so the navigation lacks them; add them to {INDEX}: {orphans}")
 
     shutil.rmtree(project, ignore_errors=True)
-    contents = {page: with_links_to_copies(page, text).encode() for page, text in pages.items()}
+    contents = {page: with_links_to_copies(page, text).encode() for page, text in (pages | moved).items()}
     contents |= {copy_name(path): (REPOSITORY / path).read_bytes() for path in attachments}
     for path, content in contents.items():
         copy = project / "docs" / path

@@ -1,4 +1,5 @@
-//! Every block of commands in the documents of the broker is run by a test.
+//! Every block of commands in the documents of the broker is run by a test. `tests/e2e/test_manual.py` runs all `console`
+//! blocks; this table is for the `sh` blocks, whose commands need more than a local cluster.
 
 use crate::source::SourceFile;
 
@@ -35,22 +36,28 @@ const RUN: &[Run] = &[
         "\"--install\"",
     ),
     (
-        "broker/docs/deduplication.md",
-        "",
-        "tests/e2e/test_dedup.py",
-        "broker/docs/deduplication.md",
-    ),
-    (
-        "broker/docs/security.md",
-        "",
+        "broker/docs/running.md",
+        "## Production on three machines",
         "tests/e2e/test_truthful_security.py",
-        "broker/docs/security.md",
+        "## Production on three machines",
     ),
     (
-        "broker/docs/broker-names.md",
-        "## Resize an ordered topic",
-        "tests/e2e/test_resize.py",
-        "--attribute resize.wait=",
+        "broker/docs/running.md",
+        "## More machines",
+        "tests/e2e/test_truthful_security.py",
+        "## More machines",
+    ),
+    (
+        "broker/docs/users.md",
+        "## A lost secret",
+        "tests/e2e/test_truthful_security.py",
+        "## A lost secret",
+    ),
+    (
+        "broker/docs/README.md",
+        "## Try the examples",
+        "tests/e2e/test_manual.py",
+        "## Try the examples",
     ),
     (
         "broker/docs/lite-topics.md",
@@ -72,9 +79,9 @@ const RUN: &[Run] = &[
     ),
     (
         "broker/docs/restore.md",
-        "## Restore a group",
+        "## Restore a broker name",
         "tests/e2e/archive_pages.py",
-        "## Restore a group",
+        "## Restore a broker name",
     ),
     (
         "broker/docs/restore.md",
@@ -114,7 +121,7 @@ const RUN: &[Run] = &[
         "## Restore the whole group",
     ),
     (
-        "broker/docs/peer-tls.md",
+        "broker/docs/tls.md",
         "## Make certificates",
         "tests/e2e/test_secured_commands.py",
         "## Make certificates",
@@ -186,8 +193,8 @@ const RUN: &[Run] = &[
         "## Most disks are lost",
     ),
     (
-        "broker/docs/operations.md",
-        "## A broker name goes out of service",
+        "broker/docs/broker-names.md",
+        "## Remove a broker name",
         "tests/e2e/drain.py",
         "\"drain\", \"--notice\"",
     ),

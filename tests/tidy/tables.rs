@@ -226,6 +226,17 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
     ("tests/sim", &["raftmq-store"]),
 ];
 
+/// The folders of the broker's crates, from the lowest layer up.
+const LAYERS: [&str; 7] = [
+    "protocols",
+    "storage",
+    "common",
+    "replication",
+    "services",
+    "frontends",
+    "commands",
+];
+
 /// Synchronous crates, which know no network, consensus or cluster.
 pub(crate) const SYNCHRONOUS: [&str; 5] = [
     "broker/common/auth/",
@@ -472,4 +483,33 @@ fn a_rule_for_what_is_gone_and_a_crate_without_one_are_found() {
     assert_eq!(check_tables(&files).len(), 1);
     files.remove(0);
     assert_eq!(check_tables(&files).len(), 2);
+}
+
+#[test]
+fn no_crate_may_use_one_of_a_higher_layer() {
+    let layer_of = |folder: &str| {
+        LAYERS
+            .iter()
+            .position(|layer| folder.starts_with(&format!("broker/{layer}/")))
+    };
+    let folder_of = |package: &str| {
+        let ending = package.replace("raftmq-", "/");
+        CRATES
+            .iter()
+            .find(|(folder, _)| folder.ends_with(&ending))
+            .unwrap()
+            .0
+    };
+    for (folder, used) in CRATES
+        .iter()
+        .filter(|(folder, _)| folder.starts_with("broker/"))
+    {
+        let own = layer_of(folder).expect("every crate is in a layer");
+        for package in *used {
+            assert!(
+                layer_of(folder_of(package)).unwrap() <= own,
+                "{folder} uses {package}"
+            );
+        }
+    }
 }

@@ -29,7 +29,7 @@ pub(super) fn warn_if_open(config: &BrokerConfig) {
         tracing::warn!(
             %address,
             "authentication does not cover the Raft port: anyone who reaches it can read and change everything. Set \
-             raftTlsMode=enforcing; see peer-tls.md in the manual"
+             raftTlsMode=enforcing; see security.md in the manual"
         );
     }
 }

@@ -106,8 +106,8 @@ impl Advisor<'_> {
         }
         if has_lost_most_disks(group) {
             return Some(format!(
-                "decide what to save: most disks of group {} are lost. See \"Most disks are lost\" in \
-                 operator/docs/recovery.md",
+                "decide what to save: most disks of group {} are lost. See \"On Kubernetes\" in \
+                 broker/docs/recovery.md",
                 group.name
             ));
         }

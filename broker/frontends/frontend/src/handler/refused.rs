@@ -90,7 +90,7 @@ pub(super) fn refusal(code: RequestCode) -> Refusal {
 mod tests {
     use super::*;
 
-    const PAGE: &str = include_str!("../../../../docs/compatibility.md");
+    const PAGE: &str = include_str!("../../../../docs/internals/compatibility.md");
     /// Source files whose routes name the request codes they handle.
     const HANDLERS: [&str; 2] = [
         include_str!("mod.rs"),
