@@ -144,6 +144,7 @@ BENCH = [
     "compare.py",
     "compare.py --systems raftmq,nats,nats-synced,kafka,kafka-synced --seconds 2 --warm-up 150",
     "compare.py --systems raftmq,nats-synced --profile cloud --cases one,senders,many --seconds 2",
+    "compare.py --systems raftmq,nats-synced,rocketmq --targets everyday --seconds 4",
     "compare.py --systems raftmq --cases production --seconds 5 --rounds 1",
     "compare.py --systems raftmq --targets soak",
 ]

@@ -66,8 +66,8 @@ pub use crate::key_value::{Drain, KeyValues};
 pub use crate::moves::{Move, MoveChange, MoveKind, Moves};
 pub use crate::output::{Appended, ApplyError, EntryPosition, Output, Reject, Reply};
 pub use crate::payload::{
-    PAYLOAD_HEADER_BYTES, PAYLOAD_VERSION, PayloadBuilder, decode_payload, store_timestamp_of,
-    visit_records, visit_tokens,
+    PAYLOAD_HEADER_BYTES, PAYLOAD_VERSION, PayloadBuilder, changes_metadata, decode_payload,
+    store_timestamp_of, visit_records, visit_tokens,
 };
 pub use crate::pop::{DuePop, PopQueue, Pops};
 pub use crate::pop_command::{

@@ -155,6 +155,34 @@ pub fn visit_tokens(payload: &[u8], mut visit: impl FnMut(u128, usize)) -> Resul
     Ok(())
 }
 
+/// Whether a payload changes what clients may do or are told, such as topics, consumer groups and users. Messages and
+/// their consumption do not count, and neither do bytes that are no payload.
+pub fn changes_metadata(payload: &[u8]) -> bool {
+    let Ok(mut commands) = RawCommands::read(payload) else {
+        return false;
+    };
+    std::iter::from_fn(|| commands.next().ok()?).any(|command| {
+        use crate::command::Tag::*;
+        matches!(
+            command.tag,
+            PutTopic
+                | ChangeTopic
+                | DeleteTopic
+                | PutGroup
+                | ChangeGroup
+                | DeleteGroup
+                | PutKv
+                | DeleteKv
+                | SetUser
+                | ChangeCatalog
+                | RaiseLevel
+                | ChangeMoves
+                | LeaveTopic
+                | RaiseFloors
+        )
+    })
+}
+
 pub(crate) fn records_of<'a>(
     command: &RawCommand<'a>,
     mut visit: impl FnMut(&'a [u8]),

@@ -110,6 +110,7 @@ impl Linger {
                 self.is_urgent = true;
                 // Its next commands may well depend on this one.
                 if let Some(client) = client {
+                    self.paces.sent(client, commands, self.soon(), now);
                     self.returning.arrived(client, usize::MAX);
                 }
             }
@@ -177,8 +178,9 @@ impl Linger {
         self.commit_time = commit_time;
         for &(source, commands) in sources {
             self.in_flight -= commands;
-            if let Source::Client(client) = source
+            if let Source::Client(client) | Source::Urgent(Some(client)) = source
                 && self.paces.answered(client, commands, soon, now) <= awaited
+                && source == Source::Client(client)
             {
                 *self.returning.by_client.entry(client).or_default() += commands;
                 self.returning.commands += commands;

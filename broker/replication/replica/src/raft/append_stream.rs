@@ -10,15 +10,17 @@ use futures::{
     stream::{self, BoxStream, FusedStream, Peekable},
 };
 use openraft::{
+    EntryPayload,
     errors::RPCError,
     raft::{AppendEntriesRequest, AppendResult},
 };
+use raftmq_state::changes_metadata;
 use tokio::time::Instant;
 
 use super::{
     peer::PeerConnection,
     transport::{Dialer, Slot, broken, unreachable},
-    types::TypeConfig,
+    types::{Entry, TypeConfig},
     wire::{self, Channel, Kind, Outgoing},
 };
 use crate::alarm::Alarm;
@@ -26,10 +28,11 @@ use crate::alarm::Alarm;
 /// Longest wait for a write, and then for its answer, before the connection counts as dead. A healthy
 /// follower answers within a disk sync.
 pub(super) const APPEND_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request waits that carries only a commit index, if a pull waits at the follower. The next entries carry
-/// it too; otherwise each entry of a busy group would cost two requests.
+/// How long a request waits that carries only a commit index, if the follower needs it: consumers pull from it,
+/// or a topic or a user has changed. The next entries carry it too; otherwise each entry of a busy group would cost two
+/// requests.
 pub(super) const COMMIT_PAUSE: Duration = Duration::from_millis(1);
-/// The same if none waits there. A follower's state is at most this much older than it could be.
+/// The same otherwise. A follower's messages are at most this much older than they could be.
 pub(super) const LAZY_COMMIT_PAUSE: Duration = Duration::from_millis(25);
 
 type Request = AppendEntriesRequest<TypeConfig>;
@@ -197,6 +200,8 @@ struct Requests {
     due: Alarm,
     /// What the follower said last: that no client waits there.
     is_unwatched: bool,
+    /// The index of the last entry that changes metadata, until the follower is told of its commit.
+    metadata: Option<u64>,
 }
 
 impl Requests {
@@ -206,6 +211,7 @@ impl Requests {
             held: None,
             due: Alarm::default(),
             is_unwatched: false,
+            metadata: None,
         }
     }
 
@@ -215,7 +221,17 @@ impl Requests {
 
     /// This method is cancel safe.
     async fn next(&mut self) -> Option<Request> {
-        let pause = match self.is_unwatched {
+        let request = self.next_due().await?;
+        let told = request.leader_commit.map(|id| id.index());
+        let changes = |entry: &&Entry| matches!(&entry.payload, EntryPayload::Normal(batch) if changes_metadata(&batch.payload));
+        let last = request.entries.iter().rfind(changes);
+        self.metadata = last.map(|entry| entry.log_id.index()).or(self.metadata);
+        self.metadata.take_if(|index| Some(*index) <= told);
+        Some(request)
+    }
+
+    async fn next_due(&mut self) -> Option<Request> {
+        let pause = match self.is_unwatched && self.metadata.is_none() {
             true => LAZY_COMMIT_PAUSE,
             false => COMMIT_PAUSE,
         };

@@ -60,6 +60,8 @@ const ENTRY_BYTES_SMALL: u64 = 1024;
 const ROOM_LOOKS_MAX: u32 = 40;
 /// Pause between two checks for room in the log.
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
+/// How long after a waiting pull its consumer still counts as present.
+const PULL_RETURNS_WITHIN: Duration = Duration::from_secs(1);
 /// Name of the listener in metrics.
 const LISTENER: &str = "raft";
 
@@ -231,7 +233,10 @@ impl RaftServer {
         let mut results = Box::pin(self.raft.stream_append(requests).ready_chunks(ANSWERS_MAX));
         let mut answers = BytesMut::new();
         let mut fits = false;
+        let mut watched_at = None;
         while let Some(ready) = results.next().await {
+            let is_unwatched =
+                hello.level >= LEVEL_LAZY_COMMITS && !self.is_watched(&mut watched_at);
             for result in ready {
                 drop(answered.try_recv());
                 let result = result.map_err(io::Error::other)?;
@@ -249,7 +254,7 @@ impl RaftServer {
                 }
                 let answer = AppendAnswer {
                     result,
-                    is_unwatched: hello.level >= LEVEL_LAZY_COMMITS && self.pulls.parked() == 0,
+                    is_unwatched,
                 };
                 wire::put_append_result(&mut answers, &answer);
             }
@@ -257,6 +262,16 @@ impl RaftServer {
             answers.clear();
         }
         Ok(())
+    }
+
+    /// Whether this node wants to hear of each commit at once. A slave does, since it serves consumers when its master has
+    /// gone. So does a node at which a pull waits, or did at `last`: a consumer that was just answered is about to return.
+    fn is_watched(&self, last: &mut Option<Instant>) -> bool {
+        if self.pulls.parked() > 0 {
+            *last = Some(Instant::now());
+        }
+        last.is_some_and(|last| last.elapsed() < PULL_RETURNS_WITHIN)
+            || self.raft.metrics().borrow_watched().state.is_learner()
     }
 
     /// Serves ranges of the log to a node whose own log is damaged.

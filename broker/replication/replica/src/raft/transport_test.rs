@@ -148,6 +148,28 @@ async fn a_follower_is_told_of_each_commit_only_if_a_pull_waits_there() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_change_of_metadata_is_told_at_once_to_any_follower() {
+    let net = MemoryNet::default();
+    follow_as(&net, Duration::ZERO, true).await;
+    let mut client = client(&net);
+    let rounds = stream::iter(0..10).then(move |index| async move {
+        sleep(LAZY_COMMIT_PAUSE / 2).await;
+        let mut request = request(index, 10);
+        if index == 5 {
+            let mut payload = raftmq_state::PayloadBuilder::new(0);
+            payload.push(&raftmq_state::Command::DeleteTopic { topic: "T".into() }.encode());
+            request.entries[0].payload =
+                openraft::EntryPayload::Normal(Batch::new(payload.finish(), 1));
+        }
+        stream::iter([request, committed(index)])
+    });
+    let option = RPCOption::new(Duration::from_secs(1));
+    let answers = client.stream_append(Box::pin(rounds.flatten()), option);
+    // That commit, and the last one.
+    assert_eq!(answers.await.unwrap().count().await, 10 + 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_follower_that_does_not_answer_ends_the_stream_in_time() {
     let net = MemoryNet::default();
     follow(&net, Duration::from_secs(3600)).await;

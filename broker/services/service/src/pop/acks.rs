@@ -116,7 +116,7 @@ impl Acks {
         }
         let Some(receipt) = last else { return };
         offsets.sort_unstable();
-        let client = (client, self.urgency(&receipt, offsets.len()).await);
+        let client = (client, self.urgency(client, &receipt, offsets.len()).await);
         let ack_of = |places| PopAck {
             topic: receipt.topic.to_owned(),
             queue_id: receipt.queue_id,
@@ -135,8 +135,8 @@ impl Acks {
     }
 
     /// An ordered consumer gets its next messages only after its acknowledgement. Nothing depends on the last ones of a
-    /// queue whose group has asked for more messages and found none.
-    async fn urgency(&self, receipt: &Checked<'_>, acks: usize) -> Urgency {
+    /// queue if their client has already asked for more messages and found none.
+    async fn urgency(&self, client: SocketAddr, receipt: &Checked<'_>, acks: usize) -> Urgency {
         if receipt.is_ordered {
             return Urgency::High;
         }
@@ -158,7 +158,7 @@ impl Acks {
         }
         // The consumer's next pop may have arrived together with the acknowledgement.
         yield_now().await;
-        match self.waits.is_awaited(group, topic, queue_id) {
+        match self.waits.is_waiting(client, (group, topic, queue_id)) {
             true => Urgency::Low,
             false => Urgency::Normal,
         }

@@ -92,6 +92,8 @@ impl PopService {
         let (group, topic) = (pop.queues.group, pop.queues.topic);
         let (source, offset) = {
             let state = self.parts.node.machine.state();
+            // An ordinary attempt creates the topic by which tools find the group.
+            state.topic(&name::retry_topic(group))?;
             let queues = queues_of(&state, group, topic, PopSource::Topic);
             let source = queues.into_iter().find(|one| one.queue_id == queue_id)?;
             (source, state.consumer_offset(group, topic, queue_id)?)

@@ -253,7 +253,13 @@ impl PopService {
         queues.sort_unstable();
         let pops = &node.config().pops;
         let limits = (pops.polling_size as usize, pops.polling_size_all as usize);
-        let waiter = self.waits.wait(key, queues, &self.parts.long_poll, limits);
+        let waiter = self.waits.wait(
+            key,
+            pop.caller.address,
+            queues,
+            &self.parts.long_poll,
+            limits,
+        );
         if waiter.is_none() {
             node.metrics.limit_reached("pop_polling_size");
         }

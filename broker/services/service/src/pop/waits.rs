@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
+    net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -25,6 +26,8 @@ struct Waiting {
     wake: Arc<Notify>,
     watch: Option<Watch>,
     members: usize,
+    /// How many of the members each client has.
+    clients: BTreeMap<SocketAddr, usize>,
 }
 
 #[derive(Debug, Default)]
@@ -53,6 +56,7 @@ pub(super) struct QueueGuard<'a> {
 pub(super) struct Waiter<'a> {
     waits: &'a PopWaits,
     key: WaitKey,
+    client: SocketAddr,
     pub wake: Arc<Notify>,
 }
 
@@ -89,6 +93,7 @@ impl PopWaits {
     pub(super) fn wait(
         &self,
         key: WaitKey,
+        client: SocketAddr,
         queues: Vec<u32>,
         long_poll: &Arc<LongPoll>,
         (members_max, all_max): (usize, usize),
@@ -102,9 +107,11 @@ impl PopWaits {
             inner.members += 1;
             let waiting = inner.waiting.entry(key.clone()).or_default();
             waiting.members += 1;
+            *waiting.clients.entry(client).or_default() += 1;
             let waiter = Waiter {
                 waits: self,
                 key,
+                client,
                 wake: Arc::clone(&waiting.wake),
             };
             let watch = waiting.watch.as_ref();
@@ -132,15 +139,21 @@ impl PopWaits {
             .map_or(0, |waiting| waiting.members)
     }
 
-    /// Whether a pop of a group waits for a queue, alone or with the others of its topic.
-    pub(super) fn is_awaited(&self, group: &str, topic: &str, queue_id: u32) -> bool {
+    /// Whether a pop of this client waits for a queue, alone or with the others of its topic.
+    pub(super) fn is_waiting(
+        &self,
+        client: SocketAddr,
+        (group, topic, queue_id): (&str, &str, u32),
+    ) -> bool {
         [None, Some(queue_id)].into_iter().any(|queue_id| {
             let (group, topic) = (group.to_owned(), topic.to_owned());
-            self.waiting(&WaitKey {
+            let inner = self.lock();
+            let waiting = inner.waiting.get(&WaitKey {
                 group,
                 topic,
                 queue_id,
-            }) > 0
+            });
+            waiting.is_some_and(|waiting| waiting.clients.contains_key(&client))
         })
     }
 
@@ -177,6 +190,13 @@ impl Drop for Waiter<'_> {
             return;
         };
         waiting.members -= 1;
+        if let Some(members) = waiting
+            .clients
+            .remove(&self.client)
+            .filter(|members| *members > 1)
+        {
+            waiting.clients.insert(self.client, members - 1);
+        }
         if waiting.members > 0 {
             waiting.wake.notify_one();
             return;
@@ -220,7 +240,8 @@ mod tests {
     #[tokio::test]
     async fn who_leaves_wakes_the_next_and_the_last_leaves_nothing() {
         let (waits, long_poll) = (PopWaits::default(), Arc::new(LongPoll::default()));
-        let wait = |queues, max| waits.wait(key(), queues, &long_poll, max);
+        let [client, other] = [1, 2].map(|port| SocketAddr::from(([10, 0, 0, 1], port)));
+        let wait = |queues, max| waits.wait(key(), client, queues, &long_poll, max);
         let first = wait(vec![1], (2, 9)).unwrap();
         let second = wait(vec![1, 2], (2, 9)).unwrap();
         assert!(wait(vec![1, 2], (2, 9)).is_none(), "two wait for the same");
@@ -231,6 +252,8 @@ mod tests {
         assert!(!told.as_mut().enable());
         drop(first);
         told.await;
+        assert!(waits.is_waiting(client, ("g", "T", 3)));
+        assert!(!waits.is_waiting(other, ("g", "T", 3)));
         drop(second);
         assert!(waits.lock().waiting.is_empty());
         assert_eq!(waits.lock().members, 0);

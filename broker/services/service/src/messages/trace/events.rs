@@ -102,7 +102,8 @@ pub(super) fn of_return(
     storing(copy, kind, text)
 }
 
-pub(super) fn of_step(step: &Step, seen: &Sighting) -> TraceEvent {
+/// A pop in the entry that stores its message is timed before that entry, so no step counts as earlier than `stored_ms`.
+pub(super) fn of_step(step: &Step, stored_ms: u64, seen: &Sighting) -> TraceEvent {
     let (kind, text) = match step.action {
         Action::Popped { invisible_ms } => (
             "delivered",
@@ -121,7 +122,7 @@ pub(super) fn of_step(step: &Step, seen: &Sighting) -> TraceEvent {
         ),
         Action::Acknowledged => ("acknowledged", "has acknowledged it".to_owned()),
     };
-    let mut event = TraceEvent::new(step.time_ms, kind, text);
+    let mut event = TraceEvent::new(step.time_ms.max(stored_ms), kind, text);
     event.client = step
         .consumer
         .map(|one| seen.name_of(one))

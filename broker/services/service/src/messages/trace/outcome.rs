@@ -183,7 +183,7 @@ impl Judge<'_> {
                 evidence
                     .steps
                     .iter()
-                    .map(|step| events::of_step(step, seen)),
+                    .map(|step| events::of_step(step, copy.store_timestamp_ms, seen)),
             );
             events.extend(evidence.pass.map(events::of_pass));
             if next.is_none() {
