@@ -14,9 +14,10 @@
 //!    still filters them, then logs the end of the move by its id, which spares any newer move, and serves the pull.
 //!
 //! A running consumer may be at the target by chance, with earlier messages in its cache. So a `MoveKind::Reset` ends
-//! only if the pull also commits the target, comes after a redirect, or has offset 0. A client that ignores 10
-//! redirects (`REDIRECTS_MAX`) for 60 s (`GIVE_UP_AFTER`) manages its own offsets, and the move is given up. A pop ends
-//! a move without a redirect, because pops begin at the committed offset. Broadcasting consumer groups ignore moves.
+//! only if the pull also commits the target, comes after a redirect, or has offset 0. After 10 redirects in a queue
+//! (`REDIRECTS_MAX`) and 60 s (`GIVE_UP_AFTER`), the consumers evidently manage their own offsets, and the move is given
+//! up. A pop that takes from the queue ends a move without a redirect, because pops begin at the committed offset.
+//! Broadcasting consumer groups ignore moves.
 //!
 //! From feature level 15 (`LEVEL_MOVES`) on, moves are in the log, so a new leader continues to drop commits and to
 //! redirect pulls. Only the redirect counts (`moves/redirects.rs`) are lost, which may cost one more redirect.

@@ -7,20 +7,23 @@
 //! - A running pull consumer, which includes Java's push consumer, is redirected to the target by its next pull. Until
 //!   the consumer pulls from the target, commits of any other offset are dropped.
 //! - A pop consumer has no position of its own: each pop begins at the committed offset. So the next pop begins at the
-//!   target, and ends the move. Messages that were popped earlier and not acknowledged are still retried.
+//!   target, and the first pop that takes a message from the queue ends the move. Messages that were popped earlier
+//!   and not acknowledged are still retried.
 //! - A stopped consumer group queries the committed offset when it starts, and its first pull or pop ends the move. The
 //!   move is stored even if no consumer is known (as `MoveKind::OfflineReset`), because after a broker restart or a
-//!   lost connection, running consumers pull before their next heartbeat. The move of a reset has no timeout, but
-//!   an `OfflineReset` is also ended by a tool's commit, which is one that waits for its response.
+//!   lost connection, running consumers pull before their next heartbeat. The move of a reset does not expire, but
+//!   is given up if its redirects are ignored (`moves.rs`). An `OfflineReset` is also ended by a commit that waits for
+//!   its response and is not marked `isProgress`, as those of tools do.
 //! - A broadcasting consumer group keeps its offsets in the clients. Nothing is committed: the connected consumers are
 //!   notified, and the reset fails if none is connected.
 //!
 //! The committed offsets are in the log, and from feature level 15 on so are the moves. A reset that has succeeded
-//! therefore survives a failover. The two writes are not atomic: after a failure between them, pull consumers follow
-//! the move but pop consumers do not, so a reset that has failed must be repeated.
+//! then survives a failover; below that level, a running pull consumer can undo it at a new leader. The two writes are
+//! not atomic: after a failure between them, pull consumers follow the move but pop consumers do not, so a reset that
+//! has failed must be repeated.
 //!
-//! A reset also invalidates the offsets that a slave holds for the consumer group (`epochs.rs`), and keeps a start that
-//! is reported late from rewinding the reset queues (`starts/late.rs`).
+//! A reset also invalidates the offsets that a slave holds for the consumer group (`epochs.rs`). If another broker name
+//! later reports that the consumer group began earlier, the reset queues are not rewound to there (`starts/late.rs`).
 //!
 //! With `useServerSideResetOffset=false` no move is stored. The leader commits the offsets and notifies the consumers
 //! that are connected to it. A running consumer that misses the notification undoes the reset with its next commit.

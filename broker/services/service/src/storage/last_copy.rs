@@ -1,7 +1,7 @@
-//! Keeps a member without room from deleting needed messages that the group can still save.
+//! Keeps a broker without disk space from deleting a backlog that its Raft group can still save.
 //!
-//! The copies of the others are not enough. This member may come to lead, and its snapshot then replaces the log of each member
-//! that was down for long.
+//! It is not enough that other brokers have the messages. This broker may become the leader, and its snapshot then
+//! replaces the log of each broker that was down for long.
 
 use std::{sync::Arc, time::Duration};
 

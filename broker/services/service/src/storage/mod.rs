@@ -5,19 +5,25 @@
 //! log, in entries called packs. Each broker purges its own log. With the default settings, it deletes in this order:
 //!
 //! 1. Segments older than `fileReservedTime` (72 h), consumed or not: in the hours of `deleteWhen`, or at any hour
-//!    above `diskMaxUsedSpaceRatio` (75 %). Messages with a longer retention (`needs.rs`) are copied first.
+//!    above `diskMaxUsedSpaceRatio` (75 %). Messages with a longer retention (`needs.rs`) are copied first. Pending
+//!    timers and delays, popped messages, an archive that lags and a costly copy postpone this step (`plan.rs`).
 //! 2. Above `diskSpaceCleanForciblyRatio` (85 %), consumed messages of any age, oldest segment first. The backlog is
 //!    copied first: unconsumed and unacknowledged messages, pending timers and delays, open transactions, and messages
 //!    with a longer retention. This step begins below 85 % if the copies would not fit later (`headroom.rs`).
 //! 3. Above 85 %, if the backlog takes more than 80 % of the log, not counting messages within `retention.time`: the
-//!    oldest backlog of the topics with the largest backlogs (`triage.rs`).
-//! 4. Above 85 %, if sends are refused and copying has failed for 20 s through a fault of this broker: the oldest
-//!    segment with its uncopied backlog, unless another voter is unreachable or can save it (`relocation.rs`).
+//!    oldest backlog of the topics with the largest backlogs (`triage.rs`). If other programs have filled the disk, the
+//!    backlog stays while another voter is unreachable or has more room (`last_copy.rs`).
+//! 4. Above 85 %, if this broker's disk takes no more messages and copying has failed for 20 s for a local cause, such
+//!    as lack of space: the oldest segment with its uncopied backlog, unless another voter is unreachable or can save
+//!    it (`relocation.rs`).
 //!
 //! A full disk never deletes a message within its topic's `retention.time`, and with `cleanFileForciblyEnable=false`
-//! no unexpired message at all. Copies, and so `retention.time`, need feature level 12 (`LEVEL_RETENTION`). Whatever
-//! the disk usage, the leader deletes messages beyond a topic's `retention.time` or `retention.bytes`, or at an
-//! administrator's request, by raising the first readable offset of their queues, the floor (`floors.rs`). A damaged
+//! no unexpired message at all. If such messages fill the log, sends stay refused until they expire or an administrator
+//! acts. Copies, and so `retention.time`, need feature level 12 (`raftmq_state::level`), which a new cluster has. Below
+//! that level, a disk above 85 % loses its oldest segment, consumed or not.
+//!
+//! Whatever the disk usage, the leader deletes messages beyond a topic's `retention.time` or `retention.bytes`, or at
+//! an administrator's request, by raising the first readable offset of their queues, the floor (`floors.rs`). A damaged
 //! range that no broker can repair is purged with everything before it.
 //!
 //! The leader refuses sends (`raftmq_replica::disk_guard`, `quorum_space.rs`):
