@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Properties;
 
 /// Keys that are specific to one machine and may differ between members.
-const OF_ONE_MACHINE: [&str; 30] = [
+const OF_ONE_MACHINE: [&str; 31] = [
     "bindAddress",
     "brokerIP1",
     "brokerIP2",
@@ -22,6 +22,7 @@ const OF_ONE_MACHINE: [&str; 30] = [
     "innerClientCredentialsPath",
     "leaderPort",
     "listenPort",
+    "listenPortKeeper",
     "memoryBudgetBytes",
     "portKeeper",
     "raftBindAddress",
@@ -68,8 +69,8 @@ pub fn differences(members: &[(String, Properties)]) -> Vec<Difference> {
             of_key.push((name.clone(), entry.value.clone()));
         }
     }
-    for key in EQUAL_IN_A_GROUP {
-        // All releases have these keys: a member without one has not set it.
+    for key in EQUAL_IN_A_GROUP.into_iter().chain(["archiveUrl"]) {
+        // All releases have the first keys, and none keeps an archive without the last: a member without one has not set it.
         let Some(of_key) = values.get_mut(key) else {
             continue;
         };
@@ -140,5 +141,15 @@ mod tests {
         assert_eq!(differences(&members[..1]), []);
         let half = [member("n0", "leaderServiceAddress=a:1"), member("n1", "")];
         assert!(differences(&half)[0].is_wrong);
+    }
+
+    #[test]
+    fn a_member_without_the_archive_differs_and_the_paths_of_port_keepers_do_not() {
+        let members = [
+            member("n0", "archiveUrl=s3://b\nlistenPortKeeper=/a\n"),
+            member("n1", "listenPortKeeper=/b\n"),
+        ];
+        let keys = differences(&members).into_iter().map(|found| found.key);
+        assert_eq!(Vec::from_iter(keys), ["archiveUrl"]);
     }
 }

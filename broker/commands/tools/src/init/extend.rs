@@ -145,7 +145,9 @@ pub(super) fn run(args: &InitArgs, folder: &Path) -> Result<(), InitError> {
     let added = Vec::from_iter(new.iter().map(|one| format!("n{}", one.number))).join(", ");
     // The files are there even if the output cannot be written.
     let _ = print(format!(
-        "wrote the files of {added} of {}\n\n1. {}\n{steps}",
+        "wrote the files of {added} of {}\n\n\
+         They lack the keys that you have set since the first `raftmq init`. Copy those from a running broker, above all \
+         archiveUrl\nwith its credentials: a broker without it makes no backups while it leads.\n\n1. {}\n{steps}",
         group.broker_name,
         args.start(&places)
     ));
