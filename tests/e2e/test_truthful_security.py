@@ -19,7 +19,7 @@ from test_secured_commands import Shell
 
 pytestmark = pytest.mark.e2e
 
-DEPLOYING, USERS = "broker/docs/running.md", "broker/docs/users.md"
+DEPLOYING, USERS, CERTIFICATES = (f"broker/docs/{page}.md" for page in ("running", "users", "tls"))
 
 
 def findings(brokers):
@@ -117,6 +117,9 @@ def test_the_page_makes_a_secure_cluster_and_replaces_a_lost_secret(tmp_path):
 
     assert shell(commands(DEPLOYING, "## Production on three machines")).returncode == 0
     assert shell(commands(DEPLOYING, "## More machines")).stdout.count("wrote the files of") == 3
+    assert shell(commands(CERTIFICATES, "## Renewal")).returncode == 0
+    for ending in ("crt", "key"):
+        (tmp_path / f"cluster/tls/n0-renewed.{ending}").rename(tmp_path / f"cluster/{hosts[0]}/server.{ending}")
     with contextlib.ExitStack() as stack:
         for host in hosts:
             conf = tmp_path / f"cluster/{host}/broker.conf"

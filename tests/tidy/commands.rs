@@ -12,6 +12,12 @@ type Run = (&'static str, &'static str, &'static str, &'static str);
 
 const RUN: &[Run] = &[
     (
+        "broker/docs/tls.md",
+        "## Renewal",
+        "tests/e2e/test_truthful_security.py",
+        "## Renewal",
+    ),
+    (
         "broker/docs/install.md",
         "",
         "tests/packages/installing.py",
