@@ -238,11 +238,9 @@ impl Consensus {
             _stop: stop,
         });
         // Before the first vote: a node that has the first entry knows the members of the group.
-        let (founder, checkpoints) = (&consensus.founder, consensus.checkpoints());
-        let listener = founder
-            .form_group_of_peers(&parts.raft, &parts.net, parts.listener, checkpoints)
-            .await?;
-        serve_peers(&runtime, server, listener);
+        let (founder, saved) = (&consensus.founder, consensus.checkpoints());
+        let forming = founder.form_group_of_peers(&parts.raft, &parts.net, parts.listener, saved);
+        serve_peers(&runtime, server, forming.await?);
         Ok(consensus)
     }
 
