@@ -22,6 +22,7 @@ import time
 
 import classic
 import cluster as e2e
+import pages
 import remoting
 
 PAGE = e2e.REPOSITORY / "broker" / "docs" / "recovery.md"
@@ -46,6 +47,7 @@ class Runbook(classic.Documented):
     def __init__(self):
         super().__init__()
         section = PAGE.read_text().split(SECTION, 1)[1].split("\n## ", 1)[0]
+        section += pages.section("broker/docs/internals/disks.md", "## Adding the other brokers step by step")
         blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
         self.steps = [line for block in blocks for line in block.splitlines()]
 

@@ -117,6 +117,8 @@ def test_the_page_makes_a_secure_cluster_and_replaces_a_lost_secret(tmp_path):
 
     assert shell(commands(DEPLOYING, "## Production on three machines")).returncode == 0
     assert shell(commands(DEPLOYING, "## More machines")).stdout.count("wrote the files of") == 3
+    shell(commands("broker/docs/security.md", "## 1. Prepare the brokers"))
+    assert (tmp_path / "tls/a-n0.key").exists()
     assert shell(commands(CERTIFICATES, "## Renewal")).returncode == 0
     for ending in ("crt", "key"):
         (tmp_path / f"cluster/tls/n0-renewed.{ending}").rename(tmp_path / f"cluster/{hosts[0]}/server.{ending}")

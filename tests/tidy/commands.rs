@@ -12,6 +12,18 @@ type Run = (&'static str, &'static str, &'static str, &'static str);
 
 const RUN: &[Run] = &[
     (
+        "broker/docs/security.md",
+        "## 1. Prepare the brokers",
+        "tests/e2e/test_truthful_security.py",
+        "## 1. Prepare the brokers",
+    ),
+    (
+        "broker/docs/internals/disks.md",
+        "## Adding the other brokers step by step",
+        "tests/e2e/recover.py",
+        "## Adding the other brokers step by step",
+    ),
+    (
         "broker/docs/tls.md",
         "## Renewal",
         "tests/e2e/test_truthful_security.py",
