@@ -473,7 +473,7 @@ fn block(heading: &str, language: &str) -> &'static str {
 
 #[test]
 fn our_file_for_three_machines_starts() {
-    let warnings = read_broker(block("Three machines", "properties")).unwrap();
+    let warnings = read_broker(block("Without users and TLS", "properties")).unwrap();
     assert!(warnings.is_empty(), "{warnings:?}");
 }
 
