@@ -10,11 +10,13 @@
 //!
 //! Unless it is full, an entry also waits for what is about to happen, for at most [`WAIT_MAX`]:
 //!
-//! - **Clients in lockstep that were just answered.** They come back one by one, and an entry that leaves with the first
-//!   makes the others wait for two syncs.
+//! - **Clients in lockstep that were just answered**, if nearly all commands are theirs. They come back one by one, and an
+//!   entry that leaves with the first makes the others wait for two syncs. Among other traffic, clients fall in and out
+//!   of lockstep, and waiting for those that have fallen out would slow the rest.
 //! - **The entries before it.** The disks are busy with those anyway. A large one counts until the worker that answers it
 //!   has nothing else to do, so entries grow when the processor is short.
-//! - **Commands for which a place is reserved**, such as the pop that takes a message of this entry.
+//! - **Commands for which a place is reserved**, such as the pop that takes a message of this entry, unless that
+//!   would hold somebody up.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,7 +24,7 @@ use tokio::time::Instant;
 
 use super::{
     ENTRY_BYTES,
-    pace::{ClientId, Paces},
+    pace::{ClientId, Pace, Paces},
 };
 
 /// The least time between two entries that hold nobody up. The timer of the runtime adds up to a millisecond.
@@ -42,6 +44,9 @@ const COMMANDS_MIN: usize = 4;
 pub(super) const COMMANDS_LARGE: usize = 16;
 /// An entry with this many commands counts as full: its own cost is small beside theirs.
 const COMMANDS_FULL: usize = 256;
+
+/// Clients in lockstep are waited for while at most one in this many commands is from others, such as consumer offsets.
+const OTHERS_SHARE: usize = 8;
 
 /// Who waits for a command, which decides whether it may be delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +78,9 @@ pub(super) struct Linger {
     /// Whether a waiting command holds somebody up.
     is_urgent: bool,
     paces: Paces,
+    /// The recent commands, and those of them from clients in lockstep. Each entry halves both.
+    recent: usize,
+    recent_in_lockstep: usize,
     returning: Returning,
     /// The reserved places of the next entry that are still empty, and when the first was reserved.
     reserved: Option<(usize, Instant)>,
@@ -115,7 +123,9 @@ impl Linger {
                 }
             }
             Source::Client(client) => {
-                self.is_urgent |= self.paces.sent(client, commands, self.soon(), now);
+                let pace = self.paces.sent(client, commands, self.soon(), now);
+                self.is_urgent |= pace == Pace::Waiting;
+                self.recent_in_lockstep += if pace == Pace::Own { 0 } else { commands };
                 self.returning.arrived(client, commands);
             }
             Source::Reserved => {}
@@ -125,6 +135,7 @@ impl Linger {
             let deferred = self.deferred.map_or(0, |(commands, _)| commands);
             self.overlaps[1] |= self.commands > deferred || self.in_flight > 0;
         }
+        self.recent += commands;
         self.commands += commands;
         self.bytes += bytes;
     }
@@ -153,6 +164,8 @@ impl Linger {
             self.returning = Returning::default();
         }
         self.paces.sweep(now);
+        self.recent /= 2;
+        self.recent_in_lockstep /= 2;
         self.commands -= commands;
         self.bytes -= bytes;
         self.in_flight += commands;
@@ -205,10 +218,14 @@ impl Linger {
         }
         let is_spaced = !self.is_urgent && self.overlaps.contains(&true);
         let spaced = self.left_at.filter(|_| is_spaced).map(|at| at + SPACING);
-        let reserved = self.reserved.filter(|(places, _)| *places > 0);
+        let reserved = self
+            .reserved
+            .filter(|(places, _)| *places > 0 && !self.is_urgent);
         let reserved = reserved.map(|(_, since)| since + WAIT_MIN);
+        let is_in_lockstep = self.recent - self.recent_in_lockstep <= self.recent / OTHERS_SHARE;
+        let returned = self.returns_by().filter(|_| is_in_lockstep);
         let busy = match self.under_way() >= COMMANDS_MIN {
-            true => self.returns_by().or_else(|| self.half_done_by()),
+            true => returned.or_else(|| self.half_done_by()),
             false => None,
         };
         let deferred = self

@@ -67,16 +67,26 @@ fn run(commit: usize, commands: Vec<Command>) -> Run {
     let mut arrivals = BinaryHeap::from_iter(commands.into_iter().map(Reverse));
     let mut in_flight: VecDeque<(usize, Vec<Command>)> = VecDeque::new();
     let (mut queued, mut waits, mut entries, mut rounds) = (Vec::new(), Vec::new(), 0, 0);
+    let mut answering: VecDeque<(usize, usize)> = VecDeque::new();
     for time in (0..RUN).step_by(STEP) {
         let now = begin + Duration::from_micros(time as u64);
         if let Some((_, entry)) = in_flight.pop_front_if(|(due, _)| *due <= time) {
             let sources = Vec::from_iter(entry.iter().map(|command| (command.source(), 1)));
             linger.answered(&sources, Duration::from_micros(commit as u64), now);
+            if entry.len() >= COMMANDS_LARGE {
+                // The worker first reads the requests that it has already received.
+                let received = arrivals.iter().filter(|next| next.0.time <= time).count();
+                linger.worker_began(entry.len());
+                answering.push_back((time + STEP * received, entry.len()));
+            }
             for (position, command) in entry.into_iter().filter(|one| one.repeats).enumerate() {
                 let time = time + ROUND_TRIP + STEP * position;
                 arrivals.push(Reverse(Command { time, ..command }));
                 rounds += 1;
             }
+        }
+        if let Some((_, commands)) = answering.pop_front_if(|(due, _)| *due <= time) {
+            linger.worker_caught_up(commands);
         }
         if let Some(&Reverse(command)) = arrivals.peek().filter(|next| next.0.time <= time) {
             arrivals.pop();
@@ -116,10 +126,11 @@ fn clients_that_wait_for_their_answers_keep_their_rate() {
         for (connections, threads) in [(1, 1), (2, 1), (1, 3), (1, 8), (8, 1), (64, 1)] {
             let all = usize::from(connections) * threads;
             let most = all * RUN / (commit + ROUND_TRIP + STEP * all);
-            for others in [Vec::new(), at_own_pace(8, 1_000)] {
+            // Among others they share entries less neatly, and may wait for half of the one before.
+            for (others, percent) in [(Vec::new(), 85), (at_own_pace(8, 1_000), 60)] {
                 let rounds = run(commit, [waiting(connections, threads), others].concat()).rounds;
                 assert!(
-                    rounds >= most * 85 / 100,
+                    rounds >= most * percent / 100,
                     "{rounds} of {most}: {connections} x {threads}, {commit} µs"
                 );
             }
@@ -158,8 +169,28 @@ fn clients_at_their_own_pace_share_entries_and_wait_for_one_spacing() {
     ] {
         let Run { entries, waits, .. } = run(600, at_own_pace(connections, rate));
         let case = format!("{connections} connections, {rate} a second");
-        assert!(entries <= RUN / spacing * 12 / 10, "{entries}: {case}");
+        // A busy connection looks as if it were in lockstep now and then, but its entries are large anyway.
+        let most = (RUN / spacing * 12 / 10).max(waits.len() / 10);
+        assert!(entries <= most, "{entries}: {case}");
         assert!(waits[waits.len() * 99 / 100] <= spacing, "{case}");
+    }
+}
+
+#[test]
+fn among_other_traffic_nobody_waits_for_a_client_to_return() {
+    let (mut linger, mut now) = (Linger::default(), Instant::now());
+    let clients = Vec::from_iter(waiting(4, 1).iter().map(|one| (one.source(), 1)));
+    for others in [0, 4] {
+        for _ in 0..8 {
+            now += Duration::from_micros(500);
+            let all = [clients.clone(), vec![(Source::Urgent(None), 1); others]].concat();
+            all.iter()
+                .for_each(|(source, _)| linger.arrived(*source, 1, 100, now));
+            linger.left(all.len(), 100 * all.len(), now);
+            linger.answered(&all, Duration::ZERO, now);
+        }
+        linger.arrived(Source::Urgent(None), 0, 0, now);
+        assert_eq!(linger.until(now).is_some(), others == 0);
     }
 }
 

@@ -32,6 +32,16 @@ impl From<SocketAddr> for ClientId {
     }
 }
 
+/// What a new command shows of its client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pace {
+    Own,
+    /// It is in lockstep, and has yet to follow further answers.
+    Sending,
+    /// It is in lockstep, and sends no more until it is answered.
+    Waiting,
+}
+
 #[derive(Debug)]
 struct Client {
     /// Answers that no command has followed yet.
@@ -72,23 +82,27 @@ pub(super) struct Paces {
 }
 
 impl Paces {
-    /// Records commands of a client. Returns whether it is in lockstep within `soon`, and will send no more for now.
+    /// Records commands of a client. It is in lockstep if it follows its answers within `soon`.
     pub(super) fn sent(
         &mut self,
         id: ClientId,
         commands: usize,
         soon: Duration,
         now: Instant,
-    ) -> bool {
+    ) -> Pace {
         let Some(client) = self.clients.get_mut(&id) else {
-            return false;
+            return Pace::Own;
         };
         match client.answers.checked_sub(commands) {
             None => *client = Client::new(now),
             Some(0) => client.followed_after(now - client.answered_at),
             Some(answers) => client.answers = answers,
         }
-        client.answers == 0 && client.delay() <= soon
+        match client.answers {
+            _ if client.delay() > soon => Pace::Own,
+            0 => Pace::Waiting,
+            _ => Pace::Sending,
+        }
     }
 
     /// Records answers to a client. Returns how long it takes to follow its answers.

@@ -388,8 +388,13 @@ mod tests {
     #[test]
     fn an_entry_waits_for_its_reserved_places_but_not_for_long() {
         let (mut queue, now) = (Queue::default(), Instant::now());
+        let send = |queue: &mut Queue, since| {
+            let proposal = Proposal::new(Command::RaiseLevel { level: 2 }.encode(), None, drop);
+            let proposal = proposal.of_client(([10, 0, 0, 1], 1).into());
+            assert!(queue.push(Waiting::new(proposal, since)).is_ok());
+        };
         let (first, second) = (queue.reserve(now), queue.reserve(now));
-        push(&mut queue, 1, None, now);
+        send(&mut queue, now);
         queue.release(first);
         let Step::LingerUntil(until) = queue.plan(now) else {
             unreachable!("a place is still reserved");
@@ -400,7 +405,7 @@ mod tests {
         queue.finish(number, until);
         // A reservation that has missed its entry does not end one in the next.
         let third = queue.reserve(until);
-        push(&mut queue, 1, None, until);
+        send(&mut queue, until);
         queue.release(second);
         assert!(matches!(queue.plan(until), Step::LingerUntil(_)));
         queue.release(third);
