@@ -45,8 +45,8 @@ class Case:
         if system in (OURS, EARLIER):
             return True
         if self.acknowledges:
-            # Kafka's consumers commit offsets instead.
-            return not system.startswith("kafka")
+            # Kafka's consumers commit offsets instead. The highest rate is beyond RocketMQ on two cores.
+            return self.rate <= 1000 if system == ROCKETMQ else not system.startswith("kafka")
         return system != ROCKETMQ and not self.backlog
 
 

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import json
+import math
 import subprocess
 import time
 from collections.abc import Callable, Sequence
@@ -18,6 +19,8 @@ Report = dict[str, Any]
 TIMEOUT = 60
 # Time for the consumer to begin, since a new gRPC group skips what was sent before. Unit: seconds.
 CONSUMER_START = 1
+# What one consumer is given. It gets at most 32 messages for each log entry. Unit: messages a second.
+CONSUMER_RATE = 2500
 
 
 def bench(name_server: str, topic: str, seconds: int, *arguments: object) -> Report:
@@ -42,7 +45,7 @@ def measure(
     case: Case,
     lengths: tuple[int, int],
     pids: Sequence[int],
-    consumer: Sequence[object] = (),
+    consumer: Sequence[object],
     entries: Callable[[], float] | None = None,
 ) -> Figures:
     """Runs a case with `run`, which is `bench` for one topic. `lengths` are the warm-up and the measured seconds."""
@@ -50,22 +53,23 @@ def measure(
     # Creates the topic.
     run(TIMEOUT, *sends(case), "-m", 1)
     with concurrent.futures.ThreadPoolExecutor(2) as pool:
-        pop = ["pop", "-c", 1, *consumer, "--warmup", CONSUMER_START + warm_up]
-        reading = pool.submit(run, seconds + 1, *pop)
+        consumers = ["-c", math.ceil(case.rate / CONSUMER_RATE), "--warmup", CONSUMER_START + warm_up]
+        reading = pool.submit(run, seconds + 1, *consumer, *consumers)
         time.sleep(CONSUMER_START)
         sending = pool.submit(run, seconds + 1, *sends(case), "--warmup", warm_up)
         time.sleep(warm_up)
         entries_before = entries() if entries else 0
         begin, meter = time.monotonic(), usage.Meter(pids)
         time.sleep(seconds)
-        messages = round(case.rate * (time.monotonic() - begin))
-        costs = meter.per_message(messages)
+        spent, metered = meter.per_message(1), time.monotonic() - begin
         if entries:
-            costs["entries"] = (entries() - entries_before) / messages
+            spent["entries"] = entries() - entries_before
     sent, read = sending.result(), reading.result()
+    # A broker that does not keep up is charged for what it has delivered.
+    rate = read["messages"] / read["seconds"]
     return {
         **{name: read["endToEndMs"][name] for name in ("p50", "p99", "p99.9", "max")},
-        **costs,
-        "rate": read["messages"] / read["seconds"],
+        **{name: total / (rate * metered) for name, total in spent.items()},
+        "rate": rate,
         "failed": sent["failed"] + read["failed"],
     }

@@ -63,7 +63,7 @@ class Group:
             # The warm-up takes a few more than it is asked to.
             return self.metered(seconds, *pops, "-m", case.backlog - 2 * warm_up)
         if case.acknowledges:
-            grpc = ["--grpc", self.brokers.all_nodes[self.leader]["grpcAddress"]]
+            grpc = ["pop", "--grpc", self.brokers.all_nodes[self.leader]["grpcAddress"]]
             entries = functools.partial(self.metric, "raftmq_raft_committed_index")
             return everyday.measure(self.bench, case, (self.site.warm_up_seconds, seconds), self.pids, grpc, entries)
         if case.rate:

@@ -1,10 +1,7 @@
-"""RocketMQ 5.5 in DLedger mode. Its consumer pops over remoting, which spares it the proxy."""
+"""RocketMQ 5.5 in DLedger mode. Its consumer pulls, as most of its users' do, which costs it less than pops."""
 
 import functools
 import itertools
-import os
-import signal
-from collections.abc import Iterable
 
 import java
 from speed import everyday
@@ -14,33 +11,18 @@ from speed.sites import Site
 
 
 class RocketMq:
-    """Three brokers with their defaults. Out of turn they are paused, because idle ones take much of a core."""
+    """Three brokers with their defaults. Idle ones take much of a core, so no other system may run beside them."""
 
     version = "5.5.0"
 
     def __init__(self, site: Site) -> None:
-        self.site = site
+        self.warm_up_seconds = site.warm_up_seconds + 2
         self.cluster = java.DLedgerCluster(site.scratch())
         site.callback(self.cluster.stop)
         self.cluster.start()
-        self.pids: list[int] = list(self.cluster.pids().values())
-        site.callback(self._signal, signal.SIGCONT)
         self._topics = (f"speed{number}" for number in itertools.count())
 
-    def warm_up(self, cases: Iterable[Case], seconds: int) -> None:
-        """Runs the highest rate that cold JVMs can take, so that they compile the hot code."""
-        if rates := [case for case in cases if case.rate <= 1000]:
-            self.measure(max(rates, key=lambda case: case.rate), seconds)
-
     def measure(self, case: Case, seconds: int) -> Figures:
-        self._signal(signal.SIGCONT)
-        try:
-            self.cluster.await_leader()
-            run = functools.partial(everyday.bench, self.cluster.name_server(), next(self._topics))
-            return everyday.measure(run, case, (self.site.warm_up_seconds + 2, seconds), self.pids)
-        finally:
-            self._signal(signal.SIGSTOP)
-
-    def _signal(self, number: signal.Signals) -> None:
-        for pid in self.pids:
-            os.kill(pid, number)
+        run = functools.partial(everyday.bench, self.cluster.name_server(), next(self._topics))
+        pids = list(self.cluster.pids().values())
+        return everyday.measure(run, case, (self.warm_up_seconds, seconds), pids, ["consume"])

@@ -34,7 +34,6 @@ class Rounds(contextlib.ExitStack):
         self.builds = {system: program for system, program in builds.items() if system in options.systems}
         self.peers: dict[str, Nats | Kafka] = {}
         self.has_started_kafka = False
-        self.rocketmq: RocketMq | None = None
         self.begin = time.monotonic()
 
     def run(self) -> None:
@@ -47,9 +46,12 @@ class Rounds(contextlib.ExitStack):
             turns = [(name, system) for name in self.cases for system in self.options.systems]
             # Every other round runs backwards, so that a drift of the machine favours nobody.
             for name, system in reversed(turns) if number % 2 else turns:
-                if CASES[name].suits(system):
+                if CASES[name].suits(system) and system != ROCKETMQ:
                     self._record(name, system, functools.partial(self._turn, CASES[name], system))
         self.close()
+        suited = {name: case for name, case in self.cases.items() if case.suits(ROCKETMQ)}
+        if ROCKETMQ in self.options.systems and suited:
+            self._rocketmq(suited)
         if STEADY in self.options.cases:
             for system in self.builds:
                 self._record(STEADY, system, functools.partial(self._steady, system))
@@ -101,8 +103,6 @@ class Rounds(contextlib.ExitStack):
             return soak.measure(site, self.builds[OURS], plan)
 
     def _turn(self, case: Case, system: str) -> Figures:
-        if system == ROCKETMQ:
-            return self._warm_rocketmq().measure(case, self.options.seconds)
         if system not in self.builds:
             return self._peer_turn(case, system)
         waiting = [pid for peer in self.peers.values() for pid in (*peer.pids, peer.generator.pid)]
@@ -127,12 +127,16 @@ class Rounds(contextlib.ExitStack):
         self.results.setting[make] = peer.version
         return figures
 
-    def _warm_rocketmq(self) -> RocketMq:
-        if not self.rocketmq:
-            self.rocketmq = RocketMq(self.enter_context(self._site(ROCKETMQ)))
-            self.results.setting[ROCKETMQ] = self.rocketmq.version
-            self.rocketmq.warm_up([case for case in self.cases.values() if case.suits(ROCKETMQ)], self.options.warm_up)
-        return self.rocketmq
+    def _rocketmq(self, cases: dict[str, Case]) -> None:
+        """It has its rounds after the others', since it neither rests nor bears being paused."""
+        with self._site(ROCKETMQ) as site:
+            rocketmq = RocketMq(site)
+            self.results.setting[ROCKETMQ] = rocketmq.version
+            # Cold JVMs may refuse or miss messages; only the rounds count.
+            with contextlib.suppress(e2e.Broken):
+                rocketmq.measure(max(cases.values(), key=lambda case: case.rate), self.options.warm_up)
+            for name, case in [*cases.items()] * self.options.rounds:
+                self._record(name, ROCKETMQ, functools.partial(rocketmq.measure, case, self.options.seconds))
 
     def _warm_kafka(self, site: Site) -> Kafka:
         if self.has_started_kafka:

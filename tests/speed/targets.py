@@ -45,7 +45,7 @@ RIVALS = {"senders": ("nats", 3.0), "many": ("nats", 2.0), "small": ("nats", 2.0
 SYNCED_RIVALS = {**dict.fromkeys(("senders", "many", "small"), ("nats-synced", 1.2)), "batches": ("kafka-synced", 0.4)}
 # The limits of disk bytes for a byte of the log. The less a sync carries, the more its last block adds.
 DISK_LIMITS = {"senders": 2.1, "many": 1.45, STEADY: 1.6}
-ENTRY_LIMITS = dict(zip(EVERYDAY, (2.3, 0.7, 0.1), strict=True))
+ENTRY_LIMITS = dict(zip(EVERYDAY, (1.5, 0.7, 0.1), strict=True))
 GROWTH_LIMITS = {"memory_mib": 1.2, "files": 1.2, "p99": 1.5}
 TENFOLD = ("queues", "connections", "backlog")
 
