@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use tikv_jemallocator::Jemalloc;
 
-/// Returns memory to the system after a burst of clients; `broker/docs/performance.md` compares allocators.
+/// Returns memory to the system after a burst of clients; `broker/docs/internals/benchmarks.md` compares allocators.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 

@@ -111,7 +111,7 @@ pub(super) fn run(args: &InitArgs, folder: &Path) -> Result<(), InitError> {
     let group = Group {
         cluster: like.config.cluster_name.clone(),
         machines: staying.iter().chain(&new).cloned().collect(),
-        name_servers: like.config.namesrv_addrs.join(";"),
+        name_servers: name_servers_after(&like.config.namesrv_addrs, lost.as_ref(), &new[0]),
         is_running: own.is_some(),
         first_user: None,
         inner_user: read(&like.folder.join("inner.json"))?,
@@ -152,6 +152,17 @@ pub(super) fn run(args: &InitArgs, folder: &Path) -> Result<(), InitError> {
         args.start(&places)
     ));
     Ok(())
+}
+
+/// Returns `namesrvAddr` once `new` has taken the place of `lost`, and with it that machine's name server.
+fn name_servers_after(addresses: &[String], lost: Option<&Machine>, new: &Machine) -> String {
+    let moved = |address: &String| match address.rsplit_once(':') {
+        Some((host, port)) if lost.is_some_and(|lost| lost.host == host) => {
+            format!("{}:{port}", new.host)
+        }
+        _ => address.clone(),
+    };
+    Vec::from_iter(addresses.iter().map(moved)).join(";")
 }
 
 /// Removes the machine that is to be replaced, and returns it.
@@ -216,12 +227,18 @@ fn joining_steps(
             member.host, one.host
         )
     });
-    let moved = lost.filter(|lost| lost.host != new[0].host && group.runs_name_server(&lost.host));
+    let moved =
+        lost.filter(|lost| lost.host != new[0].host && group.runs_name_server(&new[0].host));
     let warning = moved.map(|lost| {
-        format!("\n\n{} also ran a name server. Take it out of namesrvAddr at the brokers and clients, and out of admin.env.", lost.host)
+        format!(
+            "\n4. It also takes over the name server of {}. Copy its namesrvAddr into the files of all other brokers, and\n   \
+             restart them one at a time. Then give that list to the clients and to admin.env.",
+            lost.host
+        )
     });
     format!(
-        "2. Let the group take it in. It needs an empty data folder:\n     {}{}{}",
+        "2. Let the group take it in. It needs an empty data folder:\n     {}{}\n\
+         3. Copy its dLegerPeers into the files of the group's other brokers. That needs no restart.{}",
         args.sign_in(),
         String::from_iter(commands),
         warning.unwrap_or_default()
