@@ -71,7 +71,7 @@ STEPS = {
     "get the ACL of the namesake": Request(3009, OF_ANN),
 }
 
-# The steps whose response codes differ, as (RocketMQ, RaftMQ). `broker/docs/internals/compatibility.md` has the reasons.
+# The steps whose response codes differ, as (RocketMQ, RaftMQ). `broker/docs/internals/compatibility.md` says why.
 DIFFERENT = {
     "create it again": (16, 0),
     "delete no ACL": (16, 0),

@@ -1,4 +1,4 @@
-"""The commands of the manual print what the manual shows. With RAFTMQ_WRITE_DOCS=1, the pages get the present output."""
+"""The commands of the manual print what the manual shows. With RAFTMQ_WRITE_DOCS=1, the pages get the new output."""
 
 import os
 import time

@@ -6,7 +6,8 @@ from collections.abc import Callable
 
 from speed import bare
 from speed.cases import Case
-from speed.group import Group, sends
+from speed.everyday import sends
+from speed.group import Group
 from speed.results import Figures
 from speed.sites import Site
 
