@@ -15,8 +15,9 @@ struct Rewind {
     suspect: Option<u64>,
 }
 
+/// What is known of one connection that pulls.
 #[derive(Debug)]
-struct Connection {
+struct Puller {
     address: SocketAddr,
     /// The offset of the last trusted pull; `None` until the connection is verified. `u64::MAX` if the client pulls
     /// from another broker of the Raft group.
@@ -26,7 +27,7 @@ struct Connection {
     rewind: Option<Rewind>,
 }
 
-impl Connection {
+impl Puller {
     fn trusts(&mut self, offset: u64) -> bool {
         let Some(rewind) = &mut self.rewind else {
             return true;
@@ -65,15 +66,14 @@ impl PullPosition {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Connections(VecDeque<Connection>);
+pub(super) struct Connections(VecDeque<Puller>);
 
 impl Connections {
     /// Returns whether a pull comes from a verified connection; `None` if the client is unknown. A client that has
     /// reconnected is recognized because it continues exactly where its old connection stopped.
     pub(super) fn trusts_pull(&mut self, pull: PullPosition) -> Option<bool> {
-        let goes_on = |connection: &Connection| {
-            [connection.asked, connection.next].contains(&Some(pull.offset))
-        };
+        let goes_on =
+            |connection: &Puller| [connection.asked, connection.next].contains(&Some(pull.offset));
         let own = self
             .0
             .iter()
@@ -109,7 +109,7 @@ impl Connections {
             suspect: None,
         });
         self.0.truncate(CONNECTIONS_MAX - 1);
-        self.0.push_front(Connection {
+        self.0.push_front(Puller {
             address: pull.client,
             asked: rewind_to.is_none().then(|| pull.position()),
             next: None,
@@ -126,7 +126,7 @@ impl Connections {
         offset: u64,
         commits_with_pulls: bool,
     ) -> Option<bool> {
-        let is_same_client = |connection: &Connection| {
+        let is_same_client = |connection: &Puller| {
             let may_be = |asked| asked == u64::MAX || !commits_with_pulls && offset <= asked;
             connection.address.ip() == client.ip() && connection.asked.is_some_and(may_be)
         };
