@@ -11,7 +11,7 @@ use raftmq_api::admin::{
 };
 use raftmq_client::Connector;
 use raftmq_telemetry::health::node_name;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     admin_client::{self, ADDRESS_DEFAULT, Admin, AdminClientError, get_status, leads, refused},
@@ -26,6 +26,9 @@ use crate::{
 const PORTS_APART_MAX: u16 = 8;
 /// Timeout for a response from such a port, which may belong to another program.
 const NEAR_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest wait after a change until the broker knows a leader, and the interval at which it is asked.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+const LEADER_POLL: Duration = Duration::from_millis(20);
 
 /// `raftmq admin`.
 #[derive(Debug, Subcommand)]
@@ -205,10 +208,20 @@ async fn change(
     let (_, before) = leader(connector, &group.address).await?;
     let mut leader = make(connector).await?;
     // After a transfer the old leader may not respond. The broker named on the command line knows as much.
-    let status = match get_status(&mut leader).await {
+    let mut status = match get_status(&mut leader).await {
         Ok(status) => status,
-        Err(_) => get_status(&mut admin_client::connect(connector, &group.address).await?).await?,
+        Err(_) => {
+            leader = admin_client::connect(connector, &group.address).await?;
+            get_status(&mut leader).await?
+        }
     };
+    // A transfer returns once the old leader has voted for its successor, which may not have announced itself yet.
+    let deadline = Instant::now() + LEADER_TIMEOUT;
+    let was_transferred = status.term > before.term;
+    while was_transferred && status.leader_id.is_none() && Instant::now() < deadline {
+        sleep(LEADER_POLL).await;
+        status = get_status(&mut leader).await.unwrap_or(status);
+    }
     for change in status::changes(&before, &status) {
         print(change)?;
     }
