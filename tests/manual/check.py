@@ -10,7 +10,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 CHINESE = ".zh-CN.md"
 # A word, and a page on which a search must find it.
 WORDS = {
-    "quorum": "broker/docs/glossary/",
+    "Quorum": "broker/docs/glossary/",
     "RaftCluster": "operator/docs/clusters/",
     "死信": "broker/docs/first-hour.zh-CN/",
 }
