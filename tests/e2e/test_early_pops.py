@@ -18,7 +18,7 @@ OLDEST = 0
 
 @pytest.fixture(scope="module")
 def brokers():
-    with configured.running_brokers({}) as running:
+    with configured.running_brokers({}, configured.share_name_server) as running:
         yield running
 
 
