@@ -1,5 +1,10 @@
 """A gRPC consumer is served as its settings say, over any connections, and while a broker name is down."""
 
+import contextlib
+import select
+import socket
+import socketserver
+import threading
 import time
 
 import pytest
@@ -76,3 +81,43 @@ def test_a_broker_name_without_a_leader_leaves_the_consumers_route_until_it_is_b
             await_readable("a")
             pair.restart(leader)
             await_readable("a", "b")
+
+
+@contextlib.contextmanager
+def tapped_name_server(brokers, requests):
+    """Has the brokers reach their name server through a relay, which adds all that they send to `requests`."""
+    host, port = brokers.name_server().split(":")
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            with contextlib.suppress(OSError), socket.create_connection((host, int(port))) as server:
+                other = {self.request: server, server: self.request}
+                while data := (source := select.select(list(other), [], [])[0][0]).recv(1 << 16):
+                    if source is self.request:
+                        requests.append(data)
+                    other[source].sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as relay:
+        brokers.settings = {**brokers.settings, "namesrvAddr": f"127.0.0.1:{relay.server_address[1]}"}
+        threading.Thread(target=relay.serve_forever).start()
+        try:
+            yield
+        finally:
+            relay.shutdown()
+
+
+def test_a_receive_needs_no_route_while_there_is_one_broker_name():
+    requests = []
+
+    def lookups():
+        return sum(b"acceptStandardJsonOnly" in request and b"quiet" in request for request in requests)
+
+    with configured.running_brokers({}, lambda brokers: tapped_name_server(brokers, requests), count=1) as brokers:
+        node = brokers.all_nodes["n1"]
+        remoting.create_topic(node["address"], "quiet", 1)
+        with messaging.Client(node["grpcAddress"]) as client:
+            before = lookups()
+            assert client.receive("idle", "quiet", "E2eBroker", long_polling_timeout=seconds(1)).messages == []
+            assert lookups() == before
+            ok(client.route("quiet"))
+            assert lookups() > before

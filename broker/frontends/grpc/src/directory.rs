@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use raftmq_config::name_servers;
 use raftmq_frontend::broker::Broker;
 use raftmq_remoting::{
@@ -28,8 +28,11 @@ use crate::outages::Outages;
 
 /// Age up to which an answer is as good as a new one.
 const CURRENT: Duration = Duration::from_secs(1);
-/// Age from which an answer is renewed in the background.
+/// Age from which an answer is renewed in the background, at the latest.
 const STALE: Duration = Duration::from_secs(5);
+/// Each topic is renewed up to this much earlier. A client asks for all its topics when it starts, and without jitter
+/// their renewals would come in one burst for ever after. Unit: ms.
+const JITTER_MS: u32 = 2_000;
 /// Age from which calls wait for a new answer.
 const EXPIRED: Duration = Duration::from_secs(30);
 /// How long a vanished broker name is kept. Brokers register every 30 s.
@@ -58,6 +61,18 @@ struct Cache<T> {
     known: Mutex<Known<T>>,
     /// Held during a lookup, so that all who wait share it.
     lookup: Arc<AsyncMutex<()>>,
+    /// How long before [`STALE`] it is renewed.
+    jitter: Duration,
+}
+
+impl Cache<Listed> {
+    fn of_topic(topic: &str) -> Self {
+        let jitter_ms = crc32c::crc32c(topic.as_bytes()) % JITTER_MS;
+        Self {
+            jitter: Duration::from_millis(jitter_ms.into()),
+            ..Self::default()
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -94,7 +109,7 @@ impl<T: Send + 'static> Cache<T> {
             if self.age() > age_max {
                 self.merge(Box::pin(look_up()).await);
             }
-        } else if age > STALE
+        } else if age + self.jitter > STALE
             && let Ok(turn) = Arc::clone(&self.lookup).try_lock_owned()
         {
             let (cache, found) = (Arc::clone(self), look_up());
@@ -223,6 +238,18 @@ impl Directory {
             .map(|(_, addresses)| addresses.clone())
     }
 
+    /// Whether this is the own broker name, and the name servers know no other. One lookup answers that for all topics.
+    pub(crate) async fn is_only_name(self: &Arc<Self>, broker_name: &str) -> bool {
+        if self.broker.config().broker_name != broker_name {
+            return false;
+        }
+        self.addresses
+            .refresh(Freshness::Cached, || Arc::clone(self).look_up_brokers())
+            .await;
+        let known = self.addresses.known();
+        known.names.keys().all(|name| name == broker_name)
+    }
+
     fn own_queues(&self, topic: &str) -> Option<QueueData> {
         let allowed = self.broker.services.metadata.registered_perm();
         self.broker.node.topic(topic, |config| QueueData {
@@ -242,7 +269,9 @@ impl Directory {
         if topics.len() >= TOPICS_MAX {
             evict_neighbour(&mut topics, topic);
         }
-        Arc::clone(topics.entry(topic.to_owned()).or_default())
+        let cache = Arc::new(Cache::of_topic(topic));
+        topics.insert(topic.to_owned(), Arc::clone(&cache));
+        cache
     }
 
     async fn look_up_topic(self: Arc<Self>, topic: String) -> Option<Vec<(String, Listed)>> {
@@ -284,7 +313,8 @@ impl Directory {
         let mut found = Vec::new();
         for answer in self.ask(request).await? {
             let cluster: ClusterInfo = body::decode(&answer).unwrap_or_default();
-            for (name, broker) in cluster.broker_addr_table {
+            let brokers = cluster.broker_addr_table.into_iter();
+            for (name, broker) in brokers.filter(|(_, broker)| !broker.is_send_only()) {
                 found.push((name, broker.broker_addrs.into_values().collect()));
             }
         }
@@ -300,7 +330,11 @@ impl Directory {
         let servers = name_servers(&self.broker.config());
         let mut answers = FuturesUnordered::new();
         for address in &servers {
-            answers.push(self.broker.routes.ask_at(address, request.clone()));
+            let call = self
+                .broker
+                .routes
+                .call(address, request.clone(), LOOKUP_TIMEOUT);
+            answers.push(call.map(Result::ok));
         }
         let mut is_answered = servers.is_empty();
         while let Ok(Some(answer)) = timeout_at(deadline, answers.next()).await {
@@ -357,6 +391,26 @@ fn evict_neighbour<T>(topics: &mut BTreeMap<String, T>, topic: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn routes_that_were_looked_up_together_are_renewed_apart_and_in_time() {
+        const STEP: Duration = Duration::from_millis(100);
+        let topics = (0..200).map(|number| Arc::new(Cache::of_topic(&format!("events-{number}"))));
+        let caches = Vec::from_iter(topics);
+        for step in 0..300 {
+            let mut lookups = 0;
+            for cache in &caches {
+                let look_up = || {
+                    lookups += 1;
+                    std::future::ready(Some(Vec::new()))
+                };
+                cache.refresh(Freshness::Cached, look_up).await;
+                assert!(cache.age() <= STALE + STEP);
+            }
+            assert!(step == 0 || lookups <= 30, "{lookups} in step {step}");
+            tokio::time::sleep(STEP).await;
+        }
+    }
 
     #[test]
     fn a_few_topics_too_many_cost_a_few_lookups() {

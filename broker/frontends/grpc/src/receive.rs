@@ -112,7 +112,8 @@ async fn at_leader(
     asked: &Receive,
 ) -> Result<Received, Failure> {
     // Push consumers have their messages renewed, and poll all broker names side by side.
-    if asked.invisible_ms.is_some() {
+    if asked.invisible_ms.is_some() && !Box::pin(gateway.directory.is_only_name(broker_name)).await
+    {
         let route = Box::pin(gateway.directory.route(&asked.topic, Freshness::Cached)).await;
         if let Some(stops) = rotation::stops(route, broker_name) {
             return Box::pin(rotation::receive(gateway, stops, call, asked)).await;

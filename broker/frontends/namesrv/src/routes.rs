@@ -34,9 +34,8 @@ const KEPT_FOR: Duration = Duration::from_secs(10);
 const KEPT_MAX: usize = 1_000;
 /// Timeout of one name server. A client waits 3 s for its own response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Lookups of routes at a time, at one name server. Each occupies a connection, and they come in bursts, as when a
-/// consumer subscribes to hundreds of topics. A TLS handshake for each would stall both sides for up to a second.
-const LOOKUPS_MAX: usize = 8;
+/// Lookups of queues at a time. Each occupies a connection, and clients cause them by asking for unknown topics.
+const LOOKUPS_MAX: usize = 64;
 
 /// Most read queues of a topic on all brokers together: a thousand on each of hundreds. Any client can register a
 /// broker that claims to have billions, and dividing them among consumers would list them all.
@@ -53,8 +52,7 @@ pub struct Routes {
     /// Index of the name server that answered last. It is asked first: one whose machine is gone costs a second.
     answering: AtomicUsize,
     kept: Mutex<HashMap<String, (Instant, Queues)>>,
-    /// By the address of the name server.
-    lookups: HashMap<String, Semaphore>,
+    lookups: Semaphore,
     pool: Pool,
     /// Has the credentials that requests are signed with.
     auth: AuthConfig,
@@ -66,13 +64,12 @@ impl Routes {
     /// Creates a client of the name servers at these addresses.
     #[must_use]
     pub fn new(net: Arc<dyn Net>, addresses: Vec<String>) -> Self {
-        let limit = |address: &String| (address.clone(), Semaphore::new(LOOKUPS_MAX));
         Self {
             net,
-            lookups: addresses.iter().map(limit).collect(),
             addresses,
             answering: AtomicUsize::default(),
             kept: Mutex::default(),
+            lookups: Semaphore::new(LOOKUPS_MAX),
             pool: Pool::default(),
             auth: AuthConfig::default(),
             extra: None,
@@ -130,7 +127,12 @@ impl Routes {
         let servers = self.addresses.iter().enumerate().cycle();
         let servers = servers.skip(self.answering.load(Ordering::Relaxed));
         for (place, address) in servers.take(self.addresses.len()) {
-            let Some(answer) = self.ask_at(address, request.clone()).await else {
+            let asked = async {
+                // The semaphore is never closed.
+                let _permit = self.lookups.acquire().await;
+                self.ask(address, request.clone(), ANSWER_TIMEOUT).await
+            };
+            let Ok(Ok(answer)) = timeout(ANSWER_TIMEOUT, asked).await else {
                 continue;
             };
             self.answering.store(place, Ordering::Relaxed);
@@ -336,10 +338,6 @@ impl Routes {
     ) -> Result<RemotingCommand, LinkError> {
         self.sign(&mut request);
         if RequestCode(request.code) == RequestCode::GET_ROUTEINFO_BY_TOPIC {
-            let _permit = match self.lookups.get(address) {
-                Some(lookups) => lookups.acquire().await.ok(),
-                None => None,
-            };
             return self.pool.ask(&*self.net, address, request, limit).await;
         }
         let mut link = Link::new(self.net.connect(address).await?);
@@ -495,13 +493,6 @@ mod tests {
             tokio::time::advance(5 * ANSWER_TIMEOUT).await;
         }
         assert_eq!(opened.load(Ordering::Relaxed), 4);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_burst_of_lookups_is_answered_over_a_few_connections() {
-        let (routes, opened) = served(usize::MAX, true).await;
-        assert_eq!(answered(&routes, 200).await, 200);
-        assert_eq!(opened.load(Ordering::Relaxed), LOOKUPS_MAX);
     }
 
     #[tokio::test(start_paused = true)]

@@ -263,6 +263,10 @@ impl Session {
         }
         let mut names = BTreeSet::new();
         let found = async {
+            let (directory, own) = (&self.gateway.directory, &self.gateway.name);
+            if topics.is_empty() || directory.is_only_name(own).await {
+                return;
+            }
             for topic in &topics {
                 if let Ok(route) = self.gateway.route(topic).await {
                     names.extend(route.iter().map(|queues| queues.broker_name.clone()));
