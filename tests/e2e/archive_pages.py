@@ -14,6 +14,7 @@ import cluster as e2e
 import pages
 import recover
 import remoting
+import transcripts
 from backup import GROUP, OFFSET, QUEUES, TOPIC
 
 sys.path.append(str(e2e.REPOSITORY / "tests"))
@@ -54,16 +55,25 @@ def run(checks):
             brokers.start_all()
             brokers.await_ready(*brokers.names())
             acks = fill(brokers)
-            brokers.follow(create)
+            (created,) = brokers.follow(create)
             listed, verified = brokers.follow(look)
             checks.check("before-upgrade" in listed and "restorable" in listed, "the backup is listed", listed)
             checks.check("intact" in verified, "and verified", verified)
-            brokers.follow(restore_topic)
+            (copied,) = brokers.follow(restore_topic)
             address = brokers.address_of(brokers.leader(brokers.names()))
             copies = sum(remoting.queue_bounds(address, "Recovered", queue)[1] for queue in range(QUEUES))
             checks.check(copies == backup.stored(brokers, brokers.names()[0]), f"{copies} messages are restored")
             backup.lose_all(brokers)
-            backup.restore_all(checks, brokers, restore_group, acks, "restored:")
+            (restored,) = backup.restore_all(checks, brokers, restore_group, acks, "restored:")
+            for page, command, output in (
+                ("backup", "backup create", created),
+                ("backup", "backup list", listed),
+                ("backup", "backup verify", verified),
+                ("restore", "--topic", copied),
+                ("restore", "--backup", restored),
+            ):
+                wrong = transcripts.unprinted(f"broker/docs/{page}.md", command, output)
+                checks.check(not wrong, f"{page}.md shows what {command} prints", (wrong, output))
         finally:
             brokers.stop()
 

@@ -139,7 +139,7 @@ def lose_all(brokers):
 
 
 def restore_all(checks, brokers, commands, acks, success="done:"):
-    """Restores the group from the copy and checks that it tolerates the loss of a broker again."""
+    """Restores the group from the copy and checks that it tolerates the loss of a broker again. Returns the outputs."""
     outputs = brokers.follow(commands)
     checks.check(any(success in output for output in outputs), "the copy carries on alone", outputs)
     brokers.await_ready(*brokers.names())
@@ -155,6 +155,7 @@ def restore_all(checks, brokers, commands, acks, success="done:"):
     others = [name for name in brokers.names() if name != leader]
     e2e.await_that("a new leader", e2e.LEADER_TIMEOUT, lambda: brokers.leader(others))
     checks.check(True, "the group bears the loss of a broker")
+    return outputs
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ import java_import_hosts as hosts
 import java_import_live as live
 import java_import_sites as sites
 import remoting
+import transcripts
 from delivery import SEND_BACK, decode
 from java_import import equal, refused
 from java_import_sites import eventually
@@ -41,6 +42,12 @@ def create(address, topic, queues):
 def bodies(address, topic, queue):
     with remoting.Connection(address, sites.TIMEOUT) as connection:
         return [message.body for message in decode(remoting.pull(connection, topic, queue, 0)[1])]
+
+
+def check_page(checks, outputs):
+    for option, output in outputs.items():
+        wrong = transcripts.unprinted("broker/docs/migration.md", option, output)
+        checks.check(not wrong, f"the page shows what {option} prints", wrong)
 
 
 class Returner(threading.Thread):
@@ -139,10 +146,11 @@ def run(checks):
         traffic.await_progress()
         filler, returner = remoting.queue_bounds(group.master(), FILLER, 0), Returner(group.master())
         begin = time.time()
-        print(site.must_import("--cut-over", "--accept-loss", "--stop", site.stop_command()), end="")
+        print(cut_over := site.must_import("--cut-over", "--accept-loss", "--stop", site.stop_command()), end="")
         imported = time.time()
         print(f"the cut-over of both names took {imported - begin:.2f} s")
         checks.check(follower.await_end(sites.TIMEOUT) == 0, "the import that followed has finished", follower.text())
+        check_page(checks, {"--dry-run": report, "--follow": follower.text(), "--cut-over": cut_over})
         print(follower.text(), end="")
         traffic.await_progress()
         check_new_group(checks, group, filler, returner)

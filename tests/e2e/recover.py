@@ -24,6 +24,7 @@ import classic
 import cluster as e2e
 import pages
 import remoting
+import transcripts
 
 PAGE = e2e.REPOSITORY / "broker" / "docs" / "recovery.md"
 SECTION = "## Most disks are lost"
@@ -251,6 +252,8 @@ def look(checks, brokers, runbook):
     output = brokers.must(command)
     print("  " + output.strip().replace("\n", "\n  "))
     checks.check(fingerprint(brokers.data(survivor)) == before, "to look changes nothing")
+    wrong = transcripts.unprinted("broker/docs/recovery.md", "recover -c", output)
+    checks.check(not wrong, "the page shows what it prints", wrong)
     code, refused = brokers.run(command + " --only-survivor")
     unchanged = fingerprint(brokers.data(survivor)) == before
     checks.check(code == 1 and unchanged, "without an answer nothing happens", (code, refused))

@@ -2,6 +2,9 @@
 
 A page may have two kinds of comments. `<!-- local: OPTIONS -->` gives the options of `raftmq local`, and
 `<!-- run: COMMAND -->` runs a command that the reader does not see.
+
+A procedure that needs more than a local cluster has a script of its own. Its page shows a command in an `sh` block and
+a sample of the output in the `text` block after it.
 """
 
 import contextlib
@@ -73,3 +76,15 @@ def on_terminal(shell: pages.Shell, command: str) -> str:
 def comparable(output: str) -> list[list[str]]:
     """Returns the words of each line, without what differs from run to run. That includes the order of the lines."""
     return sorted(VOLATILE.sub(" ?", line).split() for line in output.splitlines())
+
+
+def unprinted(page: str, command: str, output: str) -> list[str]:
+    """Returns the lines of the sample after a command that its output lacks. Numbers, ids and URLs may differ."""
+
+    def shape(line: str) -> list[str]:
+        return re.sub(r"\S*(\d|://)\S*|\b[a-f]{12}\b,?", "?", line).split()
+
+    blocks = re.findall(r"^```sh\n(.*)\n```\n\n```text\n((?s:.*?))^```", pages.read(page), re.MULTILINE)
+    (sample,) = (sample for shown, sample in blocks if command in shown)
+    printed = [shape(line) for line in output.splitlines()]
+    return [line for line in sample.splitlines() if line and shape(line) not in printed]
