@@ -24,7 +24,8 @@ class Deployment(Group):
         self.authority = Authority(site.folder / "certificates")
         complete = {**secured_settings(self.authority), **(settings or {})}
         if "archiveUrl" not in complete:
-            bucket = site.enter_context(s3.seaweedfs(site.scratch(), tls=True))
+            # A real bucket has processors of its own. Here each upload would take most of a core from the brokers.
+            bucket = site.enter_context(s3.seaweedfs(site.scratch(), tls=True, idle=True))
             credentials = bucket.credentials_file(site.folder / "credentials")
             complete |= {"archiveUrl": bucket.url("production"), "archiveCredentialsPath": credentials}
         super().__init__(site, program, complete)

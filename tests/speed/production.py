@@ -19,6 +19,8 @@ FIRST_RATE, LEAST_RATE, FACTOR, HALVINGS = 2000, 100, 2, 3
 TRIES = 2
 # Unit: seconds.
 LAG = 2
+# The archive uploads this often, and a shorter run would include an upload only by chance. Unit: seconds.
+SECONDS_MIN = 5
 
 
 def at_rate(site: Site, program: str, rate: int, seconds: int) -> Figures:
@@ -74,7 +76,7 @@ def highest(attempt: Callable[[int], Figures]) -> Figures:
 def measure(new_site: Callable[[], Site], program: str, seconds: int) -> Figures:
     def attempt(rate: int) -> Figures:
         with new_site() as site:
-            figures = at_rate(site, program, rate, seconds)
+            figures = at_rate(site, program, rate, max(seconds, SECONDS_MIN))
         print("  " + ", ".join(f"{name} {value:.0f}" for name, value in figures.items()), file=sys.stderr, flush=True)
         return figures
 

@@ -175,8 +175,9 @@ def running(command: list[str], folder: pathlib.Path, address: str) -> Iterator[
 
 
 @contextlib.contextmanager
-def seaweedfs(folder: pathlib.Path, host: str = "127.0.0.1", tls: bool = False) -> Iterator[Server]:
-    """Runs SeaweedFS with its data in the new folder `folder/seaweedfs`. Only its S3 service listens on `host`."""
+def seaweedfs(folder: pathlib.Path, host: str = "127.0.0.1", tls: bool = False, idle: bool = False) -> Iterator[Server]:
+    """Runs SeaweedFS with its data in the new folder `folder/seaweedfs`. Only its S3 service listens on `host`. With
+    `idle`, it gets only the processor time that others leave."""
     folder = folder.resolve() / "seaweedfs"
     folder.mkdir(parents=True)
     identity = {
@@ -214,7 +215,7 @@ def seaweedfs(folder: pathlib.Path, host: str = "127.0.0.1", tls: bool = False) 
         pair = authority.issue("s3", [f"IP:{host}"])
         options |= {"s3.cert.file": pair.cert, "s3.key.file": pair.key}
     command = [program("weed"), "server", *(f"-{name}={value}" for name, value in options.items())]
-    with running(command, folder, join(host, ports["s3.port"])) as server:
+    with running(["chrt", "--idle", "0"] * idle + command, folder, join(host, ports["s3.port"])) as server:
         server.await_success("SeaweedFS to create the bucket", lambda: server.call("PUT", ""))
         if authority:
             server.endpoint, server.authority = f"https://{join(host, ports['s3.port.https'])}", authority
