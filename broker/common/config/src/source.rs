@@ -63,11 +63,19 @@ impl Source {
         self.arguments.iter().any(is)
     }
 
-    /// Writes requested changes into the configuration file, so that the next start has them.
+    /// Writes requested changes into the configuration file, so that the next start has them. Writes nothing if the
+    /// files have these values already.
     ///
     /// # Errors
     /// When there is no file, or it cannot be written.
     pub fn keep(&self, wanted: &Properties) -> Result<(), ChangeError> {
+        let has_all = |saved: Properties| {
+            let mut entries = wanted.entries.iter();
+            entries.all(|entry| saved.get(&entry.key) == Some(entry.value.as_str()))
+        };
+        if self.properties().is_ok_and(has_all) {
+            return Ok(());
+        }
         let path = self.files.last().ok_or(ChangeError::NoFile)?;
         let failed = |error| ChangeError::File {
             file: path.display().to_string(),

@@ -185,10 +185,11 @@ fn change_config(node: &Node, wanted: &Properties) -> Result<(), Error> {
         for warning in warnings {
             tracing::warn!("{warning}");
         }
+        // A value that is in force may be only a default, and the next release may have another one.
+        present.source.keep(wanted)?;
         if changed == *present {
             return Ok(None);
         }
-        present.source.keep(wanted)?;
         for Entry { key, value, .. } in &wanted.entries {
             tracing::info!(key, value, "configuration changed");
         }
