@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftmq_host::net::Net;
 use raftmq_remoting::body::{ClusterInfo, TopicRouteData};
-use raftmq_remoting::{RemotingCommand, RequestCode, request};
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, request};
 
 use crate::{Answered, ClientError, Connector};
 
@@ -55,12 +55,26 @@ impl NameServers {
     /// # Errors
     /// [`ClientError::NoNameServer`], or the error of one whose TLS settings do not fit.
     pub async fn ask(&self, request: &RemotingCommand) -> Result<Answered, ClientError> {
-        let mut errors = Vec::new();
+        self.ask_until(request, |_| true).await
+    }
+
+    /// Returns the first response that `is_informed` accepts, or else the first response. A name server that has just
+    /// started knows nothing until the brokers register.
+    async fn ask_until(
+        &self,
+        request: &RemotingCommand,
+        is_informed: impl Fn(&Answered) -> bool,
+    ) -> Result<Answered, ClientError> {
+        let (mut first, mut errors) = (None, Vec::new());
         for address in &self.addresses {
             match self.ask_one(address, request).await {
-                Ok(answered) => return Ok(answered),
+                Ok(answered) if is_informed(&answered) => return Ok(answered),
+                Ok(answered) => first = first.or(Some(answered)),
                 Err(error) => errors.push(error),
             }
+        }
+        if let Some(answered) = first {
+            return Ok(answered);
         }
         let reasons: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let mismatch = errors.into_iter().find(ClientError::is_mismatch);
@@ -86,7 +100,8 @@ impl NameServers {
     /// [`ClientError::Answer`] with TOPIC_NOT_EXIST for an unknown topic.
     pub async fn route(&self, topic: &str) -> Result<TopicRouteData, ClientError> {
         let request = request::route(topic).with_ext("acceptStandardJsonOnly", "true");
-        self.ask(&request).await?.success()?.body()
+        let knows = |answered: &Answered| answered.code() != ResponseCode::TOPIC_NOT_EXIST;
+        self.ask_until(&request, knows).await?.success()?.body()
     }
 
     /// Returns all brokers.
@@ -95,7 +110,11 @@ impl NameServers {
     /// [`ClientError::NoNameServer`].
     pub async fn cluster(&self) -> Result<ClusterInfo, ClientError> {
         let request = RemotingCommand::request(RequestCode::GET_BROKER_CLUSTER_INFO);
-        self.ask(&request).await?.success()?.body()
+        let knows = |answered: &Answered| {
+            let info = answered.body::<ClusterInfo>();
+            !info.is_ok_and(|info| info.broker_addr_table.is_empty())
+        };
+        self.ask_until(&request, knows).await?.success()?.body()
     }
 
     /// Returns the brokers of each name server that answers. It asks all at once, and waits only briefly.
