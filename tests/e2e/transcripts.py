@@ -24,7 +24,7 @@ LOOKS = re.compile(r"raftmq (health|status|\w+ (lag|list|trace|usage|find|stats|
 VOLATILE = re.compile(
     r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d"  # times
     r"|(?<!\S)[\w-]{32}(?!\S)"  # message ids and secrets
-    r"|(?<=\d):\d{4,5}\b"  # ports
+    r"|(?<=\d):\d{4,5}\b(?: --address \S+$)?"  # ports, and the option that a cluster on other ports needs
     r"|\d+\.\d(?![\d.])|\d+ ?%"  # rates and the usage of the disk
     r"|(?<=term )\d+|(?<=pid )\d+|(?<=current) +\d+"  # terms, process ids and revisions of the catalog
     r"|(?<=follower) +\d+"  # entries by which a follower is behind
