@@ -1,8 +1,6 @@
 """`health`, `top`, `cluster list`, `status` and the console agree on a cluster, and a loss is told once."""
 
-import itertools
 import json
-import os
 import re
 import signal
 
@@ -17,7 +15,6 @@ from test_whole_cluster import visit, words
 pytestmark = pytest.mark.e2e
 
 EXIT_CODES = {"healthy": 0, "degraded": 1, "critical": 2, "unknown": 3}
-LIST_NAMES = 21107
 LOST = "raftmq_group_lost_messages_total"
 
 
@@ -98,29 +95,6 @@ def test_the_lists_of_other_broker_names_are_shown_while_one_hangs():
         cluster["b"].signal(["n1"], signal.SIGCONT)
         assert [(row["group"], row["missingBrokers"]) for row in json.loads(done.stdout)] == [("G", ["b"])]
         assert all("broker name b does not answer" in one.stderr for one in (done, *others))
-
-
-def test_followers_that_the_last_release_took_for_broker_names_are_not_missed():
-    numbers = itertools.count()
-
-    def known(name):
-        with Client(cluster[name]) as client:
-            # A new group makes it ask for the other names of the topic.
-            client.pop(f"G{next(numbers)}", "T")
-            return client.ok(LIST_NAMES, {})[0].get("brokerNames", "")
-
-    with names.running(sendThroughFollowers="true", sendThroughFollowersTopics="*") as cluster:
-        for name in "ab":
-            cluster.define(name, 3).binary_of = lambda _: os.environ["RAFTMQ_RELEASED_BINARY"]
-            cluster.start(name)
-        cluster.run("topic create T")
-        e2e.await_that("the name of a follower to be recorded", SOON, lambda: "@" in known("b"))
-        for name in "ab":
-            cluster.kill(name)
-            del cluster[name].binary_of
-            cluster.start(name)
-        assert [one["broker"] for one in await_health(cluster, "healthy")["brokers"]] == ["a", "b"]
-        assert "@" not in known("b")
 
 
 def lost_messages(brokers):

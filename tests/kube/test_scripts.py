@@ -100,7 +100,7 @@ def test_node(script, node_with_chart):
 
 @pytest.mark.upgrade
 @pytest.mark.parametrize(
-    "variable", [f"RAFTMQ_{name}_BINARY" for name in ("RELEASED", "LEVEL_6", "FIRST_RELEASE", "EARLIER")]
+    "variable", [f"RAFTMQ_{name}_BINARY" for name in ("RELEASED", "LEVEL_14", "LEVEL_6", "FIRST_RELEASE", "EARLIER")]
 )
 def test_upgrade(variable, kube_bed, monkeypatch):
     monkeypatch.setenv("RAFTMQ_EARLIER_BINARY", os.environ[variable])
@@ -113,5 +113,7 @@ def test_a_cluster_of_the_released_operator_is_taken_over(kube_bed):
 
 
 @pytest.mark.upgrade
-def test_a_released_cluster_is_secured(kube_bed):
+@pytest.mark.parametrize("variable", ["RAFTMQ_RELEASED_BINARY", "RAFTMQ_LEVEL_14_BINARY"])
+def test_a_released_cluster_is_secured(variable, kube_bed, monkeypatch):
+    monkeypatch.setenv("RAFTMQ_RELEASED_BINARY", os.environ[variable])
     run_script(HERE, "secure.py --java", TIMEOUT, kube_bed)
