@@ -4,20 +4,21 @@
 use std::{
     fmt::Debug,
     io,
-    ops::{Bound, RangeBounds, RangeInclusive},
+    ops::{Bound, Range, RangeBounds, RangeInclusive},
     sync::Arc,
     time::Duration,
 };
 
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, stream};
 use openraft::{
-    LogState, OptionalSend, RaftLogReader,
+    EntryPayload, LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
     vote::leader_id_std,
 };
-use raftmq_store::{CommitLog, FlushPolicy, LogId as StoreLogId, StoreError};
+use raftmq_store::{CommitLog, EntryKind, FlushPolicy, LogId as StoreLogId, StoreError};
 use tokio::time::{Instant, sleep};
 
+use super::bookmark::{Proposed, bookmark};
 use super::boundary::SnapshotBoundaries;
 use super::election_pace::ElectionPace;
 use super::newest_vote::NewestVote;
@@ -31,6 +32,9 @@ use crate::host::simulated;
 const REPLICATION_READ_BYTES: u64 = 1 << 20;
 /// Maximum bytes of entries that one step of a read for applying returns.
 const APPLY_READ_BYTES: u64 = 4 << 20;
+/// Bytes of commands beyond which a read of a whole range returns bookmarks. At a start, openraft reads 64 entries at a
+/// time. So many of the usual size fit, and are not read twice.
+const RANGE_BYTES_MAX: usize = 16 << 20;
 /// Pause between checks whether a damaged entry has been repaired.
 const MEND_PAUSE: Duration = Duration::from_millis(20);
 /// How long a leader waits for a damaged entry. Finding the damage takes a read of its 1 GiB segment, about 10 s on a
@@ -52,6 +56,9 @@ pub(crate) struct LogStore {
     pub(super) removals: Removals,
     pub(super) newest_vote: NewestVote,
     pub(super) pace: ElectionPace,
+    /// Whether the last vote that this process has saved is for itself. Only then does it append entries of its own.
+    pub(super) has_own_vote: bool,
+    proposed: Proposed,
     /// With `ASYNC_FLUSH`, the end of the log at the start. Entries up to it may be committed although Raft is not
     /// told so, see `start.rs`.
     doubted: Option<u64>,
@@ -69,7 +76,19 @@ impl LogStore {
             removals: Removals::default(),
             newest_vote: NewestVote::default(),
             pace: ElectionPace::default(),
+            has_own_vote: false,
+            proposed: Proposed::default(),
         }
+    }
+
+    /// Reads one step of the entries `from..to`, which begins with the first of them.
+    pub(super) async fn read_step(&self, from: u64, to: u64) -> Result<Vec<Entry>, io::Error> {
+        self.read(from, to, APPLY_READ_BYTES).await
+    }
+
+    async fn read_entry(&self, index: u64) -> Result<Entry, io::Error> {
+        let mut read = self.read_step(index, index + 1).await?;
+        read.pop().ok_or_else(|| lacking(index..index + 1))
     }
 
     /// Reads entries from the log. Waits while a damaged entry is being repaired, or while no file descriptors are
@@ -131,6 +150,10 @@ impl LogStore {
     }
 }
 
+fn lacking(indexes: Range<u64>) -> io::Error {
+    io::Error::other(format!("the log lacks entries of {indexes:?}"))
+}
+
 /// Runs blocking file work away from the Raft runtime, so that heartbeats go on meanwhile.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
@@ -181,9 +204,19 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let (from, to) = self.clip(&range);
         // Purged entries may be missing here, but not in `entries_stream`, from which Raft applies.
         let mut from = from.max(self.log.first_index());
-        let mut entries = Vec::new();
+        let (mut entries, mut bytes) = (Vec::new(), 0);
         while from < to {
-            let read = self.read(from, to, APPLY_READ_BYTES).await?;
+            let mut read = self.read_step(from, to).await?;
+            // openraft looks only at ids and memberships, and passes the rest on to the state machine.
+            for entry in &mut read {
+                if let EntryPayload::Normal(batch) = &entry.payload {
+                    let is_full = bytes >= RANGE_BYTES_MAX;
+                    bytes += batch.payload.len();
+                    if is_full {
+                        *entry = bookmark(entry.log_id);
+                    }
+                }
+            }
             let Some(last) = read.last() else { break };
             from = last.log_id.index() + 1;
             entries.extend(read);
@@ -191,6 +224,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(entries)
     }
 
+    /// Returns bookmarks in place of nearly all entries, see `bookmark.rs`.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -199,27 +233,16 @@ impl RaftLogReader<TypeConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (from, to) = self.clip(&range);
-        let store = self.clone();
-        // Bounded steps instead of one vector: after a restart the range may be the whole log.
-        let steps = stream::unfold(from, move |from| {
-            let store = store.clone();
-            async move {
-                if from >= to {
-                    return None;
-                }
-                let read = store.read(from, to, APPLY_READ_BYTES).await;
-                let next = match &read {
-                    Ok(entries) => entries.last().map_or(to, |entry| entry.log_id.index() + 1),
-                    Err(_) => to,
-                };
-                let items: Vec<Result<Entry, io::Error>> = match read {
-                    Ok(entries) => entries.into_iter().map(Ok).collect(),
-                    Err(error) => vec![Err(error)],
-                };
-                Some((stream::iter(items), next))
-            }
-        });
-        Box::pin(steps.flatten())
+        let mut shown = Vec::new();
+        for (index, is_whole) in self.proposed.to_show(from..to) {
+            let id = self.log.entry_id(index);
+            shown.push(match id.filter(|_| from >= self.log.first_index()) {
+                Some(_) if is_whole => self.read_entry(index).await,
+                Some(id) => Ok(bookmark(log_id(id))),
+                None => Err(lacking(from..to)),
+            });
+        }
+        stream::iter(shown)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -284,6 +307,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.newest_vote.note(*vote);
+        self.has_own_vote = vote.leader_id.voted_for == self.id;
         let log = Arc::clone(&self.log);
         let bytes = encode_vote(vote);
         let began = Instant::now();
@@ -327,6 +351,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (entries, crcs): (Vec<_>, Vec<_>) = stored.collect::<Result<_, _>>()?;
         let ids = entries.first().zip(entries.last());
         let ids = ids.map(|(first, last)| (first.id, last.id));
+        for entry in entries.iter().filter(|_| self.has_own_vote) {
+            let is_membership = entry.kind == EntryKind::Membership;
+            self.proposed.note(entry.id.index, is_membership);
+        }
         let done = move |result: io::Result<()>| {
             if let (Ok(()), Some((first, last))) = (&result, ids) {
                 simulated(|simulation| simulation.acknowledgeable(first, last));
@@ -371,6 +399,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         let purged = blocking(purge).await?;
         self.removals.begin(log, purged);
+        self.proposed.purge(id.index + 1);
         Ok(())
     }
 }
@@ -378,9 +407,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use raftmq_store::{EntryKind, LogConfig, LogPosition, NewEntry, RealDisk};
+    use futures::StreamExt as _;
+    use raftmq_store::{LogConfig, LogPosition, NewEntry, RealDisk};
 
     use super::*;
+    use crate::raft::bookmark::is_bookmark;
 
     #[test]
     fn a_vote_survives_its_byte_form() {
@@ -423,6 +454,28 @@ mod tests {
         assert_eq!(store.try_get_log_entries(0..3).await.unwrap(), []);
         let applied: Vec<_> = store.entries_stream(0..5).await.collect().await;
         assert!(matches!(&applied[..], [Err(_)]));
+    }
+
+    #[tokio::test]
+    async fn raft_never_holds_the_commands_of_a_long_range() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = LogConfig::new(dir.path());
+        let (log, ..) = CommitLog::open(Arc::new(RealDisk), config, None).unwrap();
+        let payload = Bytes::from(vec![7; RANGE_BYTES_MAX / 4]);
+        let large = |index| NewEntry {
+            kind: EntryKind::Normal,
+            count: 1,
+            payload: payload.clone(),
+            ..blank(index)
+        };
+        log.append((0..6).map(large).collect(), Box::new(|_| {}))
+            .unwrap();
+        let mut store = LogStore::new(log, SnapshotBoundary::default(), 1);
+        let read = store.try_get_log_entries(0..6).await.unwrap();
+        let marked = Vec::from_iter(read.iter().map(is_bookmark));
+        assert_eq!(marked, [false, false, false, false, true, true]);
+        let commit: Vec<_> = store.entries_stream(0..6).await.collect().await;
+        assert!(matches!(&commit[..], [Ok(last)] if *last == read[5]));
     }
 
     #[tokio::test]

@@ -204,6 +204,7 @@ impl Node {
             Arc::clone(machine.index()),
         );
         let machine = RaftMachine::new(RaftMachineParts {
+            id: 1,
             machine,
             checkpoints: Arc::clone(&checkpoints),
             writer,

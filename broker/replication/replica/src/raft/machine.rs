@@ -26,7 +26,8 @@ use tokio::{task::yield_now, time::Instant};
 pub(crate) use self::snapshot::{Decoded, SnapshotData, receive_snapshot, snapshot_meta};
 use self::snapshot::{decode_snapshot, pieces_of, snapshot_of};
 use super::{
-    log_store::{SnapshotBoundary, storage_error},
+    bookmark::is_bookmark,
+    log_store::{LogStore, SnapshotBoundary, storage_error},
     repair_peers::blocking,
     types::{
         Batch, Entry, LogId, Replies, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
@@ -92,6 +93,8 @@ impl SnapshotTarget {
 pub(crate) struct RaftMachine {
     machine: Arc<Machine>,
     log: Arc<CommitLog>,
+    /// Reads the entries that bookmarks stand for.
+    reader: LogStore,
     checkpoints: Arc<Checkpoints>,
     writer: CheckpointWriter,
     snapshot_target: SnapshotTarget,
@@ -110,6 +113,8 @@ pub(crate) struct RaftMachine {
 /// What the apply task starts from.
 #[derive(Debug)]
 pub(crate) struct RaftMachineParts {
+    /// Id of this node.
+    pub id: u64,
     pub machine: Arc<Machine>,
     pub checkpoints: Arc<Checkpoints>,
     pub writer: CheckpointWriter,
@@ -150,8 +155,10 @@ fn invalid(error: impl std::fmt::Display) -> io::Error {
 impl RaftMachine {
     /// Creates a state machine from restored parts.
     pub(crate) fn new(parts: RaftMachineParts) -> Result<Self, io::Error> {
+        let log = Arc::clone(parts.machine.log());
         Ok(Self {
-            log: Arc::clone(parts.machine.log()),
+            reader: LogStore::new(Arc::clone(&log), Arc::clone(&parts.boundary), parts.id),
+            log,
             machine: parts.machine,
             checkpoints: parts.checkpoints,
             writer: parts.writer,
@@ -165,6 +172,45 @@ impl RaftMachine {
             output: Output::default(),
             metrics: parts.metrics,
         })
+    }
+
+    /// Applies the log up to the entry `last`, and returns the replies to that one.
+    async fn apply_until(&mut self, last: LogId) -> Result<Replies, io::Error> {
+        let mut replies = Replies::default();
+        while self.applied != Some(last) {
+            let next = self.applied.map_or(0, |applied| applied.index() + 1);
+            let step = self.reader.read_step(next, last.index() + 1).await?;
+            if step.is_empty() {
+                return Err(invalid(format!("the log lacks the entry {last}")));
+            }
+            for entry in step {
+                replies = self.apply_entry(&entry).await?;
+            }
+        }
+        Ok(replies)
+    }
+
+    async fn apply_entry(&mut self, entry: &Entry) -> Result<Replies, io::Error> {
+        // Entries in memory are available at once: a node that catches up would apply thousands
+        // of them in one go. Counted across calls, since at start each has only a few entries.
+        if self.turn_commands >= TURN_COMMANDS {
+            self.turn_commands = 0;
+            yield_now().await;
+        }
+        let replies = match &entry.payload {
+            EntryPayload::Blank => self.skip(entry.log_id)?,
+            EntryPayload::Normal(batch) => {
+                self.turn_commands += batch.count;
+                self.apply_normal(entry.log_id, batch).await?
+            }
+            EntryPayload::Membership(membership) => {
+                self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+                self.skip(entry.log_id)?
+            }
+        };
+        self.applied = Some(entry.log_id);
+        show(entry)?;
+        Ok(replies)
     }
 
     async fn apply_normal(&mut self, id: LogId, batch: &Batch) -> Result<Replies, io::Error> {
@@ -372,27 +418,12 @@ impl RaftStateMachine<TypeConfig> for RaftMachine {
     {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            let replies = match &entry.payload {
-                EntryPayload::Blank => self.skip(entry.log_id)?,
-                EntryPayload::Normal(batch) => {
-                    self.turn_commands += batch.count;
-                    self.apply_normal(entry.log_id, batch).await?
-                }
-                EntryPayload::Membership(membership) => {
-                    self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                    self.skip(entry.log_id)?
-                }
+            let replies = match is_bookmark(&entry) {
+                true => self.apply_until(entry.log_id).await?,
+                false => self.apply_entry(&entry).await?,
             };
-            self.applied = Some(entry.log_id);
-            show(&entry)?;
             if let Some(responder) = responder {
                 responder.send(replies);
-            }
-            // Entries in memory are available at once: a node that catches up would apply thousands
-            // of them in one go. Counted across calls, since at start each has only a few entries.
-            if self.turn_commands >= TURN_COMMANDS {
-                self.turn_commands = 0;
-                yield_now().await;
             }
         }
         Ok(())

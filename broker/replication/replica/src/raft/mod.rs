@@ -6,6 +6,7 @@
 
 mod alone;
 mod append_stream;
+mod bookmark;
 mod boundary;
 mod candidacy;
 mod candidate;

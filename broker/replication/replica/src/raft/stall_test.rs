@@ -94,6 +94,7 @@ async fn start() -> Raft<TypeConfig, RaftMachine> {
     );
     let boundary = SnapshotBoundary::default();
     let machine = RaftMachine::new(RaftMachineParts {
+        id: 1,
         machine: Arc::new(Machine::new(
             State::new(),
             queues,

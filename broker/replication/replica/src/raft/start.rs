@@ -160,6 +160,7 @@ pub(super) fn raft_machine(
     );
     let snapshot_target = SnapshotTarget::begin(log, &parts.checkpoints, parts.applied);
     let machine = RaftMachine::new(RaftMachineParts {
+        id: parts.raft.self_id,
         machine: Arc::clone(&parts.machine),
         checkpoints: Arc::clone(&parts.checkpoints),
         writer,

@@ -9,6 +9,7 @@
 //! [`SuiteLog`] and [`SuiteMachine`] do that first, with the means of the broker:
 //! - a log that begins at another index than 0, or ends before an index that is purged: a snapshot
 //!   up to there came from another node;
+//! - a stream with every entry of a range: this node has proposed them, see `bookmark.rs`;
 //! - a purge: the retention has taken a checkpoint there, which stays the snapshot of what is gone;
 //! - a snapshot on demand: a checkpoint at what is applied. Ours are taken where a segment ends, and
 //!   the suite applies no messages that could fill one;
@@ -157,6 +158,7 @@ impl Node {
             Arc::clone(self.machine.index()),
         );
         RaftMachine::new(RaftMachineParts {
+            id: 1,
             machine: Arc::clone(&self.machine),
             checkpoints: Arc::clone(&self.checkpoints),
             writer,
@@ -294,6 +296,7 @@ impl RaftLogStorage<TypeConfig> for SuiteLog {
             let term = first.log_id.committed_leader_id().term;
             self.purge(LogId::new_term_index(term, before)).await?;
         }
+        self.store.has_own_vote = true;
         self.store.append(entries, callback).await
     }
 

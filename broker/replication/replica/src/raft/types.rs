@@ -32,6 +32,8 @@ pub(crate) struct Batch {
     pub physical_offset: u64,
     /// CRC-32C of `payload`. It goes with the bytes into each log, and from there to the next member.
     pub crc: u32,
+    /// Whether this only stands for entries of the log, see `bookmark.rs`.
+    pub is_bookmark: bool,
 }
 
 impl Batch {
@@ -42,6 +44,7 @@ impl Batch {
             payload,
             count,
             physical_offset: 0,
+            is_bookmark: false,
         }
     }
 }
@@ -188,6 +191,7 @@ pub(crate) fn from_stored((entry, crc): (StoredEntry, u32)) -> Result<Entry, io:
             count: entry.count,
             physical_offset,
             crc,
+            is_bookmark: false,
         }),
         EntryKind::Membership => EntryPayload::Membership(decode_membership(&entry.payload)?),
     };

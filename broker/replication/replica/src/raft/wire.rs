@@ -325,7 +325,10 @@ const ENTRY_HEAD_BYTES: usize = 8 + 8 + 1 + 4 + 4;
 fn content(entry: &Entry) -> Result<(u8, u32, Cow<'_, Bytes>), io::Error> {
     Ok(match &entry.payload {
         EntryPayload::Blank => (BLANK, 0, Cow::Owned(Bytes::new())),
-        EntryPayload::Normal(batch) => (NORMAL, batch.count, Cow::Borrowed(&batch.payload)),
+        EntryPayload::Normal(batch) => {
+            assert!(!batch.is_bookmark, "a follower would store an empty entry");
+            (NORMAL, batch.count, Cow::Borrowed(&batch.payload))
+        }
         EntryPayload::Membership(members) => {
             (MEMBERSHIP, 1, Cow::Owned(encode_membership(members)?))
         }
