@@ -4,6 +4,7 @@ use std::{future::pending, sync::Arc};
 
 use futures::future::BoxFuture;
 use raftmq_auth::{Permission, User};
+use raftmq_host::budget::{Account, BUDGET_BYTES_MIN, Budget};
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::machine::Machine;
 use raftmq_store::{StoreError, timer::TimerUnit};
@@ -53,6 +54,12 @@ pub trait Access: Send + Sync {
 
     /// Returns the state, consume queue and log of this broker.
     fn machine(&self) -> &Machine;
+
+    /// Opens an account in the memory budget of this broker. By default it has a small budget to itself.
+    #[doc(hidden)]
+    fn account(&self) -> Arc<Account> {
+        Budget::unseen(BUDGET_BYTES_MIN).account()
+    }
 
     /// Whether the caller may see the messages of a topic. Asked for each message read from [`Self::machine`].
     fn may_read(&self, topic: &str) -> bool {

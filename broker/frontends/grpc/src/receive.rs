@@ -6,7 +6,10 @@ mod rotation;
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
-use raftmq_host::process::random_number;
+use raftmq_host::{
+    budget::{Holder, NoRoom, Permit},
+    process::random_number,
+};
 use raftmq_proto::v2::{Code, FilterExpression, FilterType, Message, ReceiveMessageRequest};
 use raftmq_remoting::{
     message::{MessageView, views},
@@ -15,6 +18,7 @@ use raftmq_remoting::{
 use raftmq_service::{
     access::Permission,
     context::Context,
+    error::Error,
     leader::Repeat,
     pop::{Expression, Polled, PopMessages, Popped, PoppedQueue, Queues, Start, lite::PopLite},
 };
@@ -100,6 +104,12 @@ pub(crate) fn receive(
             Code::MessageNotFound,
             "no new message",
         )?;
+        // What another broker has relayed was not reserved here. If it is refused, it returns after its invisible time.
+        let bytes = messages.iter().map(|message| message.body.len()).sum();
+        if call.account.try_take(Holder::Answers, bytes).is_none() {
+            gateway.broker.metrics.limit_reached("memory_budget");
+            return Err(Error::from(NoRoom::Busy).into());
+        }
         Ok(messages)
     })
 }
@@ -265,7 +275,9 @@ impl Poll {
                     ));
                 }
             };
-            let (messages, withheld) = self.sort(&popped, is_lite);
+            let mut memory = Vec::new();
+            let (messages, withheld) = self.sort(&popped, is_lite, &mut memory);
+            let is_short = memory.iter().any(Result::is_err);
             let mut settling = Vec::new();
             for (handle, why) in withheld {
                 settling.push(self.settle(handle, why));
@@ -275,6 +287,9 @@ impl Poll {
                     error = failure.text,
                     "a withheld message returns after its invisible time"
                 );
+            }
+            if messages.is_empty() && is_short {
+                return Err(Error::from(NoRoom::Busy).into());
             }
             if !messages.is_empty() || self.context.is_abandoned() || self.time_left().is_zero() {
                 return Ok(messages);
@@ -334,8 +349,14 @@ impl Poll {
         Ok(caller.while_permitted(&needed, popping).await?)
     }
 
-    /// Returns the messages for the client, and the handles of the others.
-    fn sort(&self, popped: &Popped, is_lite: bool) -> (Vec<Message>, Vec<(String, Withheld)>) {
+    /// Returns the messages for the client, and the handles of the others. Adds to `memory` the permit for each body that
+    /// has grown by decompression, or its refusal, after which all messages are given back.
+    fn sort(
+        &self,
+        popped: &Popped,
+        is_lite: bool,
+        memory: &mut Vec<Result<Permit, NoRoom>>,
+    ) -> (Vec<Message>, Vec<(String, Withheld)>) {
         let attempts_max = self.ordered_attempts().unwrap_or(i32::MAX);
         let (mut messages, mut withheld, mut bytes) = (Vec::new(), Vec::new(), 0);
         for queue in &popped.queues {
@@ -351,12 +372,25 @@ impl Poll {
                 }
                 .text();
                 let attempt = attempt_of(queue, &view);
-                if bytes >= ANSWER_BYTES || self.context.is_abandoned() {
+                let is_short = memory.last().is_some_and(Result::is_err);
+                if bytes >= ANSWER_BYTES || is_short || self.context.is_abandoned() {
                     withheld.push((handle, Withheld::GivenBack));
                 } else if attempt > attempts_max {
                     withheld.push((handle, Withheld::Exhausted));
                 } else {
                     let mut message = outgoing::message(&queue.records, &view);
+                    if message.body.len() > view.body().len() {
+                        let metrics = &self.gateway.broker.metrics;
+                        memory.push(self.context.take(
+                            metrics,
+                            Holder::Answers,
+                            message.body.len(),
+                        ));
+                        if memory.last().is_some_and(Result::is_err) {
+                            withheld.push((handle, Withheld::GivenBack));
+                            continue;
+                        }
+                    }
                     let system = message.system_properties.get_or_insert_default();
                     system.receipt_handle = Some(handle);
                     system.delivery_attempt = Some(attempt);

@@ -1,7 +1,7 @@
 //! Decompression of message bodies. Java clients compress bodies of 4 KiB and more, with ZLIB by
 //! default.
 
-use std::io::Read as _;
+use std::io::Read;
 
 use flate2::read::ZlibDecoder;
 use lz4_flex::frame::FrameDecoder;
@@ -28,29 +28,48 @@ pub struct PlainBody {
 /// one. Returns `None` when the body is damaged or its compression is unknown; see [`name`].
 #[must_use]
 pub fn plain_body(body: &[u8], sys_flag: i32, bytes_max: usize) -> Option<PlainBody> {
-    let Some(compression) = name(sys_flag) else {
+    if name(sys_flag).is_none() {
         let shown = body.len().min(bytes_max);
         return Some(PlainBody {
             bytes: body[..shown].to_vec(),
             is_cut: shown < body.len(),
         });
-    };
+    }
     // One extra byte shows whether the body is longer.
     let most = (bytes_max as u64).saturating_add(1);
     let mut bytes = Vec::new();
-    let read = match compression {
-        "ZLIB" => ZlibDecoder::new(body).take(most).read_to_end(&mut bytes),
-        "LZ4" => FrameDecoder::new(body).take(most).read_to_end(&mut bytes),
-        "ZSTD" => {
-            let frame = StreamingDecoder::new_with_max_window_size(body, ZSTD_WINDOW_MAX);
-            frame.ok()?.take(most).read_to_end(&mut bytes)
-        }
-        _ => return None,
-    };
-    read.ok()?;
+    let mut plain = decoder(body, sys_flag)?.take(most);
+    plain.read_to_end(&mut bytes).ok()?;
     let is_cut = bytes.len() > bytes_max;
     bytes.truncate(bytes_max);
     Some(PlainBody { bytes, is_cut })
+}
+
+/// Returns a reader that decompresses a body; `None` if its head is damaged, or if it has no known compression.
+#[doc(hidden)]
+pub fn decoder<'a>(
+    body: impl Read + Send + 'a,
+    sys_flag: i32,
+) -> Option<Box<dyn Read + Send + 'a>> {
+    Some(match name(sys_flag)? {
+        "ZLIB" => Box::new(ZlibDecoder::new(body)),
+        "LZ4" => Box::new(FrameDecoder::new(body)),
+        "ZSTD" => Box::new(StreamingDecoder::new_with_max_window_size(body, ZSTD_WINDOW_MAX).ok()?),
+        _ => return None,
+    })
+}
+
+/// Returns how much memory a [`decoder`] may hold. Unit: bytes.
+#[doc(hidden)]
+#[must_use]
+pub fn decoder_bytes(sys_flag: i32) -> usize {
+    match name(sys_flag) {
+        // A window and an input buffer of 32 KiB each, and tables.
+        Some("ZLIB") => 128 << 10,
+        // Two blocks of LZ4, or a window of ZSTD in a buffer that grows by doubling, and tables.
+        Some("LZ4" | "ZSTD") => 2 * ZSTD_WINDOW_MAX as usize + (1 << 20),
+        _ => 0,
+    }
 }
 
 /// Returns the name of a body's compression, or `None` if it is not compressed.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use raftmq_remoting::compression;
 use raftmq_remoting::message::MessageRecord;
 use raftmq_remoting::message_id;
@@ -44,6 +45,21 @@ pub(crate) struct MessageView {
     reconsume_times: i32,
     /// All properties, including keys and tag.
     properties: BTreeMap<String, String>,
+    #[serde(flatten)]
+    body: StoredBody,
+}
+
+/// A body that is decompressed only while it is printed, so that a list does not hold all of its bodies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(into = "BodyView")]
+struct StoredBody {
+    bytes: Bytes,
+    sys_flag: i32,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct BodyView {
     /// The original body, if it is text.
     body: Option<String>,
     /// The body in Base64, if it is not text.
@@ -54,15 +70,25 @@ pub(crate) struct MessageView {
     compression: Option<&'static str>,
 }
 
-impl MessageView {
-    pub(crate) fn new(broker: &str, message: &MessageRecord) -> Self {
-        let property = |name| message.properties.get(name).map(str::to_owned);
-        let keys = message.properties.get(PROPERTY_KEYS).unwrap_or_default();
-        let (bytes, compression) = plain_body(message);
+impl From<StoredBody> for BodyView {
+    fn from(stored: StoredBody) -> Self {
+        let (bytes, compression) = decompressed(&stored.bytes, stored.sys_flag);
         let (body, body_base64) = match String::from_utf8(bytes) {
             Ok(text) => (Some(text), None),
             Err(error) => (None, Some(STANDARD.encode(error.as_bytes()))),
         };
+        Self {
+            body,
+            body_base64,
+            compression,
+        }
+    }
+}
+
+impl MessageView {
+    pub(crate) fn new(broker: &str, message: &MessageRecord) -> Self {
+        let property = |name| message.properties.get(name).map(str::to_owned);
+        let keys = message.properties.get(PROPERTY_KEYS).unwrap_or_default();
         let properties = message.properties.iter();
         Self {
             topic: message.topic.clone(),
@@ -81,10 +107,15 @@ impl MessageView {
             properties: properties
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .collect(),
-            body,
-            body_base64,
-            compression,
+            body: StoredBody {
+                bytes: message.body.clone(),
+                sys_flag: message.sys_flag,
+            },
         }
+    }
+
+    fn plain(&self) -> BodyView {
+        self.body.clone().into()
     }
 
     /// Returns the line that is printed in front of the body.
@@ -103,7 +134,8 @@ impl MessageView {
 
     /// Returns the beginning of the body on one line.
     fn snippet(&self) -> String {
-        let text = match (&self.body, self.compression) {
+        let plain = self.plain();
+        let text = match (&plain.body, plain.compression) {
             (Some(text), _) => text,
             (None, Some(how)) => return format!("(compressed with {how})"),
             (None, None) => return "(binary)".to_owned(),
@@ -118,9 +150,13 @@ impl MessageView {
 
 /// Returns the decompressed body, or the stored bytes and their compression.
 pub(crate) fn plain_body(message: &MessageRecord) -> (Vec<u8>, Option<&'static str>) {
-    match compression::plain_body(&message.body, message.sys_flag, BODY_BYTES_MAX) {
+    decompressed(&message.body, message.sys_flag)
+}
+
+fn decompressed(body: &[u8], sys_flag: i32) -> (Vec<u8>, Option<&'static str>) {
+    match compression::plain_body(body, sys_flag, BODY_BYTES_MAX) {
         Some(plain) if !plain.is_cut => (plain.bytes, None),
-        _ => (message.body.to_vec(), compression::name(message.sys_flag)),
+        _ => (body.to_vec(), compression::name(sys_flag)),
     }
 }
 
@@ -149,7 +185,8 @@ impl Report for MessageView {
         let properties = self.properties.iter();
         let row = |(name, value): (&String, &String)| [name.clone(), value.clone()];
         table.rows(["PROPERTY", "VALUE"], properties.map(row));
-        match (&self.body, self.compression) {
+        let plain = self.plain();
+        match (&plain.body, plain.compression) {
             (Some(text), _) => table.line(text),
             (None, Some(how)) => table.line(&still_compressed(how)),
             (None, None) => table.line("(binary; --output json has it in Base64)"),
@@ -188,7 +225,6 @@ impl Report for Vec<MessageView> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use raftmq_remoting::properties::Properties;
     use raftmq_remoting::sys_flag::{COMPRESSED, COMPRESSION_ZSTD};
 
@@ -211,22 +247,21 @@ mod tests {
     #[test]
     fn a_body_is_text_or_base64() {
         let text = view("grün".as_bytes(), 0);
+        assert_eq!(text.keys, ["a", "b"]);
+        let text = text.plain();
         assert_eq!(
             (text.body.as_deref(), &text.body_base64),
             (Some("grün"), &None)
         );
-        assert_eq!(text.keys, ["a", "b"]);
-        let binary = view(b"\xff\x00", 0);
+        let binary = view(b"\xff\x00", 0).plain();
         assert_eq!(binary.body_base64.as_deref(), Some("/wA="));
-        let packed = view(b"\xff", COMPRESSED | COMPRESSION_ZSTD);
+        let packed = view(b"\xff", COMPRESSED | COMPRESSION_ZSTD).plain();
         assert_eq!(packed.compression, Some("ZSTD"));
     }
 
     #[test]
     fn the_page_has_the_fields() {
-        let mut message = view(b"\xff", COMPRESSED | COMPRESSION_ZSTD);
-        assert!(message.body.is_none());
-        message.body = Some(String::new());
+        let message = view(b"\xff", COMPRESSED | COMPRESSION_ZSTD);
         let result = "`message show`, `message find`, `consume`";
         assert_documented(result, &message);
     }

@@ -9,7 +9,7 @@ use axum::{
 };
 use raftmq_auth::{Action, Permission};
 
-use super::{Console, Frame, Parts, Problem, sign_in};
+use super::{Console, Frame, Parts, Problem, download, sign_in};
 use crate::{access::Access, authenticator::Authenticator, guard};
 
 type Decision = dyn Fn(&Request) -> Result<Arc<dyn Access>, String> + Send + Sync;
@@ -58,8 +58,14 @@ pub(super) async fn admit(
     let frame = Frame::default().with_visitor(&console, request.headers());
     let mut response = match console.require(Permission::cluster(Action::Get)) {
         Ok(()) => {
-            request.extensions_mut().insert(console);
-            next.run(request).await
+            let is_change = !request.method().is_safe();
+            request.extensions_mut().insert(console.clone());
+            let page = next.run(request).await;
+            match is_change {
+                // Its outcome must be told.
+                true => page,
+                false => download::charge_page(&console, page).await.into_response(),
+            }
         }
         Err(problem) => problem.into_response(),
     };

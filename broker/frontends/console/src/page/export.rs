@@ -1,14 +1,12 @@
 //! Serves the dead letters of a group as JSON lines, from all broker names and newest first.
 
-use std::{collections::VecDeque, io};
+use std::{collections::VecDeque, sync::Arc};
 
 use axum::{
-    body::Body,
     extract::{Extension, Query},
     http::{StatusCode, header},
     response::{IntoResponse as _, Response},
 };
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use futures::stream;
 use raftmq_host::clock::iso_utc;
 use raftmq_remoting::{
@@ -19,14 +17,15 @@ use raftmq_remoting::{
     properties::{PROPERTY_KEYS, PROPERTY_TAGS, PROPERTY_UNIQ_KEY},
 };
 use serde::Deserialize;
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 
 use super::{
     Console, Problem,
+    download::{Content, Download, Loaded},
     listing::{Listing, Row},
-    messages::find,
     names::Names,
 };
+use crate::read::pieces::{Encoding, Pieces};
 
 /// Longest body that is decompressed. Unit: bytes.
 const BODY_BYTES_MAX: usize = 16 << 20;
@@ -38,6 +37,7 @@ pub(super) struct Options {
 
 struct Export {
     console: Console,
+    download: Download,
     names: Names,
     topic: String,
     rows: VecDeque<Row>,
@@ -67,7 +67,7 @@ impl Export {
         Ok(())
     }
 
-    async fn next_line(&mut self) -> Result<Option<String>, Problem> {
+    async fn next_line(&mut self) -> Result<Option<Loaded>, Problem> {
         loop {
             let Some(row) = self.rows.pop_front() else {
                 match self.older.take() {
@@ -76,15 +76,17 @@ impl Export {
                 }
                 continue;
             };
-            match find(
-                &self.console,
-                &self.names,
-                &row.broker,
-                row.message.physical_offset,
-            )
-            .await
+            let (row, download) = (Arc::new(row), &self.download);
+            let (place, listed) = (
+                (&*row.broker, row.message.physical_offset),
+                Arc::clone(&row),
+            );
+            let line = move |message: &MessageRecord| line(&listed, message);
+            match download
+                .load(&self.names, place, row.message.bytes as usize, line)
+                .await
             {
-                Ok(message) => return self.console.read(move |_| Some(line(&row, &message))).await,
+                Ok(line) => return Ok(Some(line)),
                 // It has expired since it was listed.
                 Err(problem) if problem.status == StatusCode::NOT_FOUND => {}
                 Err(problem) => return Err(problem),
@@ -94,7 +96,7 @@ impl Export {
 }
 
 /// The fields have the names that `raftmq consume --output json` gives them.
-fn line(row: &Row, message: &MessageRecord) -> String {
+fn line(row: &Row, message: &MessageRecord) -> Content {
     let property = |name| message.properties.get(name);
     let properties = message
         .properties
@@ -116,19 +118,43 @@ fn line(row: &Row, message: &MessageRecord) -> String {
         "properties": Map::from_iter(properties),
         "body": null,
     });
-    let plain = compression::plain_body(&message.body, message.sys_flag, BODY_BYTES_MAX);
-    match plain
-        .filter(|plain| !plain.is_cut)
-        .map(|plain| String::from_utf8(plain.bytes))
-    {
-        Some(Ok(text)) => line["body"] = text.into(),
-        Some(Err(binary)) => line["bodyBase64"] = STANDARD.encode(binary.as_bytes()).into(),
-        None => {
-            line["bodyBase64"] = STANDARD.encode(&message.body).into();
-            line["compression"] = compression::name(message.sys_flag).into();
+    let plain = Pieces::plain(message, BODY_BYTES_MAX);
+    let is_plain = plain.is_some();
+    let (body, encoding) = match plain {
+        Some((text, true)) => (text, Encoding::Json),
+        Some((binary, false)) => (binary, Encoding::Base64),
+        None => (Pieces::stored(message), Encoding::Base64),
+    };
+    let field = if encoding == Encoding::Json {
+        "body"
+    } else {
+        "bodyBase64"
+    };
+    line[field] = "".into();
+    if !is_plain {
+        line["compression"] = compression::name(message.sys_flag).into();
+    }
+    let (before, after) = around(&line, field);
+    Content {
+        before,
+        body,
+        encoding,
+        after,
+    }
+}
+
+/// Returns the line of an object before and after the inside of the string in `field`.
+fn around(object: &Value, field: &str) -> (Vec<u8>, Vec<u8>) {
+    let (mut before, mut text) = (String::new(), String::new());
+    for (at, (name, value)) in object.as_object().into_iter().flatten().enumerate() {
+        text.push(if at == 0 { '{' } else { ',' });
+        text += &format!("\"{name}\":{value}");
+        if name == field {
+            before = text;
+            text = before.split_off(before.len() - 1);
         }
     }
-    format!("{line}\n")
+    (before.into_bytes(), (text + "}\n").into_bytes())
 }
 
 pub(super) async fn dead_letters(
@@ -138,7 +164,9 @@ pub(super) async fn dead_letters(
     name::check_group(&group).map_err(|error| Problem::bad(error.to_string()))?;
     let topic = name::dlq_topic(&group);
     console.check_readable(&topic)?;
+    let download = Download::begin(&console).await?;
     let mut export = Export {
+        download: download.clone(),
         names: Names::of(&console).await,
         rows: VecDeque::new(),
         older: None,
@@ -146,18 +174,13 @@ pub(super) async fn dead_letters(
         topic,
     };
     export.turn_page("").await?;
-    // An error ends the response early, so that the browser reports a failed download.
     let lines = stream::try_unfold(export, |mut export| async move {
-        let line = export
-            .next_line()
-            .await
-            .map_err(|problem| io::Error::other(problem.text))?;
-        Ok::<_, io::Error>(line.map(|line| (line, export)))
+        Ok(export.next_line().await?.map(|line| (line, export)))
     });
     let file = format!("attachment; filename=\"dead-letters-{group}.jsonl\"");
     let headers = [
         (header::CONTENT_TYPE, "application/jsonl".to_owned()),
         (header::CONTENT_DISPOSITION, file),
     ];
-    Ok((headers, Body::from_stream(lines)).into_response())
+    Ok((headers, download.body(lines)).into_response())
 }

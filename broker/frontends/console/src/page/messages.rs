@@ -7,6 +7,7 @@ use axum::{
     response::{IntoResponse as _, Redirect, Response},
 };
 use bytes::Bytes;
+use futures::stream;
 use raftmq_remoting::{
     RemotingCommand, ResponseCode,
     body::{MessageSelection, TraceOutcome},
@@ -18,6 +19,7 @@ use serde::Deserialize;
 
 use super::{
     Console, Frame, Problem,
+    download::{Content, Download},
     listing::{Listing, MESSAGES_MAX, Row, message_link},
     names::Names,
     render, trace,
@@ -25,7 +27,8 @@ use super::{
 use crate::{
     access::Access,
     read::{
-        messages::{Body, Form, whole_body},
+        messages::{Body, Form},
+        pieces::{Encoding, Pieces},
         topics::{self, Kind},
     },
     text::{Size, Time, encoded, parse_time},
@@ -33,6 +36,11 @@ use crate::{
 
 /// Start of the broker's remark if there is no message at an offset.
 const NOT_FOUND_REMARK: &str = "can not find message";
+
+/// Most bytes of a decompressed body that can be downloaded. A longer one is served as it is stored.
+const SAVED_BYTES_MAX: usize = 64 << 20;
+/// Room in which a message of unknown length is read for a download: the default `maxMessageSize`. Unit: bytes.
+const EXPECTED_BYTES: usize = 4 << 20;
 
 /// Most topics suggested in the search form.
 const SUGGESTED_MAX: usize = 200;
@@ -275,16 +283,29 @@ pub(super) async fn save(
     Query(Saved { at, broker }): Query<Saved>,
 ) -> Result<Response, Problem> {
     let names = Names::including(&console, &broker).await;
-    let message = find(&console, &names, &broker, at).await?;
-    let body = console.read(move |_| whole_body(&message)).await?;
+    let whole = |message: &MessageRecord| Content {
+        before: Vec::new(),
+        body: Pieces::plain(message, SAVED_BYTES_MAX)
+            .map_or_else(|| Pieces::stored(message), |(plain, _)| plain),
+        encoding: Encoding::Raw,
+        after: Vec::new(),
+    };
+    let download = Download::begin(&console).await?;
+    let loaded = download
+        .load(&names, (&broker, at), EXPECTED_BYTES, whole)
+        .await?;
     let headers = [
+        (
+            header::CONTENT_LENGTH,
+            loaded.content.body.bytes_left().to_string(),
+        ),
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (
             header::CONTENT_DISPOSITION,
             format!("attachment; filename=\"message-{at}\""),
         ),
     ];
-    Ok((headers, body).into_response())
+    Ok((headers, download.body(stream::iter([Ok(loaded)]))).into_response())
 }
 
 /// Query of a message's page.

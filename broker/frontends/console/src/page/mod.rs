@@ -6,6 +6,7 @@ mod cluster;
 mod configuration;
 mod confirm;
 mod dead_letters;
+mod download;
 mod everywhere;
 mod export;
 mod group_changes;
@@ -33,7 +34,10 @@ mod user_changes;
 mod users;
 mod waiting;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use askama::Template;
 use axum::{
@@ -45,7 +49,7 @@ use axum::{
     routing::{get, post},
 };
 use raftmq_auth::Permission;
-use raftmq_host::process::blocking;
+use raftmq_host::{budget::Account, process::blocking};
 use raftmq_store::StoreError;
 use raftmq_telemetry::health::{NameView, View};
 use tokio::{
@@ -101,6 +105,7 @@ fn pages(admission: Admission, stopping: watch::Receiver<bool>) -> Router {
         surveys: Arc::default(),
         streams: Arc::new(Semaphore::new(live::STREAMS_MAX)),
         reads: Arc::new(Semaphore::new(READS_MAX)),
+        downloads: OnceLock::new(),
         stopping,
     });
     let anyone = middleware::map_request_with_state(Arc::clone(&shared), admission::admit_anyone);
@@ -183,6 +188,8 @@ struct Parts {
     surveys: Arc<Surveys>,
     streams: Arc<Semaphore>,
     reads: Arc<Semaphore>,
+    /// Pays for the memory of all downloads.
+    downloads: OnceLock<Arc<Account>>,
     stopping: watch::Receiver<bool>,
 }
 

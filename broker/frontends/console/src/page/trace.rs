@@ -273,12 +273,13 @@ async fn reported(
     // Decompression may be expensive, so it runs on another thread.
     let events = console.read(move |_| {
         let found = gathered.answers.iter().flat_map(|(_, found)| found);
-        trace::told(
-            &Vec::from_iter(found.filter_map(|one| Told::of(one, &id))),
-            &id,
-        )
+        let (told, is_all) = Told::among(found, &id);
+        (trace::told(&told, &id), is_all)
     });
-    let events = events.await?;
+    let (events, is_all) = events.await?;
+    if !is_all {
+        notes.insert("Clients have reported more than this page can show.".to_owned());
+    }
     if events.is_empty() && topics::config(console.access(), &topic).is_none() {
         notes.insert(format!(
             "There is no topic {topic}, where clients with message tracing report how long they took and why they failed. \

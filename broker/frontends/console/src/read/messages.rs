@@ -9,8 +9,6 @@ use crate::text::Size;
 const SHOWN_BYTES_MAX: usize = 48 << 10;
 /// The same for the hexadecimal form, which takes five times as much room.
 const HEX_BYTES_MAX: usize = 4 << 10;
-/// Most bytes of a decompressed body that can be downloaded. A small message may expand enormously.
-const SAVED_BYTES_MAX: usize = 64 << 20;
 /// Bytes per row of the hexadecimal form.
 const HEX_ROW: usize = 16;
 
@@ -18,14 +16,6 @@ const HEX_ROW: usize = 16;
 fn plain_body(message: &MessageRecord, most: usize) -> Option<(Vec<u8>, bool)> {
     let plain = compression::plain_body(&message.body, message.sys_flag, most)?;
     Some((plain.bytes, plain.is_cut))
-}
-
-/// Returns the decompressed body, or the stored bytes if they cannot be decompressed or would become too large.
-pub(crate) fn whole_body(message: &MessageRecord) -> Vec<u8> {
-    match plain_body(message, SAVED_BYTES_MAX) {
-        Some((plain, false)) => plain,
-        _ => message.body.to_vec(),
-    }
 }
 
 /// Form in which to show a body.

@@ -5,6 +5,7 @@
 
 pub(crate) mod groups;
 pub(crate) mod messages;
+pub(crate) mod pieces;
 pub(crate) mod topics;
 pub(crate) mod trace;
 pub(crate) mod waiting;

@@ -20,7 +20,7 @@ use crate::text::{Latency, Time};
 
 const FIELD_END: char = '\u{1}';
 const RECORD_END: char = '\u{2}';
-/// Most bytes read of a trace message. Clients send at most 128 KB.
+/// Most bytes read of a trace message, and most bytes of records kept for a page. Clients send at most 128 KB.
 const TOLD_BYTES_MAX: usize = 1 << 20;
 
 /// An event in the history of a message.
@@ -48,8 +48,24 @@ pub(crate) struct Told {
 }
 
 impl Told {
+    /// Extracts the records about the message with this id, and returns whether they are all.
+    pub(crate) fn among<'a>(
+        messages: impl Iterator<Item = &'a MessageRecord>,
+        id: &str,
+    ) -> (Vec<Self>, bool) {
+        let (mut kept, mut bytes) = (Vec::new(), 0);
+        for told in messages.filter_map(|message| Self::of(message, id)) {
+            bytes += told.text.len();
+            if bytes > TOLD_BYTES_MAX {
+                return (kept, false);
+            }
+            kept.push(told);
+        }
+        (kept, true)
+    }
+
     /// Extracts the records of a trace message that may be about the message with this id.
-    pub(crate) fn of(message: &MessageRecord, id: &str) -> Option<Self> {
+    fn of(message: &MessageRecord, id: &str) -> Option<Self> {
         let body = compression::plain_body(&message.body, message.sys_flag, TOLD_BYTES_MAX)?;
         let text = String::from_utf8_lossy(&body.bytes);
         let records = text.split_inclusive(RECORD_END);

@@ -10,6 +10,7 @@ use axum::Router;
 use futures::future::{BoxFuture, OptionFuture};
 use raftmq_auth::User;
 use raftmq_console::{Access, MemberChange, Question, Recipient, Report, Settings, Visitor};
+use raftmq_host::budget::Account;
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::machine::Machine;
 use raftmq_service::{
@@ -71,6 +72,10 @@ impl Access for ConsoleAccess {
 
     fn machine(&self) -> &Machine {
         &self.broker.node.machine
+    }
+
+    fn account(&self) -> Arc<Account> {
+        self.broker.budget.account()
     }
 
     fn archive(&self) -> Option<ArchiveStatus> {
