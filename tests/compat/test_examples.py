@@ -15,6 +15,7 @@ import pages
 import remoting
 import sdks
 from certificates import Authority
+from secured import lower_raft_ports
 
 pytestmark = pytest.mark.examples
 
@@ -137,7 +138,9 @@ def initialized():
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as brokers:
         home = Initialized(folder)
         for host in HOSTS:
-            options = ["-c", folder / f"cluster/{host}/broker.conf", "--set", "diskMaxUsedSpaceRatio=99"]
+            file = folder / f"cluster/{host}/broker.conf"
+            lower_raft_ports(file)
+            options = ["-c", file, "--set", "diskMaxUsedSpaceRatio=99"]
             brokers.enter_context(archived.background(folder / f"{host}.log", "broker", *options))
         for command in pages.commands(pages.read(PAGE)):
             home.must(command)

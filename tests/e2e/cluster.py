@@ -169,6 +169,8 @@ class Cluster:
     # What `status` signs in with, and its TLS settings: see `remoting.Connection`.
     credentials = None
     tls = None
+    # The usual Raft ports are in the ephemeral range, where a connection may take one while its broker is down.
+    has_low_ports = True
 
     def __init__(self, folder):
         self.folder = folder
@@ -196,6 +198,7 @@ class Cluster:
                 stdin=subprocess.DEVNULL,
                 stdout=out,
                 stderr=subprocess.STDOUT,
+                env={**os.environ, "RAFTMQ_LOCAL_LOW_PORTS": "1" if self.has_low_ports else ""},
                 preexec_fn=end_with_parent,
             )
 

@@ -46,7 +46,7 @@ def start(*command, log):
 
 
 class Brokers(configured.Brokers):
-    """A broker on each machine, at the default ports. To kill one is to switch its machine off."""
+    """A broker on each machine, at the default ports for clients. To kill one is to switch its machine off."""
 
     def __init__(self, folder, recipe):
         super().__init__(folder, {})
@@ -54,7 +54,7 @@ class Brokers(configured.Brokers):
         self.machines = {name: bridge.Machine(number) for number, name in enumerate(self.all_nodes, 1)}
         for name, node in self.all_nodes.items():
             host = self.machines[name].address
-            node |= {"address": f"{host}:10911", "raftAddress": f"{host}:40911", "httpAddress": f"{host}:5557"}
+            node |= {"address": f"{host}:10911", "raftAddress": f"{host}:10931", "httpAddress": f"{host}:5557"}
             node["nameServerPort"] = 9876
         self.settings = {"bindAddress": "0.0.0.0", "namesrvAddr": self.name_server()}
         self.settings |= KEYS[recipe]

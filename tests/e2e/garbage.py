@@ -17,6 +17,7 @@ import subprocess
 import time
 
 import cluster as e2e
+import configured
 import remoting
 
 # Timeout for a server to close a connection that sent garbage. Unit: seconds.
@@ -277,13 +278,6 @@ def attacks(checks, cluster):
     return prober
 
 
-def free_ports(count):
-    """Returns ports that are currently free."""
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [found.getsockname()[1] for found in sockets]
-
-
 def broker_with(node, folder, changes):
     """Runs a broker with the configuration of a node, changed by `changes`; returns its exit code and output."""
     config = folder / "other.conf"
@@ -309,7 +303,7 @@ def check_refusal(checks, name, code, output, words):
 def same_folder(checks, cluster):
     """Starts a second process on a folder that is in use."""
     node = cluster.nodes()["n1"]
-    ports = free_ports(5)
+    ports = configured.free_ports(5)
     peers = ";".join(f"n{place + 1}-127.0.0.1:{port}" for place, port in enumerate(ports[:3]))
     changes = {"listenPort": ports[3], "httpPort": ports[4], "grpcServerPort": 0, "dLegerPeers": peers}
     code, output = broker_with(node, cluster.folder, changes)

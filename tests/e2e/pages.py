@@ -11,10 +11,12 @@ import cluster as e2e
 COMMAND_TIMEOUT = 90
 KNOWN_SOON = 20
 
-# Ports of `raftmq local` in the documents: its name server, the admin service of its first broker, and all ports.
+# Ports of `raftmq local` in the documents: its name server, the admin service and the Raft port of its first broker,
+# and all ports.
 NAME_SERVER_PORT = 9876
 ADMIN_PORT = 5557
-LOCAL_PORT = re.compile(r"\b(987\d|555\d|556\d|309\d\d|409\d\d)\b")
+RAFT_PORT = 40911
+LOCAL_PORT = re.compile(r"\b(987\d|555\d|556\d|309\d\d|4091[1-9])\b")
 
 
 def read(page):
@@ -104,7 +106,14 @@ class Home(e2e.Cluster):
 
     def place(self, text):
         """Replaces the documented ports in a text by those of this cluster."""
-        return LOCAL_PORT.sub(lambda port: str(int(port[0]) + self.block()), text)
+
+        def own(found):
+            port = int(found[0])
+            if port < RAFT_PORT:
+                return str(port + self.block())
+            return self.nodes()[f"n{port - RAFT_PORT + 1}"]["raftAddress"].rsplit(":", 1)[1]
+
+        return LOCAL_PORT.sub(own, text)
 
     def must(self, command):
         """Runs a command of the documents against this cluster and returns its output."""

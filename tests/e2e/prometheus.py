@@ -5,12 +5,12 @@ import json
 import pathlib
 import re
 import shutil
-import socket
 import subprocess
 import time
 import urllib.parse
 
 import cluster as e2e
+import configured
 
 CHART = e2e.REPOSITORY / "charts/raftmq-operator/files/monitoring"
 TOOLS = e2e.REPOSITORY / "tests/kube/build/tools.sh"
@@ -76,9 +76,7 @@ class running:
         }
         # JSON is valid YAML.
         (self.folder / "prometheus.yml").write_text(json.dumps(settings))
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            self.address = f"127.0.0.1:{free.getsockname()[1]}"
+        self.address = f"127.0.0.1:{configured.free_ports(1)[0]}"
         arguments = [f"--config.file={self.folder}/prometheus.yml", f"--storage.tsdb.path={self.folder}/data"]
         arguments += [f"--web.listen-address={self.address}"]
         with open(self.folder / "log", "wb") as log:

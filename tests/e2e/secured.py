@@ -14,6 +14,11 @@ from delivery import SOON
 HTTP_PORT = 5557
 
 
+def lower_raft_ports(file):
+    """Moves the Raft ports in a file of `raftmq init` out of the ephemeral range."""
+    file.write_text(file.read_text().replace(":40911", ":10931"))
+
+
 class Cluster:
     """Its machines are the addresses `network`.1, .2 and so on. `settings` are added to the file of each broker."""
 
@@ -39,6 +44,7 @@ class Cluster:
         said = self.run(f"init {options} {' '.join(map(self.host, machines))}")
         for machine, path in zip(machines, re.findall(r"raftmq broker -c (\S+)", said), strict=True):
             self.files[machine] = self.folder / path
+            lower_raft_ports(self.files[machine])
             with self.files[machine].open("a") as file:
                 file.writelines(f"{key}={value}\n" for key, value in self.settings.items())
         exports = (self.folder / "cluster/admin.env").read_text().splitlines()

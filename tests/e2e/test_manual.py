@@ -28,6 +28,7 @@ def start(cluster, text):
     settings.write_text(SETTINGS)
     options = transcripts.local_options(text)
     cluster.options = ["-c", str(settings), *options]
+    cluster.has_low_ports = not IS_WRITING
     cluster.start()
     if not options:
         leader = cluster.await_leader()

@@ -13,6 +13,7 @@ import configured
 import names
 import pages
 import remoting
+import secured
 from certificates import Authority, openssl
 from delivery import SOON, Client, command
 from test_secured_commands import Shell
@@ -102,7 +103,7 @@ def test_init_keeps_secrets_private_and_overwrites_nothing(tmp_path):
 
 @pytest.mark.alone
 def test_the_page_makes_a_secure_cluster_and_replaces_a_lost_secret(tmp_path):
-    """It has the usual ports, on addresses of its own."""
+    """It has the usual ports for clients, on addresses of its own."""
     hosts = [f"127.0.66.{number}" for number in (1, 2, 3)]
     (tmp_path / "raftmq").symlink_to(e2e.binary())
 
@@ -128,6 +129,7 @@ def test_the_page_makes_a_secure_cluster_and_replaces_a_lost_secret(tmp_path):
     with contextlib.ExitStack() as stack:
         for host in hosts:
             conf = tmp_path / f"cluster/{host}/broker.conf"
+            secured.lower_raft_ports(conf)
             room = ["--set", "diskMaxUsedSpaceRatio=99"]
             stack.enter_context(archived.background(tmp_path / f"{host}.log", "broker", "-c", conf, *room))
         e2e.await_that("the cluster", SOON, lambda: shell(". cluster/admin.env; raftmq user list").returncode == 0)

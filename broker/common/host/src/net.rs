@@ -34,10 +34,13 @@ pub mod memory;
 mod peer;
 mod resolver;
 mod sockets;
+mod taken;
 
 pub use self::hosts::is_absent_host;
 pub use self::peer::{ClaimCheck, PeerSecurity, Retirement, with_peer_security};
 pub use self::sockets::{SocketLink, SocketListener};
+#[doc(hidden)]
+pub use self::taken::{explain_bind_error, is_taken_by_connection};
 
 /// Name resolution of the process, shared by all its connections.
 static RESOLVER: LazyLock<Resolver> = LazyLock::new(|| {
@@ -135,7 +138,8 @@ impl Net for TcpNet {
             socket.set_reuseaddr(true)?;
             // Accepted connections inherit this from their listener.
             enable_keepalive(&socket)?;
-            socket.bind(address)?;
+            let bound = socket.bind(address);
+            bound.map_err(|error| explain_bind_error(address, error))?;
             let listener = socket.listen(ACCEPT_BACKLOG)?;
             let failures = Refusals::default();
             Ok(Box::new(TcpAcceptor {

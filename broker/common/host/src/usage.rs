@@ -30,6 +30,13 @@ pub struct Usage {
     pub max_fds: u64,
 }
 
+/// Opens the kernel's tables of TCP sockets; `None` on a system that has none.
+pub(crate) fn tcp_tables() -> Option<impl Iterator<Item = fs::File>> {
+    let ipv4 = fs::File::open("/proc/net/tcp").ok()?;
+    // A kernel without IPv6 has no such table.
+    Some(std::iter::once(ipv4).chain(fs::File::open("/proc/net/tcp6").ok()))
+}
+
 /// Raises the limit of open files and connections to the hard limit, as a JVM does: services and
 /// shells often start with a soft limit of 1024.
 pub fn raise_open_files() {

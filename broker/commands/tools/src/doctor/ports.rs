@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 
 use raftmq_config::BrokerConfig;
-use raftmq_host::net::{Net, TcpNet};
+use raftmq_host::net::{Net, TcpNet, is_taken_by_connection};
 
 use super::{finding::Finding, machine};
 
@@ -44,6 +44,13 @@ pub(super) async fn look(config: &BrokerConfig) -> Vec<Finding> {
 /// Explains why a port cannot be opened.
 fn judge(what: &str, error: &io::Error, holder: Option<(u32, String)>) -> Finding {
     match (error.kind(), holder) {
+        _ if is_taken_by_connection(error) => Finding::problem(
+            CHECK,
+            format_args!(
+                "{what} is the local port of an outgoing connection, or was within the last minute: the broker does not start"
+            ),
+            "try again later, and add the port to the sysctl net.ipv4.ip_local_reserved_ports",
+        ),
         (ErrorKind::AddrInUse, Some((pid, name))) => Finding::problem(
             CHECK,
             format_args!("{what} is taken by {name}, process {pid}: the broker does not start"),

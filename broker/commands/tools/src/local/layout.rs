@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeSet,
     ffi::OsString,
-    fs,
+    fmt, fs,
     io::{self, Write as _},
     net::{Ipv4Addr, SocketAddr},
     os::unix::fs::OpenOptionsExt as _,
@@ -13,7 +13,7 @@ use std::{
 };
 
 use raftmq_config::{GRPC_PORT_DEFAULT, SOCKET_PATH_BYTES_MAX};
-use raftmq_host::net::Net;
+use raftmq_host::net::{Net, is_taken_by_connection};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +27,12 @@ const HTTP_PORT: u16 = 5_557;
 
 /// Distance of the brokers' ports: 30911, 30922, 30933.
 const BROKER_PORT_STEP: u16 = 11;
+
+/// Ports above that of a broker which it may take for Raft. The next one is the VIP port of the next broker.
+const SPARE_RAFT_PORTS: u16 = BROKER_PORT_STEP - 3;
+
+/// Environment variable that chooses [`RaftPorts::Low`] if it is not empty.
+const LOW_PORTS_VARIABLE: &str = "RAFTMQ_LOCAL_LOW_PORTS";
 
 /// Ports that a node tries for gRPC, and their distance: 8081, 8091, and so on. Other programs often use these.
 const GRPC_PORT_TRIES: u16 = 5;
@@ -66,6 +72,59 @@ fn broker_name(number: usize) -> String {
 
 fn first_broker_name() -> String {
     broker_name(0)
+}
+
+/// Which Raft ports a new node tries. The usual ones are in Linux's ephemeral range, where any outgoing connection
+/// may have one. The spare ones follow the node's port for clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RaftPorts {
+    /// Its usual port, then the spare ones.
+    Usual,
+    /// Only the spare ones.
+    Low,
+}
+
+impl RaftPorts {
+    pub(super) fn of_environment() -> Self {
+        match std::env::var_os(LOW_PORTS_VARIABLE) {
+            Some(value) if !value.is_empty() => Self::Low,
+            _ => Self::Usual,
+        }
+    }
+}
+
+/// An address that cannot be bound.
+#[derive(Debug)]
+pub(super) struct Taken {
+    address: String,
+    error: io::Error,
+}
+
+impl Taken {
+    /// Returns why the cluster in `data_dir` does not start.
+    fn into_error(self, data_dir: &Path) -> LocalError {
+        if is_taken_by_connection(&self.error) {
+            return LocalError::Start {
+                name: format!("the cluster in {}", data_dir.display()),
+                source: io::Error::new(self.error.kind(), self.to_string()),
+            };
+        }
+        LocalError::PortTaken {
+            address: self.address,
+            path: data_dir.to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for Taken {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { address, error } = self;
+        if is_taken_by_connection(error) {
+            write!(formatter, "listen on {address}: {error}")
+        } else {
+            write!(formatter, "{address} is in use by another process")
+        }
+    }
 }
 
 /// Contents of `local.json`: the processes and their addresses.
@@ -178,12 +237,8 @@ impl Description {
                 let mut node = self
                     .next_node(data_dir)
                     .ok_or_else(|| too_many_nodes(data_dir))?;
-                if let Some(address) = node.taken(net).await {
-                    return Err(LocalError::PortTaken {
-                        address,
-                        path: data_dir.to_owned(),
-                    });
-                }
+                let chosen = node.choose_ports(net, RaftPorts::of_environment()).await;
+                chosen.map_err(|taken| taken.into_error(data_dir))?;
                 (node.broker_name, node.is_added) = (name.clone(), false);
                 self.add_node(node);
             }
@@ -210,7 +265,7 @@ impl Description {
         self.nodes.remove(place)
     }
 
-    /// Chooses the first block whose ports are all free. A folder that was used before keeps its ports: the addresses
+    /// Chooses the first block that has free ports for all. A folder that was used before keeps its ports: the addresses
     /// of the group's members are in its log, and at others no leader would be elected.
     pub(super) async fn choose(
         net: &dyn Net,
@@ -228,10 +283,9 @@ impl Description {
             }
         };
         let begin = Instant::now();
-        while let Some(address) = old.taken(net).await {
+        while let Some(taken) = old.taken(net).await {
             if begin.elapsed() > PORTS_TIMEOUT {
-                let path = data_dir.to_owned();
-                return Err(LocalError::PortTaken { address, path });
+                return Err(taken.into_error(data_dir));
             }
             sleep(PORTS_PAUSE).await;
         }
@@ -240,8 +294,12 @@ impl Description {
     }
 
     async fn of_free_block(net: &dyn Net, nodes: u16, data_dir: &Path) -> Result<Self, LocalError> {
+        let raft_ports = RaftPorts::of_environment();
         for block in 0..BLOCKS_MAX {
-            let candidate = Self::of_block(block, nodes, data_dir);
+            let mut candidate = Self::of_block(block, nodes, data_dir);
+            for node in &mut candidate.nodes {
+                node.choose_raft_port(net, raft_ports).await;
+            }
             if candidate.taken(net).await.is_none() {
                 return Ok(candidate);
             }
@@ -355,7 +413,7 @@ impl Description {
     }
 
     /// Returns the first address that is in use.
-    async fn taken(&self, net: &dyn Net) -> Option<String> {
+    async fn taken(&self, net: &dyn Net) -> Option<Taken> {
         let brokers = self.nodes.iter().flat_map(NodeDescription::addresses);
         first_taken(net, std::iter::once(&self.name_server).chain(brokers)).await
     }
@@ -409,9 +467,30 @@ impl NodeDescription {
         [&self.address, &self.raft_address, &self.http_address]
     }
 
-    /// Returns the first of its addresses that is in use.
-    pub(super) async fn taken(&self, net: &dyn Net) -> Option<String> {
-        first_taken(net, self.addresses()).await
+    /// Chooses the Raft port of a new node, and checks that all its ports are free.
+    pub(super) async fn choose_ports(
+        &mut self,
+        net: &dyn Net,
+        raft_ports: RaftPorts,
+    ) -> Result<(), Taken> {
+        self.choose_raft_port(net, raft_ports).await;
+        first_taken(net, self.addresses()).await.map_or(Ok(()), Err)
+    }
+
+    /// Gives a new node the first Raft port that is free. If none is, it keeps the usual one.
+    async fn choose_raft_port(&mut self, net: &dyn Net, raft_ports: RaftPorts) {
+        let usual = (raft_ports == RaftPorts::Usual).then(|| self.raft_address.clone());
+        for candidate in usual.into_iter().chain(self.spare_raft_addresses()) {
+            if first_taken(net, [&candidate]).await.is_none() {
+                self.raft_address = candidate;
+                return;
+            }
+        }
+    }
+
+    fn spare_raft_addresses(&self) -> Vec<String> {
+        let own = port_of(&self.address).parse().unwrap_or(BROKER_PORT);
+        Vec::from_iter((1..=SPARE_RAFT_PORTS).map(|distance| address(0, own + distance)))
     }
 
     /// Chooses a free port for gRPC. Unlike the other ports, it may differ from one start to the next.
@@ -458,14 +537,15 @@ fn address(block: u16, port: u16) -> String {
 async fn first_taken<'a>(
     net: &dyn Net,
     addresses: impl IntoIterator<Item = &'a String>,
-) -> Option<String> {
+) -> Option<Taken> {
     for address in addresses {
-        let is_free = match address.parse::<SocketAddr>() {
-            Ok(address) => net.bind(address).await.is_ok(),
-            Err(_) => false,
+        let error = match address.parse::<SocketAddr>() {
+            Ok(address) => net.bind(address).await.err(),
+            Err(error) => Some(io::Error::other(error)),
         };
-        if !is_free {
-            return Some(address.clone());
+        if let Some(error) = error {
+            let address = address.clone();
+            return Some(Taken { address, error });
         }
     }
     None
@@ -553,6 +633,9 @@ mod tests {
             let description = Description::of_block(block, NODES_MAX, Path::new("/d"));
             ports.push(description.name_server);
             for node in description.nodes {
+                let vip = port_of(&node.address).parse::<u16>().unwrap() - 2;
+                ports.push(address(0, vip));
+                ports.extend(node.spare_raft_addresses());
                 ports.extend([node.address, node.raft_address, node.http_address]);
             }
         }
@@ -619,6 +702,27 @@ mod tests {
         drop(other);
         let again = Description::choose(&net, 1, folder.path()).await;
         assert_eq!(again.unwrap(), first);
+    }
+
+    #[tokio::test]
+    async fn a_new_node_takes_the_first_raft_port_that_is_free() {
+        let net = MemoryNet::default();
+        let new = || NodeDescription::of_block(0, 3, Path::new("/d"));
+        let mut node = new();
+        node.choose_ports(&net, RaftPorts::Low).await.unwrap();
+        assert_eq!(node.raft_address, "127.0.0.1:30945");
+        let mut others = Vec::new();
+        for port in std::iter::once(40_914).chain(30_945..=30_952) {
+            let mut node = new();
+            node.choose_ports(&net, RaftPorts::Usual).await.unwrap();
+            assert_eq!(node.raft_address, address(0, port));
+            others.push(net.bind((Ipv4Addr::LOCALHOST, port).into()).await.unwrap());
+        }
+        let refused = new().choose_ports(&net, RaftPorts::Usual).await;
+        assert_eq!(
+            refused.unwrap_err().to_string(),
+            "127.0.0.1:40914 is in use by another process"
+        );
     }
 
     #[tokio::test]

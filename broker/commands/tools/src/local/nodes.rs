@@ -5,7 +5,13 @@ use std::{fmt::Display, fs, time::Duration};
 use raftmq_host::net::TcpNet;
 use tokio::time::{Instant, sleep};
 
-use super::{Cluster, ROUND, children::Server, control::Command, layout::NODES_MAX, print};
+use super::{
+    Cluster, ROUND,
+    children::Server,
+    control::Command,
+    layout::{NODES_MAX, RaftPorts},
+    print,
+};
 use crate::admin_client::ADDRESS_DEFAULT;
 
 /// How long to wait for a new node to respond, so that it can be used as soon as the command returns.
@@ -60,9 +66,8 @@ impl Cluster {
         let mut node = node.ok_or_else(|| {
             format!("a local cluster can have at most {NODES_MAX} nodes, including removed ones")
         })?;
-        if let Some(address) = node.taken(&TcpNet).await {
-            return Err(format!("{address} is in use by another process"));
-        }
+        let chosen = node.choose_ports(&TcpNet, RaftPorts::of_environment());
+        chosen.await.map_err(text)?;
         node.choose_grpc_port(&TcpNet).await;
         let written = self.description.write_config(&node);
         written.map_err(text)?;

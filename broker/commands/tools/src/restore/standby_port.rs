@@ -8,6 +8,7 @@ use axum::{Router, http::header::CONTENT_TYPE, routing::get};
 use prometheus::{IntGauge, Registry, TextEncoder};
 use raftmq_archive::Progress;
 use raftmq_config::BrokerConfig;
+use raftmq_host::net::explain_bind_error;
 use tokio::net::TcpListener;
 
 use super::say;
@@ -68,6 +69,7 @@ impl StandbyStatus {
         let listener = match TcpListener::bind(address).await {
             Ok(listener) => listener,
             Err(error) => {
+                let error = explain_bind_error(address, error);
                 return say(format_args!(
                     "warning: no status and metrics at {address}: {error}"
                 ));
