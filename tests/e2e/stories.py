@@ -42,9 +42,12 @@ class Story:
         return int(self.ask(code, {"topic": self.name, "queueId": queue_id})["offset"])
 
     def store(self, queue_id, body):
+        """Waits for the index too. RocketMQ writes it after its answer, and takes the end of a queue from it."""
         fields = remoting.send_fields(self.name, "", queueId=queue_id)
         header, _ = remoting.ask(self.broker, remoting.SEND_MESSAGE, fields, body.encode())
-        return int(header["extFields"]["queueOffset"])
+        offset = int(header["extFields"]["queueOffset"])
+        e2e.await_that(f"the index of {body} in {self}", TIMEOUT, lambda: self.bound(MAX_OFFSET, queue_id) > offset)
+        return offset
 
     def put_topic(self):
         remoting.create_topic(self.broker, self.name, self.queues)
