@@ -2,6 +2,7 @@
 
 import datetime
 import json
+import signal
 
 import pytest
 
@@ -48,6 +49,20 @@ def test_the_pages_of_topics_and_groups_cover_all_names(cluster):
     for path in ("/", "/topics", "/topic?name=T", "/group?name=g"):
         assert "b is not included: it is down" in words(visitor.get(path)), path
     assert visitor.ask("GET", "/topic?name=OnlyThere")[0] == 503
+
+
+def test_top_says_which_broker_name_a_lag_lacks(cluster):
+    def lag():
+        done = cluster.run("top -o json")
+        (row,) = json.loads(done.stdout)["groups"]
+        return row["lag"], row.get("missingBrokers"), "broker name b is down" in done.stderr
+
+    fill(cluster)
+    assert lag() == (7, None, False)
+    cluster["b"].signal(["n1"], signal.SIGSTOP)
+    while_it_hangs = lag()
+    cluster.kill("b")
+    assert while_it_hangs == lag() == (2, ["b"], True)
 
 
 def test_the_console_edits_retention_and_deduplication_and_purges(cluster):
@@ -97,7 +112,7 @@ def test_the_console_searches_from_a_time(cluster):
     assert ("lately" in page, "early" in page) == (True, False)
 
 
-def test_dead_letters_are_exported_whole_and_resent_once(cluster):
+def test_dead_letters_are_exported_whole_and_count_as_redriven_when_resent(cluster):
     cluster.run("produce T --body x --count 120 --key k")
     cluster.run("consume T --group g --dead-letter")
     e2e.await_that("their route", SOON, lambda: len(cluster.queues("%DLQ%g").split()) == 2)
@@ -105,7 +120,10 @@ def test_dead_letters_are_exported_whole_and_resent_once(cluster):
     line = f"message resend %DLQ%g {dead[0]['messageId']} --group g"
     (sent,) = cluster.result(line)
     assert cluster.result(f"message show %RETRY%g {sent['messageId']}")["uniqueKey"] == dead[0]["uniqueKey"]
-    assert cluster.result(line) == []
+    again = cluster.run(f"{line} -o json")
+    (copy,) = json.loads(again.stdout)
+    assert "was sent before" in again.stderr
+    assert [one["messageId"] for one in messages(cluster, "%RETRY%g")] == [sent["messageId"], copy["messageId"]]
     assert sum(row["left"] for row in cluster.result("group redrive g")) == 119
     lines = visitor.get("/dead-letters/export?group=g").splitlines()
     exported = {row["messageId"]: row for row in map(json.loads, lines)}
@@ -116,6 +134,21 @@ def test_dead_letters_are_exported_whole_and_resent_once(cluster):
         assert row.items() <= message.items()
     cluster.kill("b")
     assert visitor.ask("GET", "/dead-letters/export?group=g")[0] == 503
+
+
+def test_a_dead_letter_is_resent_with_a_warning_if_the_broker_declines_to_redrive_it(cluster):
+    cluster.run("produce T --body x --broker a")
+    cluster.run("consume T --group g --dead-letter")
+    e2e.await_that("its route", SOON, lambda: cluster.queues("%DLQ%g"))
+    (dead,) = messages(cluster, "%DLQ%g")
+    with Client(cluster["a"]) as client:
+        client.topic("%RETRY%g")
+        client.await_route("%RETRY%g")
+        client.heartbeat("g", ["T"], model="BROADCASTING")
+        done = cluster.run(f"message resend %DLQ%g {dead['messageId']} --group g")
+    assert "does not count as redriven" in done.stderr
+    assert "broadcast" in done.stderr
+    assert [one["uniqueKey"] for one in messages(cluster, "%RETRY%g")] == [dead["uniqueKey"]]
 
 
 def test_produce_keeps_a_key_or_a_message_group_in_one_queue(cluster):

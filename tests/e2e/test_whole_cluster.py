@@ -16,7 +16,7 @@ from test_http_access import basic
 
 pytestmark = pytest.mark.e2e
 
-DELETE_ROUTE = 216
+DELETE_GROUP, DELETE_ROUTE = 207, 216
 WRITABLE = {"consoleWriteEnable": "true", "autoCreateSubscriptionGroup": "false"}
 # The last level without a catalog.
 NO_CATALOG = {"raftFeatureLevelMax": 10}
@@ -55,35 +55,78 @@ def states(cluster):
     return {row["name"]: row for row in cluster.catalog()["names"]}
 
 
-def test_broker_is_refused_for_what_the_names_share():
+def test_broker_warns_of_a_change_that_all_names_share():
     with names.running("a", "b") as cluster:
-        cluster.run("user create shop")
-        cluster.run("topic create Mix --type fifo --order true --broker a")
         cluster.run("topic create Both")
-        before = cluster.result("user show shop"), cluster.config("a", "Mix"), cluster.config("a", "Both")
+        cluster.run("produce Both --body x --broker a")
         for line in (
-            "user create other",
+            "user create shop",
             "user disable shop",
             "user rotate shop --now",
-            "user delete shop --yes",
-            "acl grant shop --producer --topic Pay",
-            "acl revoke shop --topic Pay",
-            "group create g",
-            "cluster quota quotaSendMessagesPerUser=5",
-            "topic create Mix --type normal",
-            "topic create Mix --order false",
-            "topic update Both --attribute retention.time=1h",
+            "acl grant shop --producer --topic Pay --topic Refund",
+            "acl deny shop --actions Sub --topic Pay",
+            "acl revoke shop --topic Refund",
+            "group create g --retries 3",
+            "topic update Both --attribute retention.time=7d",
+            "topic update Both --type fifo",
+            "cluster quota quotaSendMessagesPerUser=5000",
         ):
+            assert "applies to all broker names, also to a," in cluster.run(f"{line} --broker b").stderr, line
+        cluster.await_current()
+        assert [row["enabled"] for row in cluster.result("user list --broker a")] == [False]
+        assert {row["resource"] for row in cluster.result("acl list --broker a")} == {"Topic:Pay"}
+        assert group_at(cluster, "a", "g")["retryMaxTimes"] == 3
+        assert cluster.config("a", "Both")["attributes"] == {"message.type": "FIFO", "retention.time": "7d"}
+        for line in (
+            "topic update Both --perm r --attribute retention.time=7d --broker b",
+            "topic create Own --type normal --broker b",
+            "user enable shop --broker a --broker b",
+            "user disable shop",
+        ):
+            assert "all broker names" not in cluster.run(line).stderr, line
+
+
+def test_broker_is_refused_where_other_names_would_lose_something():
+    with names.running("b", "a") as cluster:
+        cluster.run("user create shop")
+        cluster.run("topic create Mix --type fifo --order true --broker a")
+        cluster.run("topic create Chat --type lite")
+        cluster.run("topic create Both -q 1")
+        cluster.run(f"produce Both --body {'x' * 2000} --count 20 --broker a")
+        cluster.run("group create g --orderly true --attribute retention.unread=7d")
+        with Client(cluster["b"]) as client:
+            client.ok(DELETE_GROUP, {"groupName": "g"})
+
+        def at_a():
+            topics = [cluster.config("a", topic) for topic in ("Mix", "Chat", "Both")]
+            return cluster.result("user show shop --broker a"), group_at(cluster, "a", "g"), topics
+
+        def refused(line, harm):
             said = cluster.run(f"{line} --broker b", 2).stderr
-            assert "nothing was changed" in said, line
-            assert "also change a;" in said, line
-        cluster.run("topic create Mix --broker b")
-        cluster.run("topic update Both --queues 2 --broker b")
-        assert before == (cluster.result("user show shop"), cluster.config("a", "Mix"), cluster.config("a", "Both"))
-        assert "g" not in cluster.run("group list").stdout.split()
-        cluster.run("user disable shop --broker a --broker b")
+            assert "nothing was changed: this would also change a;" in said, line
+            assert harm in said, line
+
+        before = at_a()
+        refused("user delete shop --yes", "delete the user")
+        refused("group create g", "end the orderly consumption")
+        refused("group create g --orderly true --attribute retention.unread=1d", "delete unconsumed messages")
+        refused("group create g --orderly true --attribute retention.unread", "delete unconsumed messages")
+        refused("topic create Mix --type normal", "end the order")
+        refused("topic create Mix --order false", "end the order")
+        refused("topic update Chat --attribute message.type", "end the order")
+        refused("topic update Chat --attribute lite.topic.expiration=5", "delete lite topics")
+        refused("topic update Both --attribute retention.bytes=4KiB --yes", "would delete about")
+        assert "without --broker" in cluster.run("user delete shop --broker b").stderr
+        cluster.run("group create g --orderly true --broker b")
+        assert at_a() == before
         cluster.kill("a")
-        assert "also change a;" in cluster.run("user enable shop --broker b", 2).stderr
+        refused("topic create Mix --type normal", "end the order")
+        refused("topic update Both --attribute retention.time=1h --yes", "may delete messages")
+        for line in ("topic create New --type normal", "group create h", "user disable shop"):
+            assert "applies to all broker names" in cluster.run(f"{line} --broker b").stderr, line
+        cluster.start("a")
+        cluster.run("topic create Mix --broker b")
+        assert at_a()[2] == before[2]
 
 
 @with_and_without_catalog
@@ -176,6 +219,13 @@ def test_a_user_is_disabled_without_the_owner_although_more_of_it_is_to_change(a
         cluster.await_current()
         cluster.run("user enable shop")
         assert all(cluster.lets_in(name, leaked, "T") for name in "ab")
+
+
+def test_a_user_without_rights_still_gets_the_list_of_brokers():
+    with names.running("a", **configured.SECURED) as cluster:
+        cluster["a"].credentials = cluster.user("shop", "T")
+        (row,) = cluster.result("cluster list")
+        assert (row["address"], "error" in row) == (cluster.listed()["a"]["0"], True)
 
 
 def call_catalog(cluster, method, request, user=ROOT):

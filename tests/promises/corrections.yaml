@@ -25,3 +25,45 @@
   reason: >-
     Scripts prepare rules before access control is turned on, and 0.2.0 let them. The commands warn and exit with 0. The
     release was recorded with `--failing` for these two samples; the tests check their exit codes.
+
+- release: 0.3.0
+  wrong: >-
+    With a catalog, a command with `--broker` deleted a user or messages, or ended the order of a topic or a consumer group, under
+    the broker names that it left out, and exited with 0.
+  reason: >-
+    The option promises to leave those names alone, and such a loss cannot be undone. The command changes nothing and exits with 2,
+    as in 0.4.0. `test_broker_is_refused_where_other_names_would_lose_something` has each case.
+
+- release: 0.3.0
+  wrong: A cut-over from RocketMQ's folders went on without `--accept-loss` although not everything could be carried over.
+  reason: Nobody had agreed to the loss. Since 0.4.0 it exits with 1 before it stops the old brokers.
+
+- release: 0.3.0
+  wrong: >-
+    The line that `raftmq status` prints to a pipe called a broker `node 1`, while its file and the other commands call it `n0`.
+  reason: >-
+    0.4.0 prints `n0`, which moves the later columns by one, and `raftmq admin` prints what it has changed before that line. Both
+    forms are released and one line cannot have both, so that of 0.4.0 stays. The JSON is the same in both releases.
+
+- release: 0.3.0
+  wrong: >-
+    The lists of topics, consumer groups, lags and producers exited with 1 while one broker name hung, `raftmq top` did so without a
+    registered broker, and `raftmq doctor` did so if a broker in `dLegerPeers` was no voter.
+  reason: Since 0.4.0 they show what they know, say what is missing, and exit with 0.
+
+- release: 0.4.0
+  wrong: >-
+    With a catalog, `--broker` made every change of users, rules, consumer groups, attributes of topics and quotas exit with 2.
+  reason: >-
+    Scripts for 0.3.0 use it. Unless another broker name would lose something, the command makes the change, warns that it applies to
+    all broker names, and exits with 0.
+
+- release: 0.4.0
+  wrong: >-
+    `raftmq message resend --group` sent nothing and printed an empty list for a dead letter that was sent before, and exited with 1
+    for one that the broker declined to redrive.
+  reason: 0.3.0 sent the message each time. The command does so again, with a warning; `raftmq group redrive` still sends each once.
+
+- release: 0.4.0
+  wrong: "`raftmq cluster list` exited with 1 and listed nothing if every broker refused to tell its status."
+  reason: 0.3.0 listed their addresses, each with its `error`, and exited with 0. The command does so again.

@@ -29,10 +29,8 @@ impl Context {
     /// # Errors
     /// When no name server answers, or every broker refuses.
     pub(crate) async fn survey(&mut self, wanted: &BrokerArgs) -> Result<Survey, CliError> {
-        let mut names = listed_brokers(self.cluster.name_servers().clusters().await?);
-        names.retain(|name| wanted.selects(self.cluster_name.as_ref(), &name.cluster, &name.name));
-        survey(&self.connector, &mut names).await;
-        let mut contacts = names.iter().flat_map(|name| &name.contacts);
+        let survey = self.survey_with_refusals(wanted).await?;
+        let mut contacts = survey.names.iter().flat_map(|name| &name.contacts);
         if let Some(first) = contacts
             .next()
             .filter(|first| first.is_refused && contacts.all(|one| one.vitals.is_none()))
@@ -40,6 +38,17 @@ impl Context {
             // The error of a plain request has the advice on credentials and rights.
             crate::cluster::status_of(self, &first.address).await?;
         }
+        Ok(survey)
+    }
+
+    /// Like [`Self::survey`], but brokers that refuse are part of the result, even if all do.
+    pub(crate) async fn survey_with_refusals(
+        &mut self,
+        wanted: &BrokerArgs,
+    ) -> Result<Survey, CliError> {
+        let mut names = listed_brokers(self.cluster.name_servers().clusters().await?);
+        names.retain(|name| wanted.selects(self.cluster_name.as_ref(), &name.cluster, &name.name));
+        survey(&self.connector, &mut names).await;
         let mut survey = Survey::new(Listing::Known, names);
         if !wanted.names_brokers() {
             survey.add_missing_names();

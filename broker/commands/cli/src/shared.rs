@@ -1,8 +1,12 @@
-//! Refuses `--broker` for what the broker names of a catalog share. The change would reach the others too.
+//! `--broker` for what the broker names of a catalog share. Such a change reaches the other names too, so it is made with a
+//! warning, and refused if it would delete something or end an order there.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{brokers::BrokerArgs, context::Context, error::CliError};
+use raftmq_client::{MASTER_ID, listed_brokers, survey};
+use raftmq_telemetry::health::Contact;
+
+use crate::{brokers::BrokerArgs, context::Context, error::CliError, output::note};
 
 impl Context {
     /// Returns the broker names that `--broker` leaves out, and that share a catalog with one that it selects. Those that
@@ -27,23 +31,58 @@ impl Context {
         Ok(members.flatten().filter(is_left_out).cloned().collect())
     }
 
-    /// Fails if `--broker` leaves out a broker name that would get a change of `what` all the same.
-    pub(crate) async fn check_all_meant(
+    /// Returns those of these broker names whose leader answers. One that is down or hangs must not hold up a change that is
+    /// made under another name.
+    pub(crate) async fn answering_among(
         &mut self,
-        wanted: &BrokerArgs,
-        what: &str,
-    ) -> Result<(), CliError> {
-        match self.left_out(wanted).await? {
-            others if others.is_empty() => Ok(()),
-            others => Err(refusal(what, &others)),
+        names: &BTreeSet<String>,
+    ) -> Result<Vec<String>, CliError> {
+        if names.is_empty() {
+            return Ok(Vec::new());
         }
+        let mut listed = listed_brokers([self.cluster.info().await?.clone()]);
+        listed.retain(|one| names.contains(&one.name));
+        survey(&self.connector, &mut listed).await;
+        let leads = |one: &Contact| {
+            one.broker_id == Some(MASTER_ID) && (one.vitals.is_some() || one.is_refused)
+        };
+        listed.retain(|one| one.contacts.iter().any(leads));
+        Ok(listed.into_iter().map(|one| one.name).collect())
     }
 }
 
-pub(crate) fn refusal(what: &str, others: &BTreeSet<String>) -> CliError {
-    let others = Vec::from_iter(others.iter().map(String::as_str)).join(", ");
+/// Warns that a change of `what` also reaches the names that `--broker` leaves out, if there are any.
+pub(crate) fn warn(what: &str, others: &BTreeSet<String>) {
+    if !others.is_empty() {
+        note(&format!(
+            "warning: this change applies to all broker names, also to {}, because they share {what}",
+            listed(others)
+        ));
+    }
+}
+
+/// Returns the error for a change that would do `harm` under the names that `--broker` leaves out.
+pub(crate) fn refusal(harm: &str, others: &BTreeSet<String>) -> CliError {
     CliError::Usage(format!(
-        "nothing was changed: {what} are the same under all broker names, so this would also change {others}; \
-         leave out --broker"
+        "nothing was changed: this would also change {}; it {harm} there. Leave out --broker if you mean all broker names",
+        listed(others)
     ))
+}
+
+pub(crate) fn listed(names: &BTreeSet<String>) -> String {
+    Vec::from_iter(names.iter().map(String::as_str)).join(", ")
+}
+
+/// Returns the values of an attribute before and after `changes`, whose keys may have the sign `+` or `-`.
+pub(crate) fn before_and_after<'a>(
+    present: &'a BTreeMap<String, String>,
+    changes: &'a BTreeMap<String, String>,
+    key: &str,
+) -> [Option<&'a str>; 2] {
+    let (before, signed) = (present.get(key), |sign| {
+        changes.get(&format!("{sign}{key}"))
+    });
+    let kept = before.filter(|_| signed("-").is_none());
+    let after = signed("").or_else(|| signed("+")).or(kept);
+    [before, after].map(|value| value.map(String::as_str))
 }

@@ -24,7 +24,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::group::GroupLag;
 use crate::listing::ListingArgs;
-use crate::output::{Output, Report, Table};
+use crate::output::{Output, Report, Table, note};
 use crate::topic::TopicStats;
 
 /// `raftmq top`.
@@ -86,7 +86,13 @@ async fn look(
     context: &mut Context,
     args: &TopArgs,
 ) -> Result<Overview, CliError> {
+    let before = survey.missing();
     survey.go_on(context, &args.brokers, None).await?;
+    for name in survey.missing().difference(&before) {
+        note(&format!(
+            "warning: broker name {name} is down, and not included"
+        ));
+    }
     Ok(survey.overview(args.limit))
 }
 

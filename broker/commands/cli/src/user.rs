@@ -15,6 +15,7 @@ use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
 use crate::fan_out::{FanOut, Spread};
 use crate::output::{Report, Table};
+use crate::shared;
 
 /// `raftmq user`.
 #[derive(Debug, Subcommand)]
@@ -132,7 +133,7 @@ async fn list(args: &ScopeArgs) -> Result<(), CliError> {
 }
 
 async fn show(args: &UserArgs) -> Result<(), CliError> {
-    let (mut context, found) = args.find(args.scope.connect.context()?).await?;
+    let (mut context, found) = args.find().await?;
     let found = found
         .then(async |broker, account| {
             let rules = match account {
@@ -164,19 +165,16 @@ impl UserArgs {
         RemotingCommand::request(code).with_ext("username", &self.name)
     }
 
-    /// Connects for a command that changes the user.
-    async fn connect_to_change(&self) -> Result<Context, CliError> {
-        let (mut context, brokers) = (self.scope.connect.context()?, &self.scope.brokers);
-        let what = "users and their rules";
-        context.check_all_meant(brokers, what).await?;
-        Ok(context)
+    /// Warns if a change of the user reaches broker names that `--broker` leaves out.
+    async fn warn_of_others(&self, context: &mut Context) -> Result<(), CliError> {
+        let others = context.left_out(&self.scope.brokers).await?;
+        shared::warn("users and their rules", &others);
+        Ok(())
     }
 
-    /// Asks every selected broker name for the user.
-    async fn look_up(
-        &self,
-        mut context: Context,
-    ) -> Result<(Context, FanOut<Option<Account>>), CliError> {
+    /// Connects, and asks every selected broker name for the user.
+    async fn look_up(&self) -> Result<(Context, FanOut<Option<Account>>), CliError> {
+        let mut context = self.scope.connect.context()?;
         let request = self.request(RequestCode::AUTH_GET_USER);
         let found = FanOut::ask(
             &mut context,
@@ -193,8 +191,8 @@ impl UserArgs {
     }
 
     /// Like [`Self::look_up`], but fails if no broker name has the user.
-    async fn find(&self, context: Context) -> Result<(Context, FanOut<Option<Account>>), CliError> {
-        let (context, found) = self.look_up(context).await?;
+    async fn find(&self) -> Result<(Context, FanOut<Option<Account>>), CliError> {
+        let (context, found) = self.look_up().await?;
         if found.done.values().all(Option::is_none) {
             found.finish()?;
             let name = &self.name;
@@ -209,7 +207,9 @@ impl UserArgs {
     pub(crate) async fn find_to_change(
         &self,
     ) -> Result<(Context, FanOut<Option<Account>>), CliError> {
-        self.find(self.connect_to_change().await?).await
+        let (mut context, found) = self.find().await?;
+        self.warn_of_others(&mut context).await?;
+        Ok((context, found))
     }
 
     /// The error of a broker name that lacks a user which others have.

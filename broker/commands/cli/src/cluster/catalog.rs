@@ -16,6 +16,7 @@ use crate::completion;
 use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
 use crate::output::{Report, Table, note, or_nothing, words};
+use crate::shared;
 use crate::topic::resize::{HEADING, cells};
 use crate::user::ScopeArgs;
 
@@ -272,9 +273,8 @@ async fn enable(scope: &ScopeArgs, yes: bool, force: bool) -> Result<(), CliErro
 pub(super) async fn quota(args: &QuotaArgs) -> Result<(), CliError> {
     let mut context = args.scope.connect.context()?;
     if !args.set.is_empty() {
-        context
-            .check_all_meant(&args.scope.brokers, "the quotas of the cluster")
-            .await?;
+        let others = context.left_out(&args.scope.brokers).await?;
+        shared::warn("the quotas of the cluster", &others);
     }
     let entry = context.catalog_entry(&args.scope.brokers).await?;
     for (key, value) in args.set.iter().cloned() {

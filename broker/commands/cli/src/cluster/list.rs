@@ -101,7 +101,7 @@ impl Report for Brokers {
 
 pub(super) async fn list(args: &ListArgs) -> Result<(), CliError> {
     let listed = async |context: &mut Context| {
-        let survey = context.survey(&BrokerArgs::all()).await?;
+        let survey = context.survey_with_refusals(&BrokerArgs::all()).await?;
         let rows = survey.names.iter().flat_map(|name| {
             name.contacts
                 .iter()

@@ -1,5 +1,8 @@
 //! Creates, changes and deletes groups.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use clap::{Args, ValueEnum};
 use raftmq_remoting::body::{self, CatalogRequest, MessageRequestMode, SubscriptionGroupConfig};
 use raftmq_remoting::{RemotingCommand, RequestCode, name, request};
@@ -12,7 +15,11 @@ use crate::completion;
 use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
 use crate::output::{Report, Table, note, note_changes, words};
+use crate::shared;
 use crate::topic::{messages_of, remove_topic};
+
+/// The attribute that keeps the unconsumed messages of a group up to an age.
+const UNREAD: &str = "retention.unread";
 
 /// `raftmq group create`.
 #[derive(Debug, Args)]
@@ -145,8 +152,6 @@ pub(super) async fn create(args: &CreateArgs) -> Result<(), CliError> {
     let group = &args.group;
     name::check_group(group).map_err(|error| CliError::Usage(error.to_string()))?;
     let mut context = args.connect.context()?;
-    let what = "the settings of a group";
-    context.check_all_meant(&args.brokers, what).await?;
     let brokers = context.broker_names(&args.brokers).await?;
     let present = find_at(&mut context, &brokers, group).await?;
     if !present.is_empty() {
@@ -158,6 +163,7 @@ pub(super) async fn create(args: &CreateArgs) -> Result<(), CliError> {
     }
     let mut config = SubscriptionGroupConfig::new(group);
     args.settings.apply(&mut config);
+    check_others(&mut context, &args.brokers, &config).await?;
     for broker in &brokers {
         put(&mut context, broker, &config).await?;
     }
@@ -165,6 +171,39 @@ pub(super) async fn create(args: &CreateArgs) -> Result<(), CliError> {
     context
         .print(&vec![GroupRow::new(&config, brokers)])
         .and(context.check_whole(&args.brokers))
+}
+
+/// Warns if a new group reaches broker names that `--broker` leaves out, and fails if it would harm the group that they have.
+async fn check_others(
+    context: &mut Context,
+    wanted: &BrokerArgs,
+    config: &SubscriptionGroupConfig,
+) -> Result<(), CliError> {
+    let others = context.left_out(wanted).await?;
+    let running = context.answering_among(&others).await?;
+    for (broker, present) in find_at(context, &running, &config.group_name).await? {
+        if let Some(harm) = harm(&present, config) {
+            return Err(shared::refusal(harm, &BTreeSet::from([broker])));
+        }
+    }
+    shared::warn("the settings of groups", &others);
+    Ok(())
+}
+
+/// Says what is lost if `config`, whose attributes are changes, replaces the settings of a group.
+fn harm(
+    present: &SubscriptionGroupConfig,
+    config: &SubscriptionGroupConfig,
+) -> Option<&'static str> {
+    if present.consume_message_orderly && !config.consume_message_orderly {
+        return Some("would end the orderly consumption of the group");
+    }
+    let ages = shared::before_and_after(&present.attributes, &config.attributes, UNREAD);
+    let [before, after] = ages.map(|age| match age? {
+        "forever" => Some(Duration::MAX),
+        age => humantime::parse_duration(age).ok(),
+    });
+    (after < before).then_some("may delete unconsumed messages of the group")
 }
 
 pub(super) async fn update(args: &UpdateArgs) -> Result<(), CliError> {

@@ -44,7 +44,7 @@ pub(crate) struct GroupLag {
     messages_per_second: f64,
     /// Broker names that are down, and whose part is missing.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    missing_brokers: BTreeSet<String>,
+    pub(crate) missing_brokers: BTreeSet<String>,
     /// Present only when a single group was requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     queues: Vec<QueueLag>,
@@ -292,6 +292,7 @@ mod tests {
             offset_table: vec![row(0, 10, 4), row(1, 0, 5)],
         });
         assert_eq!((lag.lag, lag.queues[1].lag), (6, 0));
+        lag.missing_brokers.insert("b".to_owned());
         assert_documented("`group lag`", &lag);
         assert_documented("`group lag`, each of `queues`", &lag.queues[0]);
         assert_eq!(lag.cells()[2..], ["6".to_owned(), "1.5".to_owned()]);

@@ -33,7 +33,7 @@ pub struct ResendArgs {
     /// Send it to this topic instead of its original one.
     #[arg(long, value_name = "TOPIC", conflicts_with = "group", add = completion::topics())]
     to: Option<String>,
-    /// Send it only to this group, as a retry. A dead letter of the group then counts as redriven, and is sent only once.
+    /// Send it only to this group, as a retry. A dead letter of the group then counts as redriven.
     #[arg(short, long, add = completion::groups())]
     group: Option<String>,
     /// Deliver it to this member of the group now, and print the result. Nothing is stored.
@@ -68,15 +68,16 @@ pub(super) async fn run(args: &ResendArgs) -> Result<(), CliError> {
         );
     }
     let topic = args.to.clone().unwrap_or(origin);
+    let mut warning = None;
     if let Some(group) = args
         .group
         .as_ref()
         .filter(|group| message.topic == name::dlq_topic(group))
-        && let Some(sent) = redrive(&mut context, &broker, group, &message).await?
     {
-        return context.print(&Vec::from_iter(
-            sent.map(|sent| SentMessage::new(&topic, sent)),
-        ));
+        match redrive(&mut context, &broker, group, &message).await? {
+            Redrive::Sent(sent) => return context.print(&vec![SentMessage::new(&topic, sent)]),
+            Redrive::Declined(why) => warning = Some(why),
+        }
     }
     let outgoing = Outgoing {
         body: message.body.clone(),
@@ -90,57 +91,65 @@ pub(super) async fn run(args: &ResendArgs) -> Result<(), CliError> {
         .producer(&topic)
         .send_with_flag(&outgoing, message.flag)
         .await?;
+    if let Some(warning) = warning {
+        note(&format!("warning: {warning}"));
+    }
     context.print(&vec![SentMessage::new(&topic, sent)])
 }
 
-/// Has the broker send a dead letter to its group, and remember that. Returns `None` if the broker cannot, and otherwise
-/// where the retry was stored, unless it had been sent before.
+/// What a broker has done when it was asked to redrive one dead letter.
+enum Redrive {
+    Sent(Sent),
+    /// It has sent nothing, so the command sends a copy itself, and then warns with this text.
+    Declined(String),
+}
+
+/// Has the broker send a dead letter to its group and remember that, so that `raftmq group redrive` leaves it out.
 async fn redrive(
     context: &mut Context,
     broker: &str,
     group: &str,
     message: &MessageRecord,
-) -> Result<Option<Option<Sent>>, CliError> {
+) -> Result<Redrive, CliError> {
+    let forgotten = |why: &str| {
+        Redrive::Declined(format!(
+            "it was sent, but does not count as redriven, so a later redrive may send it once more: {why}"
+        ))
+    };
     let mut selection = RedriveSelection::default();
     selection.chosen = Some(vec![message.physical_offset]);
     let answered = context
         .cluster
         .ask_leader(broker, &request::redrive(group, &selection))
         .await?;
-    let remark = answered.command.remark.as_deref().unwrap_or_default();
-    if answered.code() == ResponseCode::REQUEST_CODE_NOT_SUPPORTED
-        || remark.contains("needs feature level")
-    {
-        note("warning: this broker does not remember it, so a later redrive sends it once more");
-        return Ok(None);
+    match answered.code() {
+        ResponseCode::SUCCESS => {}
+        ResponseCode::REQUEST_CODE_NOT_SUPPORTED => {
+            return Ok(forgotten("this broker does not remember redrives"));
+        }
+        _ => return Ok(forgotten(&answered.command.remark.unwrap_or_default())),
     }
-    let progress: RedriveProgress = answered.success()?.body()?;
+    let progress: RedriveProgress = answered.body()?;
     if progress.left > 0 {
-        return Err(CliError::Failed(
-            "another redrive of the group was faster; repeat the command".to_owned(),
-        ));
+        return Ok(forgotten("another redrive of the group was faster"));
     }
     if progress.sent == 0 {
-        note("Nothing was sent: the group has got this dead letter again before.");
+        return Ok(Redrive::Declined(format!(
+            "this dead letter was sent before, and {group} now gets it once more"
+        )));
     }
-    let untold = || {
+    let (message_id, queue_id, queue_offset) = progress.first.unwrap_or_else(|| {
         note("It was sent. This release of the broker does not tell its new id and offset.");
         Default::default()
-    };
-    let first = progress.first.or_else(|| (progress.sent > 0).then(untold));
-    Ok(Some(first.map(|(message_id, queue_id, queue_offset)| {
-        Sent {
-            unique_key: message
-                .properties
-                .get(PROPERTY_UNIQ_KEY)
-                .unwrap_or_default()
-                .to_owned(),
-            broker_name: broker.to_owned(),
-            message_id,
-            queue_id,
-            queue_offset,
-        }
-    })))
+    });
+    let unique_key = message.properties.get(PROPERTY_UNIQ_KEY);
+    Ok(Redrive::Sent(Sent {
+        unique_key: unique_key.unwrap_or_default().to_owned(),
+        broker_name: broker.to_owned(),
+        message_id,
+        queue_id,
+        queue_offset,
+    }))
 }
 
 /// The result of a message that a consumer was told to process.

@@ -75,17 +75,25 @@ impl Survey {
             self.name(context, &led).await;
             self.named = Some((Instant::now(), led.clone()));
         }
+        let missing = self.missing();
         let stats = async |context: &mut Context, brokers: &[String], topic: &str| {
             let stats = topic_stats(context, brokers, topic).await;
             stats.map(TopicStats::without_queues)
         };
         self.topics.go_on(context, &led, budget, stats).await;
         let lag = async |context: &mut Context, brokers: &[String], group: &str| {
-            let lag = group_lag(context, brokers, group, None).await;
-            lag.map(GroupLag::without_queues)
+            let mut lag = group_lag(context, brokers, group, None).await?;
+            lag.missing_brokers.clone_from(&missing);
+            Ok(lag.without_queues())
         };
         self.groups.go_on(context, &led, budget, lag).await;
         Ok(())
+    }
+
+    /// Returns the broker names that have no leader to ask, so that their part of all figures is missing.
+    pub(super) fn missing(&self) -> BTreeSet<String> {
+        let without_leader = self.brokers.iter().filter(|broker| broker.leader.is_none());
+        without_leader.map(|broker| broker.broker.clone()).collect()
     }
 
     /// Refreshes the names of topics and groups.

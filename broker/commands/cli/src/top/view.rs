@@ -1,6 +1,7 @@
 //! The terminal view of a cluster, and its keys.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use raftmq_host::clock::{Clock, SystemClock};
 use raftmq_host::terminal::{Key, Line};
@@ -11,9 +12,10 @@ use crate::error::CliError;
 use crate::group::GroupLag;
 use crate::moment::Moment;
 use crate::output::aligned;
+use crate::shared::listed;
 use crate::topic::TopicStats;
 
-/// Rows outside the tables: the headline, an empty row and a heading per table, an empty row and the keys.
+/// Rows outside the tables: the headline, an empty row and a heading per table, the footnote and the keys.
 const ROWS_AROUND: usize = 1 + 2 * TABLES + 2;
 
 const TABLES: usize = 3;
@@ -26,11 +28,16 @@ const KEYS: &str = "q quit   s sort by the next column   \u{2190} \u{2192} choos
 /// Marks the column by which a table is sorted.
 const SORTED: char = '\u{2193}';
 
+/// Follows a lag that lacks the part of a broker name.
+const PARTIAL: char = '+';
+
 /// Three tables, one of which has the keyboard focus.
 #[derive(Debug)]
 pub(super) struct View {
     headline: Line,
     tables: [Rows; TABLES],
+    /// Explains [`PARTIAL`]; empty while no lag has that mark.
+    footnote: String,
     chosen: usize,
 }
 
@@ -60,6 +67,7 @@ impl Default for View {
                 table(&TopicStats::HEADING, 2),
                 table(&GroupLag::HEADING, 2),
             ],
+            footnote: String::new(),
             chosen: 0,
         }
     }
@@ -92,8 +100,14 @@ impl View {
         let rows: [Vec<Vec<String>>; TABLES] = [
             brokers.iter().map(|row| row.cells().to_vec()).collect(),
             topics.iter().map(|row| row.cells().to_vec()).collect(),
-            groups.iter().map(|row| row.cells().to_vec()).collect(),
+            groups.iter().map(group_cells).collect(),
         ];
+        let missing = groups.iter().flat_map(|group| &group.missing_brokers);
+        let missing: BTreeSet<String> = missing.cloned().collect();
+        self.footnote = match missing.is_empty() {
+            true => String::new(),
+            false => format!("{PARTIAL} without the lag at {}", listed(&missing)),
+        };
         for (table, rows) in self.tables.iter_mut().zip(rows) {
             table.rows = rows;
             table.sort();
@@ -138,10 +152,18 @@ impl View {
             lines.push(Line::Plain(String::new()));
             lines.extend(table.lines(share, index == self.chosen));
         }
-        lines.push(Line::Plain(String::new()));
+        lines.push(Line::Plain(self.footnote.clone()));
         lines.push(Line::Plain(KEYS.to_owned()));
         lines
     }
+}
+
+fn group_cells(group: &GroupLag) -> Vec<String> {
+    let [name, members, mut lag, rate] = group.cells();
+    if !group.missing_brokers.is_empty() {
+        lag.push(PARTIAL);
+    }
+    vec![name, members, lag, rate]
 }
 
 impl Rows {
@@ -185,7 +207,7 @@ impl Rows {
 
 /// Orders large numbers first, then texts alphabetically.
 fn compare(one: &str, two: &str) -> Ordering {
-    let number = |cell: &str| cell.trim_end_matches('%').parse::<f64>().ok();
+    let number = |cell: &str| cell.trim_end_matches(['%', PARTIAL]).parse::<f64>().ok();
     match (number(one), number(two)) {
         (Some(one), Some(two)) => two.total_cmp(&one),
         (Some(_), None) => Ordering::Less,
@@ -245,6 +267,29 @@ mod tests {
         }
         assert_eq!(topics(&mut view)[0], "t0");
         assert!(!view.press(Key::Char('q')) && !view.press(Key::Char('\x03')));
+    }
+
+    #[test]
+    fn a_lag_without_a_broker_name_is_marked_and_still_sorted_as_a_number() {
+        let group = |lag, missing: &[&str]| {
+            let mut group = GroupLag::default();
+            group.lag = lag;
+            group.missing_brokers = missing.iter().map(|name| (*name).to_owned()).collect();
+            group
+        };
+        let mut overview = Overview {
+            groups: vec![group(9, &[]), group(12, &["b"])],
+            ..Overview::default()
+        };
+        let mut view = View::default();
+        view.show(&overview);
+        let lags = Vec::from_iter(view.tables[2].rows.iter().map(|row| row[2].as_str()));
+        assert_eq!(lags, ["12+", "9"]);
+        let footnote = "+ without the lag at b".to_owned();
+        assert!(texts(&mut view, 15).contains(&footnote));
+        overview.groups.pop();
+        view.show(&overview);
+        assert!(!texts(&mut view, 15).contains(&footnote));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use raftmq_client::put_topic;
 use raftmq_remoting::body::{
     ACCEPT_LOSS, CatalogRequest, PERM_INHERIT, PERM_READ, PERM_WRITE, Presence, TopicConfig,
-    TopicPatch, TopicStatsTable,
+    TopicPatch, TopicStatsTable, is_ordered,
 };
 use raftmq_remoting::{RemotingCommand, RequestCode, name, request};
 use serde::Serialize;
@@ -21,13 +21,18 @@ use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
 use crate::group::ask_progress;
 use crate::output::{Report, Table, note, note_changes, words};
-use crate::shared::refusal;
+use crate::shared::{self, before_and_after};
 
 /// Queues of a new topic on each broker. Source: RocketMQ's brokers and `mqadmin updateTopic`, 8.
 const QUEUES_DEFAULT: u32 = 8;
 
 /// Maximum number of queues of a topic per broker name.
 pub(super) const QUEUES_MAX: i64 = 65_535;
+
+/// The attributes that say how long the messages of a topic stay.
+const RETENTION: [&str; 3] = ["retention.time", "retention.bytes", "reserve.time"];
+/// Minutes after its last message at which a lite topic is deleted; never, unless it is positive.
+const LITE_EXPIRATION: &str = "lite.topic.expiration";
 
 /// Timeout for a new topic to appear in the route, and the polling interval.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -166,6 +171,34 @@ impl SettingArgs {
         self.order.is_some_and(is_other) || self.attributes().iter().any(differs)
     }
 
+    /// Whether these settings take away the flag or the type by which a topic is ordered.
+    fn ends_order(&self, present: &TopicConfig) -> bool {
+        let changes = self.attributes();
+        let [before, after] = before_and_after(&present.attributes, &changes, MESSAGE_TYPE);
+        let loses_type = is_ordered(false, &present.attributes) && before != after;
+        loses_type || (present.order && self.order == Some(false))
+    }
+
+    /// Whether lite topics expire sooner with these settings.
+    fn shortens_expiration(&self, present: &TopicConfig) -> bool {
+        let changes = self.attributes();
+        let values = before_and_after(&present.attributes, &changes, LITE_EXPIRATION);
+        let [before, after] = values.map(|value| {
+            let minutes = value.and_then(|value| value.parse::<u64>().ok());
+            minutes.filter(|minutes| *minutes > 0).unwrap_or(u64::MAX)
+        });
+        let kind = present.attributes.get(MESSAGE_TYPE);
+        after < before && kind.is_some_and(|kind| kind == "LITE")
+    }
+
+    fn changes_retention(&self, present: &TopicConfig) -> bool {
+        let changes = self.attributes();
+        RETENTION.iter().any(|key| {
+            let [before, after] = before_and_after(&present.attributes, &changes, key);
+            before != after
+        })
+    }
+
     fn is_empty(&self) -> bool {
         let Self {
             queues,
@@ -188,30 +221,85 @@ impl SettingArgs {
 }
 
 impl PutArgs {
-    /// With `--broker`, returns the topic as another name of the catalog has it. Fails if the command would change what the
-    /// names share of it.
+    /// With `--broker`, warns if the command changes what the other names of the catalog share of the topic, and fails if that
+    /// harms them. `own` is the topic under a selected name. Returns that, or else the topic as another name has it.
     async fn shared_with_others(
         &self,
         context: &mut Context,
+        own: Option<&TopicConfig>,
     ) -> Result<Option<TopicConfig>, CliError> {
         let mut others = context.left_out(&self.brokers).await?;
         if others.is_empty() || !is_of_users(&self.topic) {
             return Ok(None);
         }
         let all = BrokerArgs::all();
-        let mut holders = context.brokers_with_topic(&self.topic, &all).await?;
-        holders.retain(|name| others.contains(name));
-        let present = match holders.first() {
-            Some(holder) => Some(config_of(context, holder, &self.topic).await?),
-            None => None,
-        };
+        let holders = context.brokers_with_topic(&self.topic, &all).await?;
         // A name that is down may have the topic too.
         others.retain(|name| holders.contains(name) || context.down.names().contains(name));
-        if !others.is_empty() && self.settings.changes_shared(present.as_ref()) {
-            let what = "the type, the order and the attributes of a topic";
-            return Err(refusal(what, &others));
+        if own.is_some() && !self.settings.changes_shared(own) {
+            return Ok(own.cloned());
         }
+        let answering = context.answering_among(&others).await?;
+        let present = match (own, answering.first()) {
+            (None, Some(holder)) => Some(config_of(context, holder, &self.topic).await?),
+            _ => own.cloned(),
+        };
+        if others.is_empty() || !self.settings.changes_shared(present.as_ref()) {
+            return Ok(present);
+        }
+        let harm = match &present {
+            Some(present) => self.harm(context, present, (&others, &answering)).await?,
+            None => self.harm_unseen(context).await?,
+        };
+        if let Some(harm) = harm {
+            return Err(shared::refusal(&harm, &others));
+        }
+        shared::warn("the type, the order and the attributes of topics", &others);
         Ok(present)
+    }
+
+    /// Says what the other broker names lose by the change. Only those that answer can count their messages.
+    async fn harm(
+        &self,
+        context: &mut Context,
+        present: &TopicConfig,
+        (others, answering): (&BTreeSet<String>, &[String]),
+    ) -> Result<Option<String>, CliError> {
+        if self.settings.ends_order(present) {
+            return Ok(Some("would end the order of the topic".to_owned()));
+        }
+        if self.settings.shortens_expiration(present) {
+            return Ok(Some("may delete lite topics".to_owned()));
+        }
+        if !self.settings.changes_retention(present) {
+            return Ok(None);
+        }
+        let changes = self.settings.attributes();
+        let messages = would_delete(context, answering, &self.topic, &changes).await?;
+        Ok(match messages.unwrap_or(0) {
+            0 => (answering.len() < others.len()).then(|| "may delete messages".to_owned()),
+            messages => Some(format!("would delete about {messages} messages")),
+        })
+    }
+
+    /// Likewise for a new topic that only names which do not answer can have. The catalog knows whether it is ordered there.
+    async fn harm_unseen(&self, context: &mut Context) -> Result<Option<String>, CliError> {
+        // Without this consent, the brokers refuse a retention that is stricter than the one in the catalog.
+        let changes = self.settings.attributes();
+        if changes.keys().any(|key| key.ends_with(ACCEPT_LOSS)) {
+            return Ok(Some("may delete messages".to_owned()));
+        }
+        let mut ordered = TopicConfig::new(&self.topic, QUEUES_DEFAULT, 6);
+        ordered.order = true;
+        ordered.attributes = BTreeMap::from([(MESSAGE_TYPE.to_owned(), "FIFO".to_owned())]);
+        if !self.settings.ends_order(&ordered) {
+            return Ok(None);
+        }
+        let topic = self.topic.clone();
+        let entry = context.catalog_entry(&self.brokers).await?;
+        let asked = CatalogRequest::Resize { topic };
+        let layouts = context.ask_catalog(&entry, &asked).await?.resizes;
+        Ok((!layouts.is_empty()).then(|| "may end the order of the topic".to_owned()))
     }
 
     /// Returns the settings, with the consent that brokers ask for if a retention deletes messages.
@@ -333,7 +421,7 @@ pub(super) async fn create(args: &PutArgs) -> Result<(), CliError> {
         )));
     }
     let mut config = TopicConfig::new(topic, QUEUES_DEFAULT, 6);
-    let shared = args.shared_with_others(&mut context).await?;
+    let shared = args.shared_with_others(&mut context, None).await?;
     config.order = shared.is_some_and(|shared| shared.order);
     args.settings.apply(&mut config);
     let carried = args
@@ -377,7 +465,6 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
     let (topic, mut changes) = (&args.topic, Vec::new());
     let brokers = context.brokers_of_topic(topic, &args.brokers).await?;
-    args.shared_with_others(&mut context).await?;
     let mut present = BTreeMap::new();
     for broker in &brokers {
         present.insert(
@@ -386,6 +473,7 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
         );
     }
     let before = present[&brokers[0]].clone();
+    args.shared_with_others(&mut context, Some(&before)).await?;
     let mut after = before.clone();
     let settings = args.with_consent(&mut context).await?;
     settings.apply(&mut after);

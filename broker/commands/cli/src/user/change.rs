@@ -12,6 +12,7 @@ use crate::error::CliError;
 use crate::fan_out::FanOut;
 use crate::output::note;
 use crate::security::read_secret;
+use crate::shared;
 
 /// `raftmq user create`.
 #[derive(Debug, Args)]
@@ -126,8 +127,8 @@ fn brokers_where(
 
 pub(super) async fn create(args: &CreateArgs) -> Result<(), CliError> {
     let name = &args.user.name;
-    let context = args.user.connect_to_change().await?;
-    let (mut context, found) = args.user.look_up(context).await?;
+    let (mut context, found) = args.user.look_up().await?;
+    args.user.warn_of_others(&mut context).await?;
     let secret = args.secret.secret_for(name)?;
     let info = UserInfo {
         password: Some(secret.clone()),
@@ -229,18 +230,26 @@ async fn check_two_secrets(
 
 pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
     let user = &args.user;
-    if args.yes {
-        return send_where(user, &user.request(RequestCode::AUTH_DELETE_USER), |_| true).await;
+    let (mut context, found) = user.find().await?;
+    let others = context.left_out(&user.scope.brokers).await?;
+    if args.yes && !others.is_empty() {
+        return Err(shared::refusal("would delete the user", &others));
     }
-    let (context, found) = user.find_to_change().await?;
-    let brokers = brokers_where(&found, |_| true).unwrap_or_default();
-    note(&format!(
-        "Nothing was deleted. Repeat the command with --yes to delete the user at {brokers}."
-    ));
-    found
-        .then(async |_, _| Ok(false))
-        .await
-        .report(&context, &user.name)
+    if !args.yes {
+        let brokers = brokers_where(&found, |_| true).unwrap_or_default();
+        note(&match others.is_empty() {
+            true => format!(
+                "Nothing was deleted. Repeat the command with --yes to delete the user at {brokers}."
+            ),
+            false => format!(
+                "Nothing was deleted. A deletion applies to all broker names, also to {}, so repeat the command with --yes and \
+                 without --broker.",
+                shared::listed(&others)
+            ),
+        });
+    }
+    let request = user.request(RequestCode::AUTH_DELETE_USER);
+    send_to_found(user, (context, found), &request, |_| args.yes).await
 }
 
 /// Sends a request to the broker names at which the user exists and needs it.
@@ -249,7 +258,15 @@ async fn send_where(
     request: &RemotingCommand,
     needs_it: impl Fn(&Account) -> bool,
 ) -> Result<(), CliError> {
-    let (mut context, found) = user.find_to_change().await?;
+    send_to_found(user, user.find_to_change().await?, request, needs_it).await
+}
+
+async fn send_to_found(
+    user: &UserArgs,
+    (mut context, found): (Context, FanOut<Option<Account>>),
+    request: &RemotingCommand,
+    needs_it: impl Fn(&Account) -> bool,
+) -> Result<(), CliError> {
     let done = found
         .then(async |broker, account| match account.filter(&needs_it) {
             Some(_) => context.demand(broker, request).await.map(|_| true),
