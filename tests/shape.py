@@ -21,7 +21,9 @@ import tempfile
 import tomllib
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[1]
-PROCESS = ("broker", "broker/frontends/frontend", "broker/services/service")
+FRONTENDS = ("admin", "frontend", "server", "shared")
+SERVICES = ("catalog", "consume", "groups", "maintenance", "monitoring", "node", "produce", "service")
+PROCESS = ("broker", *(f"broker/frontends/{name}" for name in FRONTENDS), *(f"broker/services/{name}" for name in SERVICES))
 USE = re.compile(r"^\s*(?:pub(?:\([^)]*\))?\s+)?use\s+([^;]+);", re.MULTILINE)
 INLINE_PATH = re.compile(r"\b((?:crate|super|self)(?:::\w+)+)")
 IMPL = re.compile(r"impl(?:<.*?>)? (?:.* for )?&?(?:\w+::)*([A-Z]\w*)")

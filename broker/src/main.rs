@@ -2,11 +2,7 @@
 
 use std::process::ExitCode;
 
-use tikv_jemallocator::Jemalloc;
-
-/// Returns memory to the system after a burst of clients; `broker/docs/internals/benchmarks.md` compares allocators.
-#[global_allocator]
-static ALLOCATOR: Jemalloc = Jemalloc;
+use raftmq_allocator as _;
 
 fn main() -> ExitCode {
     // Cargo ignores `panic = "abort"` for what it builds with tests, and tokio would catch a panic as the end of a task.

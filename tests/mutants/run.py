@@ -162,11 +162,18 @@ def cargo_test(package, *target):
     return Command([*command, "--no-run"], command, is_cargo=True)
 
 
+def layer_test(first, *others):
+    """Returns the check that runs the tests of several libraries. A defect in one may show in the tests of another."""
+    return cargo_test(f"raftmq-{first}", *(f"--package=raftmq-{name}" for name in others), "--lib")
+
+
 # Checks that need only one part of the workspace. Their mutants have a copy of their own, because an incremental build
 # uses little more than one core.
 PARTS = ("auth", "frontend", "host", "namesrv", "operator", "remoting", "replica", "service", "state", "store", "tls")
 CHECKS = {
     **{name: cargo_test(f"raftmq-{name}") for name in PARTS},
+    "frontend": layer_test("admin", "frontend", "server", "shared"),
+    "service": layer_test("catalog", "consume", "groups", "maintenance", "monitoring", "node", "produce"),
     "broker": cargo_test("raftmq"),
     "cases": cargo_test("raftmq-tests", "--test", "cases", "--profile", "dev"),
     "crash_points": cargo_test("raftmq-tests", "--test", "crash_points", "--profile", "dev"),

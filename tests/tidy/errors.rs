@@ -8,9 +8,12 @@ use crate::source::SourceFile;
 
 const PAGE: &str = "broker/docs/errors.md";
 /// Crates that answer clients.
-const SERVERS: [&str; 2] = [
+const SERVERS: [&str; 5] = [
+    "broker/frontends/admin/src/",
     "broker/frontends/frontend/src/",
     "broker/frontends/namesrv/src/",
+    "broker/frontends/server/src/",
+    "broker/frontends/shared/src/",
 ];
 const NAME: &str = "ResponseCode::";
 

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use crate::source::SourceFile;
 
 /// Each of our crates, with those of our crates that it may use.
-pub(crate) const CRATES: [(&str, &[&str]); 27] = [
+pub(crate) const CRATES: [(&str, &[&str]); 38] = [
+    ("broker/common/allocator", &[]),
     ("broker/common/filter", &[]),
     ("broker/protocols/remoting", &[]),
     ("broker/common/auth", &["raftmq-remoting"]),
@@ -92,7 +93,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
-        "broker/services/service",
+        "broker/services/node",
         &[
             "raftmq-archive",
             "raftmq-auth",
@@ -104,6 +105,108 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
             "raftmq-state",
             "raftmq-store",
             "raftmq-telemetry",
+        ],
+    ),
+    (
+        "broker/services/groups",
+        &[
+            "raftmq-auth",
+            "raftmq-host",
+            "raftmq-node",
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-state",
+            "raftmq-store",
+        ],
+    ),
+    (
+        "broker/services/produce",
+        &[
+            "raftmq-config",
+            "raftmq-groups",
+            "raftmq-host",
+            "raftmq-node",
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-state",
+            "raftmq-store",
+        ],
+    ),
+    (
+        "broker/services/consume",
+        &[
+            "raftmq-config",
+            "raftmq-filter",
+            "raftmq-groups",
+            "raftmq-host",
+            "raftmq-node",
+            "raftmq-produce",
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-state",
+            "raftmq-store",
+        ],
+    ),
+    (
+        "broker/services/maintenance",
+        &[
+            "raftmq-archive",
+            "raftmq-config",
+            "raftmq-groups",
+            "raftmq-host",
+            "raftmq-node",
+            "raftmq-produce",
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-state",
+            "raftmq-store",
+            "raftmq-telemetry",
+        ],
+    ),
+    (
+        "broker/services/catalog",
+        &[
+            "raftmq-auth",
+            "raftmq-config",
+            "raftmq-groups",
+            "raftmq-host",
+            "raftmq-maintenance",
+            "raftmq-node",
+            "raftmq-produce",
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-state",
+        ],
+    ),
+    (
+        "broker/services/monitoring",
+        &[
+            "raftmq-catalog",
+            "raftmq-groups",
+            "raftmq-host",
+            "raftmq-maintenance",
+            "raftmq-node",
+            "raftmq-produce",
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-state",
+            "raftmq-store",
+            "raftmq-telemetry",
+        ],
+    ),
+    (
+        "broker/services/service",
+        &[
+            "raftmq-catalog",
+            "raftmq-consume",
+            "raftmq-groups",
+            "raftmq-host",
+            "raftmq-maintenance",
+            "raftmq-monitoring",
+            "raftmq-node",
+            "raftmq-produce",
+            "raftmq-replica",
+            "raftmq-store",
         ],
     ),
     (
@@ -121,6 +224,48 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         ],
     ),
     (
+        "broker/frontends/shared",
+        &[
+            "raftmq-auth",
+            "raftmq-config",
+            "raftmq-console",
+            "raftmq-host",
+            "raftmq-namesrv",
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-service",
+            "raftmq-telemetry",
+            "raftmq-tls",
+        ],
+    ),
+    (
+        "broker/frontends/admin",
+        &[
+            "raftmq-auth",
+            "raftmq-config",
+            "raftmq-host",
+            "raftmq-remoting",
+            "raftmq-service",
+            "raftmq-shared",
+            "raftmq-telemetry",
+        ],
+    ),
+    (
+        "broker/frontends/server",
+        &[
+            "raftmq-admin",
+            "raftmq-auth",
+            "raftmq-config",
+            "raftmq-host",
+            "raftmq-namesrv",
+            "raftmq-remoting",
+            "raftmq-replica",
+            "raftmq-service",
+            "raftmq-shared",
+            "raftmq-tls",
+        ],
+    ),
+    (
         "broker/frontends/frontend",
         &[
             "raftmq-api",
@@ -129,10 +274,11 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
             "raftmq-console",
             "raftmq-host",
             "raftmq-import",
-            "raftmq-namesrv",
             "raftmq-remoting",
             "raftmq-replica",
+            "raftmq-server",
             "raftmq-service",
+            "raftmq-shared",
             "raftmq-store",
             "raftmq-telemetry",
             "raftmq-tls",
@@ -143,12 +289,12 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
         &[
             "raftmq-auth",
             "raftmq-config",
-            "raftmq-frontend",
             "raftmq-host",
             "raftmq-proto",
             "raftmq-remoting",
             "raftmq-replica",
             "raftmq-service",
+            "raftmq-shared",
             "raftmq-state",
             "raftmq-tls",
         ],
@@ -185,6 +331,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 27] = [
     (
         "broker",
         &[
+            "raftmq-allocator",
             "raftmq-archive",
             "raftmq-auth",
             "raftmq-bench",
@@ -249,7 +396,7 @@ pub(crate) const SYNCHRONOUS: [&str; 5] = [
 /// Words that must not occur in files below these folders, including tests and manifests.
 pub(crate) const BANNED_WORDS: [(&[&str], &[&str], &str); 6] = [
     (
-        &["broker/services/service/"],
+        &["broker/services/"],
         &[
             "RemotingCommand",
             "RequestCode",
@@ -262,7 +409,10 @@ pub(crate) const BANNED_WORDS: [(&[&str], &[&str], &str); 6] = [
         "services know no frames, response codes or connections",
     ),
     (
-        &["broker/frontends/frontend/src/handler/"],
+        &[
+            "broker/frontends/admin/",
+            "broker/frontends/server/src/handler/",
+        ],
         &["machine", "proposer", "cold_reads", "consensus"],
         "a handler decodes, calls a service and encodes: data is reached only through an authorized operation",
     ),
@@ -325,7 +475,7 @@ pub(crate) struct Seam {
     pub(crate) allowed: &'static [(&'static str, &'static str)],
 }
 
-pub(crate) const SEAMS: [Seam; 7] = [
+pub(crate) const SEAMS: [Seam; 9] = [
     Seam {
         name: "machine",
         within: "broker/frontends/console/src/page/",
@@ -334,6 +484,16 @@ pub(crate) const SEAMS: [Seam; 7] = [
     Seam {
         name: "machine",
         within: "broker/frontends/grpc/",
+        allowed: &[],
+    },
+    Seam {
+        name: "machine",
+        within: "broker/frontends/server/",
+        allowed: &[],
+    },
+    Seam {
+        name: "machine",
+        within: "broker/frontends/shared/",
         allowed: &[],
     },
     Seam {
@@ -364,7 +524,7 @@ pub(crate) const SEAMS: [Seam; 7] = [
         allowed: &[
             ("broker/storage/store/src/disk.rs", "the real disk"),
             (
-                "broker/frontends/frontend/src/port_keeper/listen_port.rs",
+                "broker/frontends/server/src/port_keeper/listen_port.rs",
                 "the files beside the keeper's socket",
             ),
             (

@@ -14,8 +14,7 @@ use raftmq_service::{
     access::{Caller, Identity, Listener},
     error::{Cause, Error},
 };
-
-use crate::broker::Broker;
+use raftmq_shared::broker::Broker;
 
 /// A generated secret of this length needs no protection from guessing. Unit: bytes.
 const STRONG_SECRET_BYTES: usize = 32;

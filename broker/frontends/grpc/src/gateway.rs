@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_frontend::broker::Broker;
 use raftmq_host::{budget::Account, net::Net};
 use raftmq_remoting::body::QueueData;
 use raftmq_service::error::Error;
+use raftmq_shared::broker::Broker;
 use tokio::sync::watch;
 
 use crate::{

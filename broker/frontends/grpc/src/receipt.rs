@@ -10,7 +10,6 @@ use std::{
 };
 
 use futures::future::join_all;
-use raftmq_frontend::broker::Broker;
 use raftmq_proto::v2::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry,
     ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse, Code,
@@ -24,6 +23,7 @@ use raftmq_service::{
     pop::{AckMessage, ChangeInvisibleTime, Receipt},
     produce::{Redelivery, SendBack},
 };
+use raftmq_shared::broker::Broker;
 use raftmq_state::lite;
 
 use crate::{

@@ -6,10 +6,6 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use prost::Message as _;
-use raftmq_frontend::{
-    broker::Broker,
-    grpc_relay::{RelayHandler, Sender, WAIT_ID, attempt_of},
-};
 use raftmq_host::{
     budget::{Account, Holder},
     framing::intake::REQUEST_COST_BYTES,
@@ -23,6 +19,10 @@ use raftmq_remoting::{RemotingCommand, ResponseCode};
 use raftmq_service::{
     access::{Operation, Permission},
     error::Error,
+};
+use raftmq_shared::{
+    broker::Broker,
+    grpc_relay::{RelayHandler, Sender, WAIT_ID, attempt_of},
 };
 use tokio::{sync::watch, time::Instant};
 

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use bytes::BytesMut;
+use futures::future::BoxFuture;
 
 use super::access::{Access, Attempt, Gate};
 use super::kv_config::{KvConfig, KvFile};
@@ -106,7 +107,16 @@ impl NameServer {
         let address = self.0.state().config.listen_address();
         let listener = net.bind(address).await;
         let listener = listener.map_err(|source| NamesrvError::Bind { address, source })?;
-        serve_on(listener, &self.0, shutdown).await
+        self.accept(listener, shutdown).await
+    }
+
+    /// Boxed, so that it is compiled with this crate's optimisation and not with the caller's.
+    fn accept(
+        &self,
+        listener: Box<dyn Listener>,
+        shutdown: watch::Receiver<bool>,
+    ) -> BoxFuture<'_, Result<(), NamesrvError>> {
+        Box::pin(serve_on(listener, &self.0, shutdown))
     }
 
     /// Returns whether clients and tools send such requests to name servers, and not to brokers.

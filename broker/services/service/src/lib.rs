@@ -4,48 +4,32 @@
 //! [`node::Node`] and the few other parts that it needs. An operation is a method that takes an [`access::Authorized`]
 //! request, and returns a typed result or an [`error::Error`].
 //!
-//! This crate knows no frames, response codes or sockets. It reaches clients through [`channel::ClientChannel`], and
-//! other members through a small trait for each subject. Of `raftmq_remoting` it uses only what the log stores or
+//! The services are in the crates beside this one, which puts them together and is the one way to them for front ends.
+//!
+//! No service knows frames, response codes or sockets. They reach clients through [`channel::ClientChannel`], and
+//! other members through a small trait for each subject. Of `raftmq_remoting` they use only what the log stores or
 //! clients describe: messages, names, subscriptions, and the settings of topics and groups.
 
-pub mod access;
-pub mod archive;
-mod arrivals;
-pub mod auth;
-pub mod catalog;
-pub mod channel;
-pub mod clients;
-pub mod cluster;
-pub mod context;
-mod dead_letters;
-mod dedup;
-pub mod error;
-mod filter;
-pub mod leader;
-pub mod locks;
-mod lookup;
-pub mod membership;
-pub mod messages;
-pub mod metadata;
-pub mod monitoring;
-pub mod node;
-pub mod offsets;
-pub mod pop;
-pub mod produce;
-mod proposals;
-pub mod pull;
-pub mod quotas;
-mod records;
-pub mod replication;
 mod services;
-pub mod settings;
-pub mod stats;
-pub mod storage;
-#[cfg(test)]
-mod testing;
-pub mod timers;
-pub mod transactions;
-mod unread_lite;
-pub mod users;
 
+pub use raftmq_catalog::{catalog as cluster, metadata, settings, users};
+pub use raftmq_consume::{messages, pop, pull};
+pub use raftmq_groups::{clients, locks, offsets};
+pub use raftmq_maintenance::{archive, membership, retention as storage};
+pub use raftmq_monitoring::monitoring;
+pub use raftmq_node::{
+    access, auth, channel, context, error, in_sync as replication, leader, node, quotas, stats,
+};
+pub use raftmq_produce::{produce, timers, transactions};
 pub use services::{Peers, ServiceParts, Services};
+
+/// The rules for topics that clients create, and what services ask of the name servers. The catalog that broker names
+/// share is in [`cluster`].
+pub mod catalog {
+    pub use raftmq_node::{
+        autocreate::{
+            MESSAGE_TYPE, PERM_READ_WRITE, PRIORITY, check_lite_name, has_priorities, unit_flag,
+        },
+        registry::{ListStarts, Registry, StartList, Untold},
+    };
+}

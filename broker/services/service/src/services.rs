@@ -11,38 +11,47 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use raftmq_catalog::{
+    catalog::CatalogService,
+    metadata::{MetadataService, Remover},
+    settings::{SettingsPeers, SettingsService},
+    users::UserService,
+};
+use raftmq_consume::{
+    messages::{AskSightings, MessageService, Sightings, TracePeers},
+    pop::{PopParts, PopService},
+    pull::{PullParts, PullService, QueueReader},
+};
+use raftmq_groups::{
+    clients::{ClientPeers, ClientService, session::Sessions},
+    locks::LockService,
+    offsets::{OffsetPeers, OffsetService, commits::OffsetCommits, mover::Mover, starts::Starts},
+};
 use raftmq_host::budget::Budget;
+use raftmq_maintenance::{
+    archive::ArchiveService,
+    membership::{MemberPeers, MembershipService, formation, ha::RoleKeeper, levels},
+    retention::StorageService,
+};
+use raftmq_monitoring::monitoring::{MonitoringService, ReportPeers, Watched};
+use raftmq_node::{
+    auth::AuthService,
+    filter::FilterParser,
+    in_sync::{self, InSync},
+    leader::LeaderRouter,
+    node::Node,
+    quotas::QuotaService,
+    registry::Registry,
+    stats::Stats,
+};
+use raftmq_produce::{
+    produce::{ProduceService, ReplyPeers},
+    timers::TimerService,
+    transactions::{CheckForLeader, CheckResult, TransactionPeers, TransactionService},
+};
 use raftmq_replica::{long_poll::LongPoll, raft::ForwardError};
 use raftmq_store::Disk;
 use tokio::{sync::Notify, task::JoinSet, time::Instant};
-
-use crate::{
-    archive::ArchiveService,
-    auth::AuthService,
-    catalog::Registry,
-    clients::{ClientPeers, ClientService, session::Sessions},
-    cluster::CatalogService,
-    filter::FilterParser,
-    leader::LeaderRouter,
-    locks::LockService,
-    membership::{MemberPeers, MembershipService, formation, ha::RoleKeeper, levels},
-    messages::{AskSightings, MessageService, Sightings, TracePeers},
-    metadata::{MetadataService, Remover},
-    monitoring::{MonitoringService, ReportPeers, Watched},
-    node::Node,
-    offsets::{OffsetPeers, OffsetService, commits::OffsetCommits, mover::Mover, starts::Starts},
-    pop::{PopParts, PopService},
-    produce::{ProduceService, ReplyPeers},
-    pull::{PullParts, PullService, QueueReader},
-    quotas::QuotaService,
-    replication::{self, InSync},
-    settings::{SettingsPeers, SettingsService},
-    stats::Stats,
-    storage::StorageService,
-    timers::TimerService,
-    transactions::{CheckForLeader, CheckResult, TransactionPeers, TransactionService},
-    users::UserService,
-};
 
 /// Everything that services ask the other members.
 pub trait Peers:
@@ -59,7 +68,7 @@ pub trait Peers:
     }
 }
 
-impl TracePeers for Arc<dyn Peers> {
+impl TracePeers for dyn Peers {
     fn sightings<'a>(
         &'a self,
         member: u64,
@@ -70,7 +79,7 @@ impl TracePeers for Arc<dyn Peers> {
     }
 }
 
-impl TransactionPeers for Arc<dyn Peers> {
+impl TransactionPeers for dyn Peers {
     fn check<'a>(
         &'a self,
         member: u64,
@@ -215,7 +224,7 @@ impl Services {
             filters: Arc::clone(&filters),
             long_poll: Arc::clone(&long_poll),
             sessions: Arc::clone(&sessions),
-            resets: Arc::clone(&commits.moves),
+            resets: Arc::clone(commits.resets()),
             stats: Arc::clone(&stats),
             quotas: Arc::clone(&quotas),
             commits: Arc::clone(&commits),
@@ -229,12 +238,12 @@ impl Services {
                 long_poll: Arc::clone(&long_poll),
                 clients: Arc::clone(&clients),
                 registry: Arc::clone(&registry),
-                resets: Arc::clone(&commits.moves),
+                resets: Arc::clone(commits.resets()),
                 stats: Arc::clone(&stats),
                 quotas: Arc::clone(&quotas),
             },
             Arc::clone(&starts),
-            Arc::clone(&catalog),
+            Arc::clone(&catalog) as _,
         ));
 
         let membership = Arc::new(MembershipService::new(
@@ -312,37 +321,37 @@ impl Services {
     /// Starts the background tasks, which run until the result is dropped. A task returns earlier only if it has nothing
     /// to do with this configuration, or if Raft has stopped, which ends the process. A panic ends the process too.
     pub fn start(&self, disk: &Arc<dyn Disk>) -> JoinSet<()> {
-        let disk = || Arc::clone(disk);
         let (node, in_sync) = (Arc::clone(&self.node), Arc::clone(&self.in_sync));
         let set_up = |node: Arc<Node>| async move {
             formation::write(&node).await;
             levels::set_initial(&node).await;
         };
-        // Boxed, so that the compiler generates one task type instead of one per future.
-        let mut tasks: Vec<BoxFuture<'static, ()>> = vec![
-            Box::pin(Arc::clone(&self.timers).run_schedule()),
-            Box::pin(Arc::clone(&self.timers).run(disk())),
-            Box::pin(Arc::clone(&self.offsets).run()),
-            Box::pin(Arc::clone(&self.offsets).run_held(disk())),
-            Box::pin(Arc::clone(&self.transactions).run()),
-            Box::pin(Arc::clone(&self.transactions).run_for_leader()),
-            Box::pin(Arc::clone(self.produce.dedup()).run()),
-            Box::pin(Arc::clone(&self.messages).run(disk())),
-            Box::pin(Arc::clone(&self.pop).run()),
-            Box::pin(Arc::clone(&self.pop).run_lite()),
-            Box::pin(Arc::clone(&self.clients).run()),
-            Box::pin(Arc::clone(&self.settings).run()),
-            Box::pin(Arc::clone(&self.metadata).run(set_up)),
-            Box::pin(Arc::clone(&self.catalog).run()),
-            Box::pin(Arc::clone(&self.monitoring).run()),
-            Box::pin(Arc::clone(&self.auth).run()),
-            Box::pin(Arc::clone(&self.users).run()),
-            Box::pin(replication::run(node, in_sync)),
-            Box::pin(Arc::clone(&self.archive).run()),
+        // A future is compiled in the crate that boxes it, and this one is not optimised. So the services that messages
+        // pass through box their own.
+        let tasks = [
+            self.timers.tasks(disk),
+            self.offsets.tasks(disk),
+            self.transactions.tasks(),
+            self.produce.tasks(),
+            self.messages.tasks(disk),
+            self.pop.tasks(),
+            self.clients.tasks(),
+            vec![
+                Box::pin(Arc::clone(&self.settings).run()),
+                Box::pin(Arc::clone(&self.metadata).run(set_up)),
+                Box::pin(Arc::clone(&self.catalog).run()),
+            ],
+            self.monitoring.tasks(),
+            vec![
+                Box::pin(Arc::clone(&self.auth).run()),
+                Box::pin(Arc::clone(&self.users).run()),
+                in_sync::run(node, in_sync),
+            ],
+            self.archive.tasks(),
+            self.membership.tasks(Arc::clone(disk)),
+            self.storage.tasks_on(Arc::clone(disk)),
         ];
-        tasks.extend(self.membership.tasks(disk()));
-        tasks.extend(self.storage.tasks_on(disk()));
-        tasks.into_iter().collect()
+        tasks.into_iter().flatten().collect()
     }
 
     /// Writes the consumer offsets that wait for their batch, because the broker stops.

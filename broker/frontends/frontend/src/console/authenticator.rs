@@ -7,6 +7,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use raftmq_auth::Credentials;
 use raftmq_console::{Access, Authenticator, Settings, SignInError, cookies};
 use raftmq_service::access::Listener;
+use raftmq_shared::broker::Broker;
 use raftmq_tls::Transport;
 use ring::{
     digest::{SHA256, digest},
@@ -18,7 +19,7 @@ use super::{
     sessions::{Key, Sessions},
     settings,
 };
-use crate::{broker::Broker, sign_in::Client};
+use crate::sign_in::Client;
 
 pub(super) struct CookieAuthenticator {
     broker: Arc<Broker>,

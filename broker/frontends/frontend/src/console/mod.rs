@@ -13,22 +13,19 @@ use raftmq_console::{Access, MemberChange, Question, Recipient, Report, Settings
 use raftmq_host::budget::Account;
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::machine::Machine;
+use raftmq_server::server::{call, call_leader};
 use raftmq_service::{
     access::{Action, Caller, Permission},
     metadata::ForgetRoute,
     monitoring::{GetReport, ViewCluster, VisitBroker},
     users::ListUsers,
 };
+use raftmq_shared::{broker::Broker, peer::members};
 use raftmq_store::{StoreError, timer::TimerUnit};
 use raftmq_telemetry::status::{ArchiveStatus, RaftStatus};
 use tokio::{sync::watch, time::Instant};
 
 use self::{authenticator::CookieAuthenticator, sessions::Session};
-use crate::{
-    broker::Broker,
-    peer::members,
-    server::{call, call_leader},
-};
 
 /// Timeout for a response of the leader that a page needs.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -12,6 +12,7 @@ use raftmq_remoting::{
     body::{CatalogAnswer, CatalogRequest, SubscriptionGroupConfig, TopicConfig},
 };
 use raftmq_replica::raft::Consensus;
+use raftmq_server::server;
 use raftmq_service::{
     access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission},
     archive::{CreateBackup, CreatedBackup, DeleteBackup, PlanRestore, RestorePlan},
@@ -26,6 +27,7 @@ use raftmq_service::{
     offsets::ForgetName,
     users::{DeleteUser, ListUsers, PutUser},
 };
+use raftmq_shared::{broker::Broker, refusal::Refusal};
 use raftmq_telemetry::{
     health::Vitals,
     metrics::{LogReading, NameReading},
@@ -35,10 +37,7 @@ use raftmq_telemetry::{
 use tokio::sync::watch;
 
 use crate::{
-    broker::Broker,
     http::{AdminError, AdminOps, DrainStatus, LogEnd, MetadataChange, Promotion, security, users},
-    refusal::Refusal,
-    server,
     sign_in::Client,
 };
 

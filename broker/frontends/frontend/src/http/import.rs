@@ -25,12 +25,13 @@ use raftmq_host::{
     process::{blocking, random_id},
 };
 use raftmq_import::{ImportError, Receiver};
+use raftmq_shared::sign_in_throttle::SignInThrottle;
 use raftmq_store::Boundary;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
 use super::browsers;
-use crate::{sign_in::address_of, sign_in_throttle::SignInThrottle};
+use crate::sign_in::address_of;
 
 /// Largest request. A slice may be a single entry with the largest record of RocketMQ. Unit: bytes.
 const REQUEST_BYTES_MAX: usize = 48 << 20;

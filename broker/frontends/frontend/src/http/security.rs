@@ -2,9 +2,8 @@
 
 use raftmq_api::admin::{self, Security};
 use raftmq_config::AuthMode;
+use raftmq_shared::broker::Broker;
 use serde_json::{Value, json};
-
-use crate::broker::Broker;
 
 pub(super) fn of(broker: &Broker) -> Security {
     let config = broker.config();

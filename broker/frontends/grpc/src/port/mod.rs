@@ -17,14 +17,15 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use prometheus::IntCounter;
-use raftmq_frontend::proxy_protocol;
 use raftmq_host::{
     framing::frame_io,
     limits::{CONNECTION_IDLE_TIMEOUT, CONNECTIONS_MAX},
     lobby::Pass,
     net::{Accepted, Listener, Stream},
 };
+use raftmq_shared::proxy_protocol;
 use raftmq_tls::{Peeked, Protocol};
 use tokio::time::{sleep, timeout};
 
@@ -42,7 +43,14 @@ type Successes = Arc<[OnceLock<IntCounter>]>;
 
 /// Serves clients until the broker stops or the listener breaks. At a stop, clients are told to connect elsewhere, and
 /// the calls that they have begun are answered.
-pub async fn serve(gateway: Arc<Gateway>, listener: Box<dyn Listener>) -> io::Result<()> {
+pub fn serve(
+    gateway: Arc<Gateway>,
+    listener: Box<dyn Listener>,
+) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(accept_clients(gateway, listener))
+}
+
+async fn accept_clients(gateway: Arc<Gateway>, listener: Box<dyn Listener>) -> io::Result<()> {
     let successes: Successes = METHODS.iter().map(|_| OnceLock::new()).collect();
     let broker = &gateway.broker;
     let serve_one = |accepted: Accepted| {

@@ -11,12 +11,12 @@ use std::{
 };
 
 use bytes::BytesMut;
-use raftmq_frontend::{broker::Broker, grpc_relay::CANCEL};
 use raftmq_host::{
     framing::frame_io::{self, ConnectionError, FrameReader, FrameWriter},
     net::Net,
 };
 use raftmq_remoting::{RemotingCommand, frame};
+use raftmq_shared::{broker::Broker, grpc_relay::CANCEL};
 use tokio::{
     sync::{Notify, oneshot},
     time::{Instant, timeout, timeout_at},

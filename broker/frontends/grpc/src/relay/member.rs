@@ -2,10 +2,10 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use raftmq_frontend::grpc_relay::set_attempt;
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::raft::{Consensus, ForwardError};
 use raftmq_service::leader::Attempt;
+use raftmq_shared::grpc_relay::set_attempt;
 use raftmq_state::level::LEVEL_GRPC;
 use tokio::{runtime::Handle, time::Instant};
 

@@ -1,0 +1,48 @@
+//! RaftMQ's own requests about the messages that a topic keeps.
+
+use std::collections::BTreeMap;
+
+use raftmq_remoting::{ResponseCode, body};
+use raftmq_service::storage::{GetUsage, PurgeTopic};
+use raftmq_shared::broker::Broker;
+
+use super::{Handled, Refusal, Request, success};
+
+/// A body has changes of attributes, whose effect is forecast.
+pub(super) async fn usage(broker: &Broker, request: &Request) -> Handled {
+    let topic = request.command.ext_fields.required_str("topic")?;
+    let changes = match request.command.body.is_empty() {
+        true => BTreeMap::new(),
+        false => request.body()?,
+    };
+    let usage = broker
+        .services
+        .storage
+        .usage(request.authorize(GetUsage::new(topic, changes))?)
+        .await?;
+    Ok(success(request).with_body(body::encode(&usage)))
+}
+
+pub(super) async fn purge(broker: &Broker, request: &Request) -> Handled {
+    let fields = &request.command.ext_fields;
+    let before_ms = fields
+        .optional_i64("before")?
+        .map(u64::try_from)
+        .transpose();
+    let before_ms = before_ms.map_err(|_| {
+        Refusal::new(
+            ResponseCode::INVALID_PARAMETER,
+            "before must not be negative",
+        )
+    })?;
+    let is_dry_run = fields.optional_bool("dryRun")?.unwrap_or(false);
+    let asked = request.authorize(PurgeTopic::new(
+        fields.required_str("topic")?,
+        before_ms,
+        is_dry_run,
+    ))?;
+    let purged = broker.services.storage.purge_topic(asked).await?;
+    Ok(success(request)
+        .with_ext("messages", purged.messages)
+        .with_ext("silentMembers", purged.silent_members))
+}

@@ -1,0 +1,148 @@
+//! Sends: 10 SEND_MESSAGE, 310 SEND_MESSAGE_V2, 320 SEND_BATCH_MESSAGE.
+
+use std::time::Duration;
+
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, message_id, properties};
+use raftmq_service::{
+    access::Caller,
+    error::{Cause, Error},
+    leader::{Attempt, Tried},
+    produce::{Preparation, SendMessage, Sent, Stored},
+};
+use raftmq_shared::broker::Broker;
+
+use super::{Refusal, Request};
+
+/// Begins a send that has no task of its own.
+pub(crate) fn prepare(
+    broker: &Broker,
+    caller: &Caller,
+    command: &RemotingCommand,
+) -> Result<Preparation, Refusal> {
+    let message = caller.authorize(decode(command)?)?;
+    Ok(broker.services.produce.prepare(message)?)
+}
+
+/// Returns how long not to read from a client after this send, if no quota can refuse it.
+pub(crate) fn pause_after(
+    broker: &Broker,
+    caller: &Caller,
+    command: &RemotingCommand,
+) -> Option<Duration> {
+    if !broker.config().quotas.send.is_set() {
+        return None;
+    }
+    let fields = &command.ext_fields;
+    let topic = fields.get("b").or_else(|| fields.get("topic"));
+    if !command.is_oneway() && !topic.is_some_and(raftmq_remoting::name::is_retry_topic) {
+        return None;
+    }
+    broker
+        .services
+        .produce
+        .pause_after(caller, &decode(command).ok()?)
+}
+
+/// Handles a send, and waits for its outcome in this task. The error is set if another try may do better.
+pub(crate) async fn send_and_wait(
+    broker: &Broker,
+    request: &Request,
+    attempt: Option<Attempt>,
+) -> Result<RemotingCommand, Tried> {
+    let command = &request.command;
+    let message = match decode(command).and_then(|message| request.authorize(message)) {
+        Ok(message) => message,
+        Err(refusal) => return Ok(refusal.response(command)),
+    };
+    match broker.services.produce.send_attempt(message, attempt).await {
+        Err(error) if error.cause == Cause::OutcomeUnknown && attempt.is_some() => {
+            Err(Tried::Unknown)
+        }
+        result => response(broker, command, result).ok_or(Tried::NoLeader),
+    }
+}
+
+/// Builds the response to a send. Returns `None` if this node no longer leads and has stored nothing: the request
+/// should go to the new leader.
+pub(crate) fn response(
+    broker: &Broker,
+    request: &RemotingCommand,
+    result: Result<Sent, Error>,
+) -> Option<RemotingCommand> {
+    match result {
+        Ok(sent) => Some(encode(broker, request, &sent)),
+        Err(error) if error.cause == Cause::NotLeader => None,
+        Err(error) => Some(Refusal::from(error).response(request)),
+    }
+}
+
+/// Whether a send or a reply has the V1 header. The names in the V2 header have one letter.
+pub(super) fn is_v1(command: &RemotingCommand) -> bool {
+    matches!(
+        RequestCode(command.code),
+        RequestCode::SEND_MESSAGE | RequestCode::SEND_REPLY_MESSAGE
+    )
+}
+
+/// Decodes a send or a reply. As in RocketMQ, the producer group and the default topic may be missing: clients in
+/// other languages leave them out.
+pub(super) fn decode(command: &RemotingCommand) -> Result<SendMessage<'_>, Refusal> {
+    let (fields, v1) = (&command.ext_fields, is_v1(command));
+    let key = |long: &'static str, short: &'static str| if v1 { long } else { short };
+    Ok(SendMessage {
+        topic: fields.required_str(key("topic", "b"))?,
+        default_topic: fields.text(key("defaultTopic", "c")),
+        default_topic_queue_nums: fields
+            .lenient_i32(key("defaultTopicQueueNums", "d"))
+            .unwrap_or(0),
+        queue_id: u32::try_from(fields.required_i32(key("queueId", "e"))?).ok(),
+        sys_flag: fields.required_i32(key("sysFlag", "f"))?,
+        born_timestamp_ms: fields.required_i64(key("bornTimestamp", "g"))?,
+        flag: fields.required_i32(key("flag", "h"))?,
+        properties: fields.text(key("properties", "i")),
+        reconsume_times: fields.lenient_i32(key("reconsumeTimes", "j")).unwrap_or(0),
+        max_reconsume_times: fields.lenient_i32(key("maxReconsumeTimes", "l")),
+        unit_mode: fields.optional_bool(key("unitMode", "k"))?.unwrap_or(false),
+        is_batch: RequestCode(command.code) == RequestCode::SEND_BATCH_MESSAGE
+            || fields.optional_bool(key("batch", "m"))?.unwrap_or(false),
+        is_one_way: command.is_oneway(),
+        body: &command.body,
+    })
+}
+
+pub(super) fn encode(broker: &Broker, request: &RemotingCommand, sent: &Sent) -> RemotingCommand {
+    let (queue_offset, physical_offsets) = match &sent.stored {
+        Stored::Message {
+            queue_offset,
+            physical_offset,
+        } => (*queue_offset, std::slice::from_ref(physical_offset)),
+        Stored::Batch {
+            first_queue_offset,
+            physical_offsets,
+        } => (*first_queue_offset, physical_offsets.as_slice()),
+        // Clients expect an offset and an id all the same.
+        Stored::Nothing => (0, [0].as_slice()),
+    };
+    let config = broker.config();
+    let mut response = RemotingCommand::response_to(request, ResponseCode::SUCCESS);
+    let fields = &mut response.ext_fields;
+    fields.insert_with("msgId", |ids| {
+        message_id::append(broker.node.store_host, physical_offsets, ids)
+    });
+    fields.insert_number("queueId", sent.queue_id);
+    fields.insert_number("queueOffset", queue_offset);
+    fields.insert_str(properties::PROPERTY_MSG_REGION, &config.region_id);
+    let traced = if config.trace_on { "true" } else { "false" };
+    fields.insert_str(properties::PROPERTY_TRACE_SWITCH, traced);
+    if let Some(key) = &sent.unique_key {
+        fields.insert_str("transactionId", key);
+    }
+    if let Some(handle) = &sent.recall_handle {
+        fields.insert_str("recallHandle", handle);
+    }
+    if sent.slaves_timed_out {
+        response.code = ResponseCode::FLUSH_SLAVE_TIMEOUT.0;
+        response = response.with_remark("stored, but not enough slaves confirmed it in time");
+    }
+    response
+}

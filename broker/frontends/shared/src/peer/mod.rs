@@ -1,0 +1,72 @@
+//! Requests between the members of a group, which travel on the Raft port. Each file has both ends of one subject: it
+//! encodes the questions of a service, and decodes them for the same service of the other member.
+
+#[doc(hidden)]
+pub mod clients;
+pub mod discovery;
+#[doc(hidden)]
+pub mod envelope;
+#[doc(hidden)]
+pub mod ha_status;
+#[doc(hidden)]
+pub mod log;
+#[doc(hidden)]
+pub mod members;
+#[doc(hidden)]
+pub mod membership;
+pub mod name_holder;
+mod names;
+#[doc(hidden)]
+pub mod offsets;
+#[doc(hidden)]
+pub mod registry;
+#[doc(hidden)]
+pub mod reply;
+#[doc(hidden)]
+pub mod report;
+mod settings;
+#[doc(hidden)]
+pub mod trace;
+#[doc(hidden)]
+pub mod transactions;
+
+use std::{net::SocketAddr, sync::Arc};
+
+use raftmq_remoting::RemotingCommand;
+use raftmq_replica::raft::{Consensus, ForwardError};
+use raftmq_service::{messages::TracePeers, transactions::TransactionPeers};
+use tokio::time::Instant;
+
+/// Sends this member's own requests to the others.
+#[derive(Debug)]
+pub struct PeerClient {
+    consensus: Arc<Consensus>,
+    /// Address by which this member names itself as a caller.
+    address: SocketAddr,
+}
+
+impl raftmq_service::Peers for PeerClient {
+    fn transactions(&self) -> Option<&dyn TransactionPeers> {
+        Some(self)
+    }
+
+    fn traces(&self) -> Option<&dyn TracePeers> {
+        Some(self)
+    }
+}
+
+impl PeerClient {
+    pub fn new(consensus: Arc<Consensus>, address: SocketAddr) -> Self {
+        Self { consensus, address }
+    }
+
+    async fn ask(
+        &self,
+        member: u64,
+        command: &RemotingCommand,
+        deadline: Instant,
+    ) -> Result<Option<RemotingCommand>, ForwardError> {
+        let request = (self.address, command);
+        self.consensus.ask_member(member, request, deadline).await
+    }
+}

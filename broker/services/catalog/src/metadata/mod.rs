@@ -1,0 +1,66 @@
+//! Topics and consumer groups as administrators create, read and delete them, and as name servers learn of them.
+
+mod attributes;
+mod deletion;
+mod groups;
+mod leaving;
+mod registration;
+mod removal;
+mod retention;
+mod system;
+mod table;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod whole_cluster;
+
+use std::sync::Arc;
+
+use raftmq_groups::{clients::session::Sessions, offsets::commits::OffsetCommits};
+use raftmq_node::{node::Node, registry::Registry};
+
+#[doc(hidden)]
+pub use self::removal::Remover;
+pub use self::{
+    attributes::AttributeChange,
+    deletion::{DeleteGroups, DeleteTopics, ForgetRoute},
+    groups::{GetGroup, ListGroups, PutGroups},
+    leaving::DeleteOffsets,
+    system::ListSystemTopics,
+    table::{Listing, Page, Table},
+    topics::{GetTopic, ListTopics, PutTopics, TopicChange},
+};
+use crate::catalog::CatalogService;
+
+/// Begins the refusal of a duration with a unit, below its feature level.
+const UNIT_NEEDS: &str = "give a plain number of seconds for now: a unit needs";
+
+/// Manages topics and consumer groups.
+#[derive(Debug)]
+pub struct MetadataService {
+    node: Arc<Node>,
+    commits: Arc<OffsetCommits>,
+    registry: Arc<dyn Registry>,
+    catalog: Arc<CatalogService>,
+    sessions: Arc<Sessions>,
+    remover: Remover,
+}
+
+impl MetadataService {
+    #[doc(hidden)]
+    pub fn new(
+        remover: Remover,
+        sessions: Arc<Sessions>,
+        registry: Arc<dyn Registry>,
+        catalog: Arc<CatalogService>,
+    ) -> Self {
+        Self {
+            node: Arc::clone(&remover.node),
+            commits: Arc::clone(&remover.commits),
+            remover,
+            sessions,
+            catalog,
+            registry,
+        }
+    }
+}

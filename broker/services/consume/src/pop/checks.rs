@@ -1,0 +1,155 @@
+//! Checks requests, and brings them within the broker's limits.
+
+use std::time::Duration;
+
+use raftmq_node::{
+    access::Caller,
+    autocreate::find_or_create_group,
+    context::Context,
+    error::{Cause, Error},
+    filter::Filter,
+    node::Node,
+};
+use raftmq_produce::timers::half_kept_ms;
+use raftmq_remoting::body::PERM_READ;
+use tokio::time::Instant;
+
+use super::{PopMessages, PopParts, Queues, Start, lite::Reader};
+
+/// Feature level that pops need.
+const LEVEL: u8 = 3;
+/// Most messages of one pop. Source: RocketMQ, which refuses more.
+pub(super) const MESSAGES_MAX: usize = 32;
+/// Longest time a pop is parked. Clients ask for 15 s; a silent connection is closed after 120 s.
+const POLL_MAX: Duration = Duration::from_secs(60);
+/// Time reserved for sending a response back through the replica that forwarded the pop. If it
+/// arrives too late, its messages are lost to consumers until their invisible time ends.
+const ANSWER_TIME: Duration = Duration::from_millis(500);
+
+/// A pop that has passed the checks; see [`PopMessages`].
+#[derive(Debug)]
+pub(super) struct Pop<'a> {
+    pub queues: Queues<'a>,
+    pub caller: &'a Caller,
+    pub messages_max: usize,
+    pub bytes_max: usize,
+    pub invisible_ms: u32,
+    pub wait: Duration,
+    pub start: Start,
+    pub order: Option<&'a str>,
+    pub filter: Filter,
+    /// The tag expression, unless all tags are wanted. The filter has only their hashes.
+    pub tags: Option<&'a str>,
+    /// Whether the consumer applies it again, to retries too.
+    pub drops_other_tags: bool,
+    /// Set if the pop reads lite topics instead of the queues of their parent.
+    pub lite: Option<Reader<'a>>,
+}
+
+/// Checks a pop in RocketMQ's order: broker, message count, topic, queue, group, filter.
+pub(super) async fn check_pop<'a>(
+    parts: &PopParts,
+    caller: &'a Caller,
+    asked: &PopMessages<'a>,
+    context: &Context,
+) -> Result<Pop<'a>, Error> {
+    let (node, queues) = (&parts.node, asked.queues);
+    check_broker(node, "pop")?;
+    if asked.messages_max > MESSAGES_MAX {
+        let broker_ip = &node.config().addresses.broker_ip1;
+        let text =
+            format!("the broker[{broker_ip}] pop message's num is greater than {MESSAGES_MAX}");
+        return Err(Error::new(Cause::InvalidArgument, text));
+    }
+    check_level(node)?;
+    check_topic(node, caller, queues)?;
+    check_group(node, queues.group).await?;
+    let filter = match asked.filter {
+        None => Filter::default(),
+        Some(filter) => parts
+            .filters
+            .of_expression(queues.topic, filter.kind, filter.text)?,
+    };
+    let poll_max = context.deadline.map_or(POLL_MAX, |deadline| {
+        let left = deadline.saturating_duration_since(Instant::now());
+        left.saturating_sub(ANSWER_TIME)
+    });
+    let mut messages_max = asked.messages_max;
+    let mut bytes_max = node.config().max_transfer_bytes_on_message_in_memory as usize;
+    if let Some(allowance) = parts.quotas.allowance(caller, queues.topic) {
+        allowance.cap(&mut messages_max, &mut bytes_max);
+    }
+    Ok(Pop {
+        queues,
+        caller,
+        messages_max,
+        bytes_max,
+        invisible_ms: invisible_ms_of(node, asked.invisible_ms),
+        wait: asked.wait.min(poll_max),
+        start: asked.start,
+        order: asked.order,
+        filter,
+        tags: None,
+        drops_other_tags: false,
+        lite: None,
+    })
+}
+
+/// Checks that this broker may be read. `reading` is RocketMQ's word for the operation.
+pub(super) fn check_broker(node: &Node, reading: &str) -> Result<(), Error> {
+    if node.broker_perm() & PERM_READ != 0 {
+        return Ok(());
+    }
+    let broker_ip = &node.config().addresses.broker_ip1;
+    let text = format!("the broker[{broker_ip}] {reading} message is forbidden");
+    Err(Error::new(Cause::Forbidden, text))
+}
+
+/// Refuses pops below the feature level they need.
+pub(super) fn check_level(node: &Node) -> Result<(), Error> {
+    let level = node.machine.level();
+    if level >= LEVEL {
+        return Ok(());
+    }
+    let text = format!(
+        "pop consumption needs feature level {LEVEL}, and the group is at {level}: every member \
+         must run this release, and raftFeatureLevelMax must allow it"
+    );
+    Err(Error::new(Cause::FeatureDisabled, text))
+}
+
+/// Limits the requested invisible time, so that it ends before the log deletes the message.
+pub(super) fn invisible_ms_of(node: &Node, asked_ms: u64) -> u32 {
+    let allowed_ms = asked_ms.min(half_kept_ms(&node.config()));
+    u32::try_from(allowed_ms).unwrap_or(u32::MAX)
+}
+
+pub(super) fn check_topic(node: &Node, caller: &Caller, queues: Queues<'_>) -> Result<(), Error> {
+    let topic = queues.topic;
+    let state = node.machine.state();
+    let found = state.topic(topic);
+    let config = &found.ok_or_else(|| Error::topic_not_found(topic))?.config;
+    if config.perm & PERM_READ == 0 {
+        let text = format!("the topic[{topic}] peeking message is forbidden");
+        return Err(Error::new(Cause::Forbidden, text));
+    }
+    if let Some(queue_id) = queues.queue_id.filter(|id| *id >= config.read_queue_nums) {
+        let text = format!(
+            "queueId[{queue_id}] is illegal, topic:[{topic}] topicConfig.readQueueNums:[{}] \
+             consumer:[{}]",
+            config.read_queue_nums, caller.address
+        );
+        return Err(Error::new(Cause::QueueNotFound, text));
+    }
+    Ok(())
+}
+
+/// Checks that the group may consume, creating it if it is missing and auto-creation is allowed.
+pub(super) async fn check_group(node: &Node, group: &str) -> Result<(), Error> {
+    let config = Box::pin(find_or_create_group(node, group)).await?;
+    if config.consume_enable {
+        return Ok(());
+    }
+    let text = format!("subscription group no permission, {group}");
+    Err(Error::new(Cause::Forbidden, text))
+}

@@ -1,0 +1,121 @@
+//! Whether a group pops or pulls a topic. The modes are stored in the replicated key-value table.
+
+use raftmq_config::ConsumeMode;
+use raftmq_node::{
+    access::{Action, Authorized, Operation, Permission},
+    autocreate::find_or_create_group,
+    catalog_records::modes::{MODES, mode_key},
+    error::{Cause, Error},
+    node::Node,
+};
+use raftmq_remoting::{
+    body::{self, MessageRequestMode},
+    name,
+};
+
+use super::{PopService, checks::check_level};
+
+const PULL: &str = "PULL";
+const POP: &str = "POP";
+
+/// How a consumer fetches messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestMode {
+    Pull,
+    /// It also pops the queues of this many other consumers; of all, if that is not positive.
+    Pop {
+        others: i32,
+    },
+}
+
+impl RequestMode {
+    /// Returns RocketMQ's name of the mode.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Pull => PULL,
+            Self::Pop { .. } => POP,
+        }
+    }
+}
+
+/// Sets whether a group pops or pulls a topic.
+#[derive(Debug)]
+pub struct SetRequestMode(pub MessageRequestMode);
+
+impl Operation for SetRequestMode {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Update)]
+    }
+}
+
+/// Asks for all modes that were set.
+#[derive(Debug)]
+pub struct ListRequestModes;
+
+impl Operation for ListRequestModes {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Get)]
+    }
+}
+
+impl PopService {
+    pub async fn set_request_mode(
+        &self,
+        request: Authorized<'_, SetRequestMode>,
+    ) -> Result<(), Error> {
+        let node = &self.parts.node;
+        let SetRequestMode(mode) = request.into_inner();
+        let (topic, group) = (&mode.topic, &mode.consumer_group);
+        if name::is_retry_topic(topic) {
+            let text = "retry topic is not allowed to set mode";
+            return Err(Error::new(Cause::Forbidden, text));
+        }
+        if node.machine.state().topic(topic).is_none() {
+            return Err(Error::topic_not_found(topic));
+        }
+        // A consumer sets the mode before its first heartbeat.
+        find_or_create_group(node, group).await?;
+        match mode.mode.as_str() {
+            POP => check_level(node)?,
+            PULL => {}
+            other => {
+                let text = format!("mode must be PULL or POP, not '{other}'");
+                return Err(Error::new(Cause::InvalidArgument, text));
+            }
+        }
+        let value = String::from_utf8_lossy(&body::encode(&mode)).into_owned();
+        self.modes.put_mode(topic, group, value).await
+    }
+
+    pub fn request_modes(&self, _: Authorized<'_, ListRequestModes>) -> Vec<MessageRequestMode> {
+        let state = self.parts.node.machine.state();
+        let stored = state.key_values.iter(MODES);
+        stored.filter_map(|(_, text)| decoded(text)).collect()
+    }
+}
+
+/// Returns the mode that was set, or else the configured one. Retry topics are always pulled, and so is everything
+/// while the feature level has no pops.
+pub(super) fn mode_of(node: &Node, topic: &str, group: &str) -> RequestMode {
+    let stored = {
+        let state = node.machine.state();
+        let text = state.key_values.get(MODES, &mode_key(topic, group));
+        text.and_then(decoded)
+    };
+    let pops = node.config().pops;
+    let can_pop = || !name::is_retry_topic(topic) && check_level(node).is_ok();
+    match stored {
+        Some(stored) if stored.mode == POP => RequestMode::Pop {
+            others: stored.pop_share_queue_num,
+        },
+        None if pops.default_mode == ConsumeMode::Pop && can_pop() => RequestMode::Pop {
+            others: pops.default_share,
+        },
+        _ => RequestMode::Pull,
+    }
+}
+
+fn decoded(text: &str) -> Option<MessageRequestMode> {
+    // It was encoded when it was stored.
+    body::decode(text.as_bytes()).ok()
+}

@@ -1,0 +1,117 @@
+//! Compares tags, of which the consume queue has only hashes, and keeps retries from consumers that would drop them.
+//!
+//! RocketMQ's remoting clients and its proxy acknowledge a popped message unseen if its tag is not in their filter.
+//! After a change of filter, that would be the end of retries. So these go to `%RETRY%group`, which push consumers read
+//! without a filter. If the group does not subscribe to that, or they must stay in order, they become dead letters.
+
+use raftmq_groups::clients::activity::Way;
+use raftmq_node::node::Node;
+use raftmq_remoting::{
+    message::{MessageView, views},
+    name,
+    pop::PopSource,
+    properties::PROPERTY_TAGS,
+    tags::TagExpression,
+};
+
+use super::{
+    PopService,
+    checks::Pop,
+    sources::Source,
+    stranded::{Destination, QUIET_TIME, Stranded},
+    take::earlier_deliveries,
+};
+use crate::pull::read::Found;
+
+fn has_tag(view: &MessageView<'_>, wanted: &TagExpression) -> bool {
+    let tag = view.property(PROPERTY_TAGS);
+    wanted.tags().iter().any(|one| Some(one.as_str()) == tag)
+}
+
+/// Leaves out the messages whose tag only has the hash of a wanted one, unless the consumer does that itself.
+pub(super) fn leave_out_collisions(pop: &Pop<'_>, found: &mut Found) {
+    let expression = pop
+        .tags
+        .filter(|_| !pop.drops_other_tags && found.messages > 0);
+    if let Some(Ok(wanted)) = expression.map(TagExpression::parse)
+        && views(&found.body)
+            .flatten()
+            .any(|view| !has_tag(&view, &wanted))
+    {
+        found.keep(|view| has_tag(view, &wanted), usize::MAX);
+    }
+}
+
+/// Cuts `found` where the consumer's filter first changes its verdict. Returns whether the consumer would drop what is
+/// left.
+pub(super) fn begins_with_other_tags(
+    node: &Node,
+    pop: &Pop<'_>,
+    source: &Source,
+    found: &mut Found,
+) -> bool {
+    let Some(expression) = pop.tags.filter(|_| pop.drops_other_tags) else {
+        return false;
+    };
+    let is_retry = source.kind != PopSource::Topic;
+    let held = earlier_deliveries(node, pop.queues.group, source);
+    let is_repeat = is_retry || !held.is_empty();
+    let Some(Ok(kept)) = is_repeat.then(|| TagExpression::parse(expression)) else {
+        return false;
+    };
+    // Clients compare the tags themselves, not their hashes.
+    let is_other = |view: MessageView<'_>| {
+        (is_retry
+            || held
+                .iter()
+                .any(|(offset, _)| *offset == view.queue_offset()))
+            && !has_tag(&view, &kept)
+    };
+    let verdicts = Vec::from_iter(views(&found.body).flatten().map(is_other));
+    if let Some(change) = verdicts.iter().position(|other| *other != verdicts[0]) {
+        found.keep(|_| true, change);
+    }
+    verdicts.first() == Some(&true)
+}
+
+impl PopService {
+    /// Moves `found` out of the way. Returns whether the group's offset has advanced from `expected`.
+    pub(super) async fn divert(
+        &self,
+        pop: &Pop<'_>,
+        source: Source,
+        expected: Option<u64>,
+        found: &Found,
+    ) -> bool {
+        let (group, topic) = (pop.queues.group, pop.queues.topic.to_owned());
+        let retries = name::retry_topic(group);
+        let subscription = self.parts.clients.subscription(group, &retries);
+        let is_retried = subscription.is_some() && pop.order.is_none();
+        // Until a member has begun to read that topic, they would be moved back as stranded.
+        let reads = |way| {
+            self.parts
+                .clients
+                .activity()
+                .reads(group, &retries, way, QUIET_TIME)
+        };
+        let is_early = is_retried && !reads(Way::Pull) && !reads(Way::Pop);
+        if is_early || !self.parts.node.accepts_message(found.body.len()) {
+            return false;
+        }
+        let stranded = Stranded {
+            group: group.to_owned(),
+            source,
+            destination: match is_retried {
+                true => Destination::Pulled(topic),
+                false => Destination::DeadLetters(topic),
+            },
+            order: pop.order.map(str::to_owned),
+        };
+        // After a failure they stay in the lag, and the group's other queues are served.
+        let moved = self.carry_found(&stranded, expected, found).await;
+        moved.unwrap_or_else(|error| {
+            tracing::debug!(group, %error, "failed to move retries with other tags");
+            false
+        })
+    }
+}

@@ -1,0 +1,485 @@
+//! Consumption by queue and offset.
+//!
+//! A pull is checked; matching units are found in the consume queue, their records copied from the log and the two
+//! offsets in each record patched. A pull that finds nothing is parked until a message arrives.
+//!
+//! Every replica serves pulls, since it holds only committed messages. A replica behind the leader forwards what it
+//! cannot know (a new topic, an offset beyond its end) to the leader; it leaves redirects to the leader too.
+
+mod moves;
+mod place;
+pub(crate) mod read;
+mod request;
+mod target;
+mod units;
+
+use std::{sync::Arc, time::Duration};
+
+use raftmq_groups::{
+    clients::{
+        activity::{Span, Way},
+        session::Sessions,
+    },
+    offsets::{
+        commits::{Commit, OffsetCommits},
+        moves::PendingMoves,
+    },
+};
+use raftmq_host::{budget::Holder, process::memory_bytes};
+use raftmq_node::{
+    access::{Authorized, Caller},
+    context::Context,
+    error::Error,
+    filter::{FilterParser, selected_at_a_time},
+    layout,
+    lookup::check_retries,
+    node::Node,
+    quotas::{Allowance, Amount, QuotaService},
+    stats::{Delivery, Stats},
+};
+use raftmq_remoting::{
+    message::{MessageView, views},
+    name,
+    properties::{PROPERTY_ORIGIN_GROUP, PROPERTY_RETRY_TOPIC},
+};
+use raftmq_replica::long_poll::LongPoll;
+use raftmq_state::CommitMode;
+use tokio::{
+    task::yield_now,
+    time::{Instant, sleep},
+};
+
+use self::{
+    read::{Found, Range},
+    target::Target,
+};
+pub use self::{
+    read::{Outcome, QueueReader, Status},
+    request::{FilterSource, Pull, PullForwarder, PullResult, Pulled, Referral},
+};
+
+/// Longest time a pull is parked. Clients ask for 15 to 20 s; a silent connection is closed after 120 s.
+const SUSPEND_MAX: Duration = Duration::from_secs(60);
+/// Interval at which a parked pull looks again. Source: RocketMQ's hold service, 5 s.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a slave waits for a message before it sends the consumer to the master. RocketMQ's does
+/// so at once, and a consumer that still comes back then polls in a busy loop.
+const SENT_BACK_AFTER: Duration = Duration::from_secs(1);
+/// How long a pull waits while its topic is being resized. The next one tells how far its consumer has come.
+const COMMIT_AWAITED_AFTER: Duration = Duration::from_millis(100);
+/// Delay before answering a consumer that this replica cannot serve while there is no leader.
+const NO_LEADER_PAUSE: Duration = Duration::from_millis(200);
+/// Messages tested against a selector for one pull if none matches. The consumer is then told where to continue.
+const FILTERED_MESSAGES_MAX: usize = 4_096;
+
+/// What a [`PullService`] is built from.
+#[derive(Debug)]
+pub struct PullParts {
+    pub node: Arc<Node>,
+    pub reader: Arc<QueueReader>,
+    pub filters: Arc<FilterParser>,
+    pub long_poll: Arc<LongPoll>,
+    pub sessions: Arc<Sessions>,
+    pub commits: Arc<OffsetCommits>,
+    /// All pending moves, not only those of resets.
+    pub resets: Arc<PendingMoves>,
+    pub stats: Arc<Stats>,
+    pub quotas: Arc<QuotaService>,
+}
+
+/// Serves pulls.
+#[derive(Debug)]
+pub struct PullService {
+    parts: PullParts,
+    /// Memory available to this process. Unit: bytes.
+    memory_bytes: u64,
+}
+
+impl PullService {
+    #[doc(hidden)]
+    pub fn new(parts: PullParts) -> Self {
+        let memory_bytes = memory_bytes();
+        Self {
+            parts,
+            memory_bytes,
+        }
+    }
+
+    /// Ends all waits for messages, because the broker stops.
+    pub fn close(&self) {
+        self.parts.long_poll.close();
+    }
+
+    pub async fn pull<F: PullForwarder>(
+        &self,
+        request: Authorized<'_, Pull<'_>>,
+        context: &Context,
+        leader: &F,
+    ) -> Result<Pulled<F::Answer>, Error> {
+        let allowance = self.parts.quotas.allowance(request.caller(), request.topic);
+        let mut call = Call::new(self, request.caller(), *request, allowance, context, leader);
+        match Target::of(&self.parts, &request).await {
+            Ok(target) => call.run(&target).await,
+            Err(error) => call.ask_leader().await.ok_or(error),
+        }
+    }
+}
+
+/// A pull in progress.
+struct Call<'a, F> {
+    parts: &'a PullParts,
+    memory_bytes: u64,
+    caller: &'a Caller,
+    context: &'a Context,
+    leader: &'a F,
+    /// The request within the broker's limits. Its offset advances past messages that a selector excludes.
+    pull: Pull<'a>,
+    /// What is left of the time to wait.
+    suspend: Duration,
+    at_slave: bool,
+    allowance: Option<Box<Allowance<'a>>>,
+}
+
+/// Outcome of one look at a queue.
+enum Step<A> {
+    Found(Found),
+    /// Answered without reading: by the leader, or because the group was moved.
+    Answered(Pulled<A>),
+}
+
+impl<'a, F: PullForwarder> Call<'a, F> {
+    fn new(
+        service: &'a PullService,
+        caller: &'a Caller,
+        mut pull: Pull<'a>,
+        allowance: Option<Box<Allowance<'a>>>,
+        context: &'a Context,
+        leader: &'a F,
+    ) -> Self {
+        let config = service.parts.node.config();
+        let messages_max = config.max_transfer_count_on_message_in_memory as usize;
+        let bytes_max = config.max_transfer_bytes_on_message_in_memory as usize;
+        pull.messages_max = pull.messages_max.clamp(1, messages_max.max(1));
+        pull.bytes_max = pull.bytes_max.min(bytes_max);
+        if let Some(allowance) = &allowance {
+            allowance.cap(&mut pull.messages_max, &mut pull.bytes_max);
+        }
+        let suspend = match pull.wait {
+            None => Duration::ZERO,
+            Some(wait) if config.long_polling_enable => wait,
+            Some(_) => Duration::from_millis(config.short_polling_time_mills),
+        };
+        let mut call = Self {
+            parts: &service.parts,
+            memory_bytes: service.memory_bytes,
+            caller,
+            context,
+            leader,
+            pull,
+            suspend: suspend.min(SUSPEND_MAX),
+            at_slave: config.is_slave(),
+            allowance,
+        };
+        if layout::awaits_commits(&service.parts.node.machine.state(), pull.topic) {
+            call.suspend = call.suspend.min(COMMIT_AWAITED_AFTER);
+        }
+        if call.sends_back() {
+            call.suspend = call.suspend.min(SENT_BACK_AFTER);
+        }
+        call
+    }
+
+    async fn run(&mut self, target: &Target) -> Result<Pulled<F::Answer>, Error> {
+        let PullParts { node, stats, .. } = self.parts;
+        // While the pull waits, a later heartbeat may replace the subscription that was charged for its filter.
+        let _memory = match target.filter.charged_bytes() {
+            0 => None,
+            bytes => Some(self.context.take(&node.metrics, Holder::Parked, bytes)?),
+        };
+        if let Some(pending) = self.stored_move()
+            && let Some(answer) = Box::pin(self.meet_move(target, pending)).await
+        {
+            return Ok(answer);
+        }
+        let may_be_stale = self.may_be_stale();
+        if may_be_stale && let Some(answer) = Box::pin(self.verify_offset(target)).await? {
+            return Ok(answer);
+        }
+        self.commit();
+        let reading =
+            self.parts
+                .sessions
+                .activity
+                .enter(self.pull.group, self.pull.topic, Way::Pull);
+        let deadline = Instant::now() + self.suspend;
+        let selector = target.filter.selector.as_ref();
+        let (mut looked, began) = (0, self.pull.offset);
+        let found = loop {
+            let mut found = match self.find(target, deadline).await? {
+                Step::Found(found) => found,
+                Step::Answered(answer) => return Ok(answer),
+            };
+            let Some(selector) = selector.filter(|_| found.messages > 0) else {
+                break found;
+            };
+            looked += found.messages;
+            found.keep_matching(selector, self.pull.messages_max);
+            let is_enough = found.messages > 0 || looked >= FILTERED_MESSAGES_MAX;
+            let is_at_end = found.next >= found.max && self.suspend.is_zero();
+            if is_enough || is_at_end || self.context.is_abandoned() {
+                break found;
+            }
+            self.context.release();
+            // Continues after them with the remaining time, once other tasks have run.
+            yield_now().await;
+            self.pull.offset = i64::try_from(found.next).unwrap_or(i64::MAX);
+            self.suspend = deadline.saturating_duration_since(Instant::now());
+        };
+        reading.note_pulled(
+            self.queue_id(),
+            found.next,
+            self.span(target, began, &found),
+        );
+        if may_be_stale {
+            self.note_next(found.next);
+        }
+        let bytes = found.body.len();
+        if let Some(allowance) = &mut self.allowance {
+            allowance.deliver(Amount::new(found.messages, bytes));
+        }
+        stats.messages_pulled(self.pull.group, self.pull.topic, found.messages, bytes);
+        if node.config().exports_rocketmq_metrics() {
+            let names = (self.pull.group, self.pull.topic);
+            stats.messages_delivered(Delivery::Pull, names, [found.messages, bytes]);
+        }
+        let metrics = &node.metrics.requests;
+        metrics.messages_pulled_total.inc_by(found.messages as u64);
+        metrics.messages_pulled_bytes_total.inc_by(bytes as u64);
+        Ok(self.answer(target, found))
+    }
+
+    /// Returns the messages that a pull which began at this offset has taken or left out.
+    fn span(&self, target: &Target, began: i64, found: &Found) -> Option<Span> {
+        let offsets = u64::try_from(began).ok()?..found.next;
+        let has_read = !offsets.is_empty() && !found.is_moved(self.pull.offset);
+        has_read.then(|| {
+            let now_ms = self.parts.node.clock.now_ms();
+            Span::new(
+                (target.queue, offsets),
+                now_ms,
+                self.caller.address,
+                &target.filter,
+            )
+        })
+    }
+
+    /// Waits until there is something to return, and reads it.
+    async fn find(&mut self, target: &Target, deadline: Instant) -> Result<Step<F::Answer>, Error> {
+        let (node, offset) = (&self.parts.node, self.pull.offset);
+        let mut found = self.look(target).await?;
+        if found.may_wait(node, offset) && !self.suspend.is_zero() {
+            found = self.wait(target).await?;
+            if let Some(answer) = self.redirect_parked(target) {
+                return Ok(Step::Answered(answer));
+            }
+        }
+        if self.await_turn(&found, deadline).await? {
+            found = self.look(target).await?;
+            if let Some(answer) = self.redirect_parked(target) {
+                return Ok(Step::Answered(answer));
+            }
+        }
+        if found.is_moved(offset) && node.is_confirmed_leader().await {
+            found = self.look(target).await?;
+            found.next = self.place_of_member(&found).unwrap_or(found.next);
+        } else if found.is_moved(offset) {
+            if let Some(answer) = self.ask_leader().await {
+                return Ok(Step::Answered(answer));
+            }
+            sleep(NO_LEADER_PAUSE).await;
+            found.status = Status::OffsetOverflowOne;
+            found.next = u64::try_from(offset).unwrap_or(0);
+        }
+        if !found.chosen.is_empty() {
+            // Reserved first, so that a client that does not read its responses causes no reads of the log.
+            self.context.reserve(&node.metrics, found.bytes()).await?;
+            let began = Instant::now();
+            found.read(node).await?;
+            self.parts.stats.longest_read.note(began.elapsed());
+            let Pull { group, topic, .. } = self.pull;
+            leave_popped(group, topic, &mut found, self.pull.messages_max);
+            check_retries(self.caller, self.pull.topic, &found.body)?;
+        }
+        if found.skips_purged() {
+            Box::pin(self.stay_unless_gone(&mut found)).await;
+        }
+        Ok(Step::Found(found))
+    }
+
+    /// Waits until the quotas allow what was found. Returns whether that took any time.
+    async fn await_turn(&mut self, found: &Found, deadline: Instant) -> Result<bool, Error> {
+        let Some(allowance) = self.allowance.as_mut().filter(|_| !found.chosen.is_empty()) else {
+            return Ok(false);
+        };
+        let expected = Amount::new(
+            found.chosen.len().min(self.pull.messages_max),
+            found.bytes(),
+        );
+        Box::pin(allowance.await_turn(expected, deadline, self.context, &self.parts.long_poll))
+            .await
+    }
+
+    async fn look(&self, target: &Target) -> Result<Found, Error> {
+        let selector = target.filter.selector.as_deref();
+        let range = Range {
+            queue: target.queue,
+            filter: target.filter.tags.clone(),
+            offset: self.pull.offset,
+            messages_max: selector.map_or(self.pull.messages_max, selected_at_a_time),
+            bytes_max: self.pull.bytes_max,
+        };
+        self.parts.reader.look_at(range).await
+    }
+
+    /// Commits the offset sent along with the pull.
+    fn commit(&self) {
+        if let Some(offset) = self.pull.commit {
+            let commit = Commit {
+                group: self.pull.group,
+                topic: self.pull.topic,
+                queue_id: self.queue_id(),
+                offset,
+                mode: CommitMode::Max,
+            };
+            self.parts.commits.add(&self.parts.node, &commit);
+        }
+    }
+
+    /// Returns the id of the queue, which is not negative once the pull has a [`Target`].
+    fn queue_id(&self) -> u32 {
+        self.pull.queue_id.unsigned_abs()
+    }
+
+    /// Looks again whenever a message arrives, until there is a result or the time is up.
+    async fn wait(&self, target: &Target) -> Result<Found, Error> {
+        let (node, long_poll, context) = (&self.parts.node, &self.parts.long_poll, self.context);
+        let deadline = Instant::now() + self.suspend;
+        let _parked = self.parts.reader.parked();
+        loop {
+            // Parked before the look, so that a message arriving in between wakes it.
+            let mut ticket = long_poll.park(target.queue, target.filter.tags.clone());
+            let found = self.look(target).await?;
+            let left = deadline.saturating_duration_since(Instant::now());
+            let is_gone = context.channel.is_none() || context.is_abandoned();
+            let stops = long_poll.is_closed()
+                || context.is_leaving()
+                || self.pending_move().is_some()
+                || target.is_deleted(node, &self.pull);
+            if !found.may_wait(node, self.pull.offset) || left.is_zero() || is_gone || stops {
+                return Ok(found);
+            }
+            // Any of these is a reason to look again.
+            let is_woken = tokio::select! {
+                biased;
+                () = ticket.woken() => true,
+                () = context.leaving() => false,
+                () = sleep(left.min(RECHECK_INTERVAL)) => false,
+            };
+            drop(ticket);
+            if is_woken {
+                // The message has arrived, so this look needs no ticket.
+                let found = self.look(target).await?;
+                if !found.may_wait(node, self.pull.offset) {
+                    return Ok(found);
+                }
+            }
+        }
+    }
+
+    fn answer(&self, target: &Target, found: Found) -> Pulled<F::Answer> {
+        Pulled::Here(PullResult {
+            outcome: match found.status.outcome(self.pull.offset) {
+                Outcome::AtEnd if self.sends_back() => Outcome::PullAgain,
+                outcome => outcome,
+            },
+            suggested_broker: self.suggested_broker(target, &found),
+            status: found.status,
+            next: found.next,
+            min: found.min,
+            max: found.max,
+            topic_sys_flag: target.topic_sys_flag,
+            group_sys_flag: target.group.group_sys_flag,
+            records: found.body,
+        })
+    }
+
+    /// Returns the id of the broker to pull from next. Consumers far behind may be sent to a replica.
+    fn suggested_broker(&self, target: &Target, found: &Found) -> i64 {
+        let node = &self.parts.node;
+        let config = node.config();
+        if self.at_slave && node.has_lost_master() {
+            return i64::try_from(config.ha.broker_id).unwrap_or(0);
+        }
+        if !config.slave_read_enable {
+            return 0;
+        }
+        let end = node.machine.log().max_physical();
+        let behind = end.saturating_sub(found.last_physical_offset);
+        let in_memory = match config.enable_dledger_commit_log {
+            true => config.log.tail_bytes,
+            false => self.memory_bytes / 100 * u64::from(config.ha.in_memory_ratio),
+        };
+        if found.messages > 0 && behind > in_memory {
+            target.group.which_broker_when_consume_slowly
+        } else if config.is_slave() {
+            0
+        } else {
+            target.group.broker_id
+        }
+    }
+
+    /// Whether a consumer should wait for the next message at the master instead of here. A consumer
+    /// that does not wait reads from this broker on purpose.
+    fn sends_back(&self) -> bool {
+        let (node, waits) = (&self.parts.node, self.pull.wait.is_some());
+        waits && self.at_slave && !node.is_serving() && !node.has_lost_master()
+    }
+
+    /// Forwards a pull that this replica cannot answer to the leader. Returns `None` on the leader itself, for a pull
+    /// that was already forwarded, and when there is no leader.
+    async fn ask_leader(&self) -> Option<Pulled<F::Answer>> {
+        let PullParts { node, sessions, .. } = self.parts;
+        if node.is_serving() || self.context.channel.is_none() {
+            return None;
+        }
+        let subscription = match self.pull.filter {
+            FilterSource::Expression { .. } | FilterSource::Untyped { .. } => None,
+            FilterSource::Subscription { version } => {
+                let known = sessions.subscription(self.pull.group, self.pull.topic);
+                known.filter(|known| known.sub_version >= version)
+            }
+        };
+        let referral = Referral {
+            subscription,
+            commits_offsets: self.commits_offsets(),
+        };
+        let answer = Box::pin(self.leader.forward(referral)).await;
+        answer.map(Pulled::AtLeader)
+    }
+}
+
+/// Drops retries that another group popped: `%RETRY%a_b` also holds those of topic `b` and group
+/// `a`. A message that a consumer sent back names its topic and is kept.
+pub(crate) fn leave_popped(group: &str, topic: &str, found: &mut Found, most: usize) {
+    if name::group_of_retry_topic(topic) != Some(group) {
+        return;
+    }
+    let is_own = |view: &MessageView<'_>| {
+        let popped_by = view.property(PROPERTY_ORIGIN_GROUP);
+        popped_by.is_none_or(|popper| popper == group)
+            || view.property(PROPERTY_RETRY_TOPIC).is_some()
+    };
+    if !views(&found.body).flatten().all(|view| is_own(&view)) {
+        found.keep(is_own, most);
+    }
+}

@@ -1,0 +1,281 @@
+//! Keeps the filter of each consumer group in the log. A new leader or a restarted broker then filters at once,
+//! although the next heartbeat may be 30 s away.
+//!
+//! An outdated filter would skip messages. A Java consumer names its version in each pull, and is refused until that is
+//! known. Others may not, so they join their group only once the log has no other filter for them. A subscription that
+//! is too long to store, or for which there is no room, is removed; its pulls then wait for a heartbeat.
+
+use std::{
+    collections::BTreeSet,
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+};
+
+use raftmq_node::{error::Error, node::Node};
+use raftmq_remoting::{
+    body::{ConsumerData, HeartbeatData, SubscriptionData},
+    name,
+    tags::{TagExpression, tags_code},
+};
+use raftmq_state::{Command, KeyValues, State, limits::KEY_VALUES_MAX};
+
+use super::session::Sessions;
+
+/// Feature level from which subscriptions are stored. An older leader would not keep them up to date.
+const LEVEL: u8 = 4;
+/// Namespace in the key-value table. A key is `GROUP@TOPIC`, and a value `VERSION TYPE EXPRESSION`.
+const NAMESPACE: &str = KeyValues::SUBSCRIPTIONS;
+/// Most stored subscriptions at the feature levels at which they take room from the other users of the table.
+const SHARED_MAX: usize = KEY_VALUES_MAX / 4;
+/// Longest value. Unit: bytes.
+const VALUE_BYTES_MAX: usize = 2048;
+/// Most changes for one heartbeat. The next one makes the others.
+const CHANGES_MAX: usize = 256;
+
+/// Returns the stored subscription of a group to a topic.
+pub fn stored(state: &State, group: &str, topic: &str) -> Option<SubscriptionData> {
+    let value = state
+        .key_values
+        .get(NAMESPACE, &format!("{group}@{topic}"))?;
+    let (sub_version, kind, text) = parse(value)?;
+    let mut code_set = Vec::new();
+    if kind != "SQL92" {
+        let tags = TagExpression::parse(text).ok()?;
+        let codes = tags.tags().iter().map(|tag| tags_code(Some(tag)));
+        code_set.extend(codes.filter_map(|code| i32::try_from(code).ok()));
+    }
+    Some(SubscriptionData {
+        topic: topic.to_owned(),
+        expression_type: kind.to_owned(),
+        sub_string: text.to_owned(),
+        sub_version,
+        code_set,
+        ..SubscriptionData::default()
+    })
+}
+
+/// What one member subscribes to, as hashes.
+#[derive(Clone, Debug)]
+pub(super) struct Wish {
+    /// Equal for members that want the same messages.
+    pub digest: u64,
+    topics: Box<[u64]>,
+}
+
+impl Wish {
+    /// Returns `None` if the consumer names no topic.
+    pub(super) fn of(consumer: &ConsumerData) -> Option<Self> {
+        let named = consumer.subscription_data_set.iter();
+        Some(Self {
+            digest: digest_of(consumer)?,
+            topics: named.map(|one| hash_of(&one.topic)).collect(),
+        })
+    }
+
+    pub(super) fn has(&self, topic: &str) -> bool {
+        self.topics.contains(&hash_of(topic))
+    }
+}
+
+fn hash_of(topic: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    topic.hash(&mut hasher);
+    hasher.finish()
+}
+
+fn digest_of(consumer: &ConsumerData) -> Option<u64> {
+    let named = consumer.subscription_data_set.iter();
+    let wishes = named
+        .filter(|one| !name::is_retry_topic(&one.topic))
+        .map(|one| {
+            let text = one.sub_string.trim();
+            let parts = match &*one.expression_type {
+                "SQL92" => BTreeSet::from([text]),
+                _ => text
+                    .split("||")
+                    .map(str::trim)
+                    .filter(|tag| !["", "*"].contains(tag))
+                    .collect(),
+            };
+            (&one.topic, parts)
+        });
+    let (wishes, mut hasher) = (BTreeSet::from_iter(wishes), DefaultHasher::new());
+    wishes.hash(&mut hasher);
+    (!wishes.is_empty()).then(|| hasher.finish())
+}
+
+fn parse(value: &str) -> Option<(i64, &str, &str)> {
+    let (version, filter) = value.split_once(' ')?;
+    let (kind, text) = filter.split_once(' ')?;
+    Some((version.parse().ok()?, kind, text))
+}
+
+/// Returns the commands that bring the log up to date with a heartbeat.
+pub(super) fn changes(node: &Node, sessions: &Sessions, data: &HeartbeatData) -> Vec<Command> {
+    let mut commands = Vec::new();
+    if node.machine.level() < LEVEL {
+        return commands;
+    }
+    for consumer in &data.consumer_data_set {
+        let group = consumer.group_name.as_str();
+        for said in &consumer.subscription_data_set {
+            let topic = said.topic.as_str();
+            if commands.len() >= CHANGES_MAX || name::group_of_retry_topic(topic) == Some(group) {
+                continue;
+            }
+            // Among the connected members, the newest version wins.
+            let heard = sessions.subscription(group, topic);
+            let newer = heard.filter(|heard| heard.sub_version > said.sub_version);
+            let state = node.machine.state();
+            if state.group(group).is_none() || state.topic(topic).is_none() {
+                continue;
+            }
+            let key = format!("{group}@{topic}");
+            let known = state.key_values.get(NAMESPACE, &key);
+            let Some(command) = change(key, known, newer.as_ref().unwrap_or(said)) else {
+                continue;
+            };
+            match command {
+                Command::PutKv {
+                    namespace,
+                    key,
+                    value,
+                } if !has_room(&state, &key, &value, commands.len()) => {
+                    node.metrics.limit_reached("subscriptions");
+                    commands.extend(known.map(|_| Command::DeleteKv { namespace, key }));
+                }
+                command => commands.push(command),
+            }
+        }
+    }
+    commands
+}
+
+/// Whether a subscription can be stored after `earlier` changes of the same heartbeat.
+fn has_room(state: &State, key: &str, value: &str, earlier: usize) -> bool {
+    let (table, level) = (&state.key_values, state.level());
+    let is_within_share = level >= KeyValues::SUBSCRIPTION_LIMITS_LEVEL
+        || table.count(NAMESPACE) + earlier < SHARED_MAX
+        || table.get(NAMESPACE, key).is_some();
+    is_within_share && table.has_room(level, NAMESPACE, key, value)
+}
+
+/// Whether the log has another filter than one that a heartbeat brings.
+pub(super) fn contradicts(node: &Node, sessions: &Sessions, data: &HeartbeatData) -> bool {
+    let changes = changes(node, sessions, data);
+    let state = node.machine.state();
+    let filter = |value| parse(value).map(|(_, kind, text)| (kind, text));
+    changes.iter().any(|change| match change {
+        Command::PutKv { key, value, .. } => {
+            let known = state.key_values.get(NAMESPACE, key);
+            known.is_some_and(|known| filter(known) != filter(value))
+        }
+        _ => true,
+    })
+}
+
+/// Another filter replaces the stored one whatever its version: clients count versions by different clocks.
+fn change(key: String, known: Option<&str>, wanted: &SubscriptionData) -> Option<Command> {
+    let (kind, text) = (&*wanted.expression_type, &*wanted.sub_string);
+    if let Some((version, known_kind, known_text)) = known.and_then(parse)
+        && (known_kind, known_text) == (kind, text)
+        && version >= wanted.sub_version
+    {
+        return None;
+    }
+    let namespace = NAMESPACE.to_owned();
+    let value = format!("{} {kind} {text}", wanted.sub_version);
+    if value.len() > VALUE_BYTES_MAX || !matches!(kind, "" | "TAG" | "SQL92") {
+        return known.map(|_| Command::DeleteKv { namespace, key });
+    }
+    Some(Command::PutKv {
+        namespace,
+        key,
+        value,
+    })
+}
+
+/// Removes the subscriptions of a group that was deleted.
+pub async fn forget_group(node: &Node, group: &str) -> Result<(), Error> {
+    let commands = {
+        let (state, prefix) = (node.machine.state(), format!("{group}@"));
+        let keys = state.key_values.keys_with_prefix(NAMESPACE, &prefix);
+        keys.filter(|_| state.group(group).is_none())
+            .map(delete)
+            .collect()
+    };
+    node.propose_all(commands).await
+}
+
+/// Removes the subscriptions to topics that were deleted. Looks at every subscription, once for all these topics.
+pub async fn forget_topics(node: &Node, topics: &BTreeSet<&str>) -> Result<(), Error> {
+    let commands = {
+        let state = node.machine.state();
+        let is_gone =
+            |(_, topic): (&str, &str)| topics.contains(topic) && state.topic(topic).is_none();
+        let keys = state.key_values.iter(NAMESPACE).map(|(key, _)| key);
+        let gone = keys.filter(|key| key.split_once('@').is_some_and(is_gone));
+        gone.map(delete).collect()
+    };
+    node.propose_all(commands).await
+}
+
+/// Returns the command that removes the subscription of a group to one topic.
+pub fn forget(group: &str, topic: &str) -> Command {
+    delete(&format!("{group}@{topic}"))
+}
+
+fn delete(key: &str) -> Command {
+    Command::DeleteKv {
+        namespace: NAMESPACE.to_owned(),
+        key: key.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmq_node::testing::state_with;
+
+    use super::*;
+
+    fn after(known: Option<&str>, sub_version: i64, text: &str) -> Option<String> {
+        let wanted = SubscriptionData {
+            sub_version,
+            sub_string: text.to_owned(),
+            ..SubscriptionData::default()
+        };
+        change("g@T".to_owned(), known, &wanted).map(|command| match command {
+            Command::PutKv { value, .. } => value,
+            _ => "removed".to_owned(),
+        })
+    }
+
+    #[test]
+    fn only_a_new_filter_or_a_later_version_costs_a_log_entry() {
+        let known = Some("5 TAG A || B");
+        assert_eq!(after(None, 5, "A || B").as_deref(), known);
+        assert_eq!(after(known, 5, "A || B"), None);
+        assert_eq!(after(known, 4, "A || B"), None);
+        assert_eq!(after(known, 6, "A || B").unwrap(), "6 TAG A || B");
+        assert_eq!(after(known, 1, "C").unwrap(), "1 TAG C");
+    }
+
+    #[test]
+    fn a_filter_that_is_too_long_to_store_leaves_no_older_one_behind() {
+        let long = "A".repeat(VALUE_BYTES_MAX);
+        assert_eq!(after(Some("5 TAG B"), 6, &long).unwrap(), "removed");
+        assert_eq!(after(None, 6, &long), None);
+    }
+
+    #[test]
+    fn at_older_feature_levels_subscriptions_leave_room_for_other_keys() {
+        let put = |number: usize| Command::PutKv {
+            namespace: NAMESPACE.to_owned(),
+            key: format!("g{number}@T"),
+            value: String::new(),
+        };
+        let state = state_with(&Vec::from_iter((1..SHARED_MAX).map(put)));
+        assert!(has_room(&state, "new@T", "", 0));
+        assert!(!has_room(&state, "new@T", "", 1));
+        assert!(has_room(&state, "g1@T", "", 1));
+    }
+}

@@ -1,0 +1,304 @@
+//! The leader copies into its log when groups began under other broker names, for as long as they lack an offset in
+//! some queue here. Lag and drains then count what these groups are owed, and it stays owed when that name is gone.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use raftmq_state::{AdoptedStart, ClaimChange, Command, Drain, State, level::LEVEL_DELIVERY};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{ListStarts, SLACK_MS, StartList, Starts, Untold};
+use crate::offsets::OffsetService;
+
+/// Interval between rounds, and the shortest one while a drain waits.
+const INTERVAL: Duration = Duration::from_secs(30);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// Starts in one command.
+const CHANGES_MAX: usize = 512;
+
+type Change = (String, String, Option<AdoptedStart>);
+
+/// The last complete answer of a name.
+struct Heard {
+    /// Unit: ms since 1970.
+    asked_ms: u64,
+    /// Its version, and that of the own topics then.
+    versions: (Option<String>, u64),
+    /// Whether it took back a start.
+    has_refuted: bool,
+    /// The digest of its users.
+    users: Option<u32>,
+}
+
+/// Whether a group lacks an offset in some queue of a topic, or the topic may be created here when the other name is gone.
+fn lacks_offset(state: &State, group: &str, topic: &str) -> bool {
+    let offsets = state
+        .offsets
+        .in_topic(group, topic)
+        .map_or(0, BTreeMap::len);
+    state
+        .topic(topic)
+        .is_none_or(|topic| offsets < topic.queues.len())
+}
+
+impl Starts {
+    /// Adopts starts for as long as the process runs. Idle while this node does not lead.
+    pub(crate) async fn run(&self, offsets: &OffsetService) {
+        let (node, mut heard, mut term) = (&self.node, BTreeMap::<String, Heard>::new(), None);
+        loop {
+            if !node.is_serving() || term.is_none() {
+                node.metrics.set_other_broker_names(0, 0);
+            }
+            node.until_serving().await;
+            sleep(PAUSE_MIN).await;
+            if node.machine.level() >= LEVEL_DELIVERY {
+                if std::mem::replace(&mut term, node.serving_term()) != term {
+                    heard.values_mut().for_each(|last| last.versions.0 = None);
+                }
+                let began = Instant::now();
+                let unheard = self.round(offsets, &mut heard).await;
+                self.known().round = Some((began, unheard));
+            } else if Duration::from_millis(node.uptime_ms()) < INTERVAL {
+                // A new group is about to rise to that level.
+                continue;
+            }
+            // A timeout is a reason for the next round, too.
+            let _ = timeout(node.until_tick(INTERVAL), self.wanted.notified()).await;
+        }
+    }
+
+    /// Returns who has not told its starts within this time, in words, and has them asked again.
+    pub fn unheard_within(&self, time: Duration) -> Vec<String> {
+        if self.node.machine.level() < LEVEL_DELIVERY {
+            return Vec::new();
+        }
+        let unheard = match &self.known().round {
+            Some((began, unheard)) if began.elapsed() <= time => unheard.clone(),
+            _ => vec!["the other broker names".to_owned()],
+        };
+        if !unheard.is_empty() {
+            self.wanted.notify_one();
+        }
+        unheard
+    }
+
+    /// Notes whether a drain finds nothing left. Returns whether the other names know that, so that they will not miss this one.
+    pub fn tell_emptied(&self, is_emptied: bool) -> bool {
+        let since = {
+            let emptied = &mut self.known().emptied;
+            *emptied = is_emptied.then(|| emptied.unwrap_or_else(Instant::now));
+            *emptied
+        };
+        since.is_some_and(|since| self.unheard_within(since.elapsed()).is_empty())
+    }
+
+    async fn round(
+        &self,
+        offsets: &OffsetService,
+        heard: &mut BTreeMap<String, Heard>,
+    ) -> Vec<String> {
+        let needless: Vec<Change> = {
+            let state = self.node.machine.state();
+            let all = state.claims.all_adopted();
+            let needless = all.filter(|(group, topic, _)| !lacks_offset(&state, group, topic));
+            Vec::from_iter(needless.map(|(group, topic, _)| (group.into(), topic.into(), None)))
+        };
+        // The next round tries again.
+        let _ = self.propose(needless).await;
+        let _ = self.forget_old_beginnings().await;
+        let _ = self.keep_roster().await;
+        let Some(names) = self.names().await else {
+            return vec!["a name server".to_owned()];
+        };
+        heard.retain(|name, _| names.contains_key(name));
+        self.known().listed = Some(names.clone());
+        // A start that one name takes back may still hold at another, which must then tell its starts again.
+        if heard.values().any(|last| last.has_refuted) {
+            heard.values_mut().for_each(|last| last.versions.0 = None);
+        }
+        let down = offsets
+            .names_in_service()
+            .into_iter()
+            .filter(|name| !names.contains_key(name));
+        let mut unheard =
+            Vec::from_iter(down.map(|name| format!("broker name {name}, which is down,")));
+        let (down, mut refusing) = (unheard.len(), Vec::new());
+        for (name, addresses) in names.iter() {
+            match self
+                .adopt_from(offsets, (name, addresses), heard.get(name))
+                .await
+            {
+                Ok(now) => drop(heard.insert(name.clone(), now)),
+                Err(Untold::Refused) => {
+                    refusing.push(name.clone());
+                    unheard.push(format!(
+                        "broker name {name}, which refuses this broker's user,"
+                    ));
+                }
+                Err(_) => unheard.push(format!("broker name {name}")),
+            }
+        }
+        let times = heard
+            .iter()
+            .map(|(name, last)| (name.clone(), last.asked_ms));
+        self.known().heard.extend(times);
+        self.known().refusing = refusing;
+        let own = self.users_digest();
+        let differs = |last: &Heard| own.zip(last.users).is_some_and(|(own, other)| own != other);
+        let others = heard.iter().filter(|(_, last)| differs(last));
+        let others = Vec::from_iter(others.map(|(name, _)| name.clone()));
+        self.node.metrics.set_other_broker_names(down, others.len());
+        self.known().with_other_users = others;
+        unheard
+    }
+
+    async fn adopt_from(
+        &self,
+        offsets: &OffsetService,
+        (name, addresses): (&str, &[String]),
+        before: Option<&Heard>,
+    ) -> Result<Heard, Untold> {
+        let node = &self.node;
+        let (asked_ms, topics) = (node.clock.now_ms(), node.machine.state().topics.version());
+        let known = before.filter(|before| before.versions.1 == topics.counter);
+        let is_emptied = self.known().emptied.is_some();
+        let is_closed = node.machine.state().drain() == Some(Drain::Closed);
+        let mut asked = ListStarts {
+            from: Some((node.config().broker_name.clone(), is_emptied && is_closed)),
+            is_closed,
+            known: known.and_then(|known| known.versions.0.clone()),
+            ..ListStarts::default()
+        };
+        // A start of unknown age came after the last answer, or may be older than this process.
+        let booted_ms = asked_ms.saturating_sub(node.uptime_ms());
+        let unknown_ms = before.map_or(booted_ms, |before| before.asked_ms);
+        let mut list = self.ask(addresses, &asked).await?;
+        self.meet(name, list.is_retiring, list.is_closed);
+        let formation = list
+            .version
+            .as_deref()
+            .and_then(|version| version.split(' ').next());
+        if let Some(formation) = formation.filter(|formation| !formation.is_empty()) {
+            if self.has_other_log(name, formation) {
+                self.disown(name).await?;
+            }
+            self.record(name, Some(formation))
+                .await
+                .map_err(|_| Untold::Silent)?;
+        }
+        let mut now = Heard {
+            asked_ms,
+            has_refuted: false,
+            users: list.users,
+            versions: (list.version.clone(), topics.counter),
+        };
+        let mut untold = self.adopted_from(name);
+        if asked
+            .known
+            .take()
+            .is_some_and(|known| list.version == Some(known))
+        {
+            return Ok(now);
+        }
+        loop {
+            let changes = self.news(name, &list, (asked_ms, unknown_ms));
+            self.propose(changes).await?;
+            let honoured = offsets.honour_late_starts(name, &list, asked_ms).await;
+            honoured.map_err(|_| Untold::Silent)?;
+            for (group, topic, _) in list.starts {
+                asked.after = (group, topic);
+                untold.remove(&asked.after);
+            }
+            if !list.has_more {
+                break;
+            }
+            list = self.ask(addresses, &asked).await?;
+        }
+        untold.retain(|_| now.versions.0.is_some());
+        for (group, topic) in untold {
+            // If only the topic is gone there, the group is still owed the messages here.
+            asked.only = Some((group.clone(), topic.clone()));
+            let is_nowhere = node.machine.state().topic(&topic).is_none();
+            if is_nowhere || self.ask(addresses, &asked).await?.is_refuted {
+                self.propose(vec![(group, topic, None)]).await?;
+                now.has_refuted = true;
+            }
+        }
+        Ok(now)
+    }
+
+    /// Keeps the starts that a name has told as those of a name that is gone. The group that has the name now never knew
+    /// them, and must not take them back.
+    async fn disown(&self, name: &str) -> Result<(), Untold> {
+        let changes: Vec<Change> = {
+            let state = self.node.machine.state();
+            let told = state
+                .claims
+                .all_adopted()
+                .filter(|(.., start)| start.broker_name == name);
+            let of_former = |(group, topic, start): (&str, &str, &AdoptedStart)| {
+                let mut start = start.clone();
+                start.broker_name = format!("{name} (former)");
+                (group.to_owned(), topic.to_owned(), Some(start))
+            };
+            told.map(of_former).collect()
+        };
+        self.propose(changes).await
+    }
+
+    pub(super) fn adopted_from(&self, name: &str) -> BTreeSet<(String, String)> {
+        let state = self.node.machine.state();
+        let all = state.claims.all_adopted();
+        let from = all.filter(|(.., start)| start.broker_name == name);
+        from.map(|(group, topic, _)| (group.to_owned(), topic.to_owned()))
+            .collect()
+    }
+
+    /// Returns the starts of an answer that matter here, and are earlier than what is known.
+    fn news(
+        &self,
+        name: &str,
+        list: &StartList,
+        (asked_ms, unknown_ms): (u64, u64),
+    ) -> Vec<Change> {
+        let state = self.node.machine.state();
+        let news = list.starts.iter().filter_map(|(group, topic, age_ms)| {
+            let time_ms = age_ms.map_or(unknown_ms, |age_ms| asked_ms.saturating_sub(age_ms));
+            let known = state.claims.adopted(group, topic);
+            // The same start comes with a slightly different time in each answer.
+            let is_earlier = known.is_none_or(|known| {
+                time_ms
+                    + if known.broker_name == name {
+                        SLACK_MS
+                    } else {
+                        0
+                    }
+                    < known.time_ms
+            });
+            let start = || {
+                (
+                    group.clone(),
+                    topic.clone(),
+                    Some(AdoptedStart::new(name, time_ms)),
+                )
+            };
+            let has_room = state.topic(topic).is_some() || state.claims.has_spare_room();
+            (is_earlier && has_room && lacks_offset(&state, group, topic)).then(start)
+        });
+        news.collect()
+    }
+
+    /// What is not in the log counts as not heard.
+    async fn propose(&self, changes: Vec<Change>) -> Result<(), Untold> {
+        for some in changes.chunks(CHANGES_MAX) {
+            let command = Command::Claim(ClaimChange::Adopt(some.to_vec()));
+            if let Err(error) = self.node.propose(command).await {
+                tracing::debug!(%error, "failed to store where groups began under other broker names");
+                return Err(Untold::Silent);
+            }
+        }
+        Ok(())
+    }
+}

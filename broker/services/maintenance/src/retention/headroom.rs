@@ -1,0 +1,365 @@
+//! Reserves the disk space that copying the backlog will take, and starts the copy while that space is still free.
+//!
+//! The backlog of a segment is copied before the segment is purged, so the log must grow before it can shrink. Starting
+//! at `diskSpaceCleanForciblyRatio` is too late if a segment is larger than the space above that watermark, or if the
+//! backlog consists of tiny messages, whose copies are much larger than the originals. The copy would run out of space,
+//! and `relocation.rs` would delete the backlog as its last resort.
+//!
+//! The headroom is the most by which the copies get ahead of the purges, sampled at about 16 coming purges (`SAMPLES`),
+//! plus the working room of `packing.rs`. Sends and merges of the consume queue must leave the headroom free. An early
+//! copy (`Pressure::Early`) is due when sends are within a margin of the headroom. The margin is the gap between
+//! `diskSpaceCleanForciblyRatio` and `diskSpaceWarningLevelRatio`, from 1 % to 5 % (`MARGIN_PERCENT_MAX`) of the
+//! volume, and at least the size of the largest message or of a segment, whichever is smaller.
+//!
+//! Reserving space for a copy that cannot succeed would refuse sends for ever. So the headroom is 0 if:
+//!
+//! - `cleanFileForciblyEnable` is false, or the feature level is below 12 (`LEVEL_RETENTION`);
+//! - the copy would free too little, or `triage.rs` would trim the backlog anyway (`is_worth_copying`);
+//! - the copy does not fit any more and was not due before;
+//! - copying keeps failing for another reason than a full disk.
+//!
+//! A task of its own recomputes the headroom every 10 s (`INTERVAL`), every 1 s while a copy is due
+//! (`INTERVAL_WHILE_DUE`), and when the free space has changed by 1/4 of the margin (`MARGIN_PART`). The task also sets
+//! the problem `UnreadAtRisk`.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use raftmq_node::{error::Error, node::Node};
+use raftmq_produce::timers::Upcoming;
+use raftmq_replica::{checkpoint::RollPoint, disk_guard::room};
+use raftmq_state::{kept::PackedMessage, level::LEVEL_RETENTION};
+use raftmq_store::{CommitLog, HEADER_BYTES, PAYLOAD_BYTES_MAX, StoreError};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
+
+use super::{
+    disk_space,
+    expiry::Expiry,
+    off_thread,
+    packing::working_room,
+    plan::{Planner, Protection},
+    triage::{PRESSED_MOVED_PERCENT_MAX, TopicBytes, is_at_risk, is_within, topics_to_trim},
+};
+
+/// What a message takes in the consume queue, and what a packed one takes. Unit: bytes.
+const UNIT_BYTES: u64 = 28;
+const INDEX_BYTES: u64 = 2 * UNIT_BYTES;
+/// Copying begins when sends have this much of the volume left, or less if the watermarks are closer. Unit: percent.
+const MARGIN_PERCENT_MAX: u8 = 5;
+/// The headroom is recomputed when the free space has changed by the margin divided by this number.
+const MARGIN_PART: u64 = 4;
+const INTERVAL: Duration = Duration::from_secs(10);
+const INTERVAL_WHILE_DUE: Duration = Duration::from_secs(1);
+/// The headroom is computed for about this many of the coming purges.
+const SAMPLES: usize = 16;
+
+/// Tells the disk guard how much space sends must leave, and retention when to start an early copy. Runs as a task of
+/// its own, because sends go on while retention copies and purges.
+#[derive(Debug)]
+pub(super) struct Headroom {
+    node: Arc<Node>,
+    timers: Arc<Upcoming>,
+    is_due: AtomicBool,
+    is_purging: AtomicBool,
+    is_failing: AtomicBool,
+    /// Held during an update and during an early purge, so that the two never overlap.
+    turn: Mutex<()>,
+}
+
+/// What becomes of the backlog if the disk goes on filling up.
+#[derive(Clone, Copy, Debug, Default)]
+struct Outlook {
+    is_at_risk: bool,
+    /// The space that copying the backlog takes; 0 if the copy would free too little, or does not fit any more. Unit:
+    /// bytes.
+    headroom: u64,
+    is_due: bool,
+    /// How much sends may still write when copying begins. Unit: bytes.
+    margin: u64,
+}
+
+impl Headroom {
+    pub(super) fn new(node: Arc<Node>, timers: Arc<Upcoming>) -> Self {
+        Self {
+            node,
+            timers,
+            is_due: AtomicBool::default(),
+            is_purging: AtomicBool::default(),
+            is_failing: AtomicBool::default(),
+            turn: Mutex::default(),
+        }
+    }
+
+    /// Whether copying has to begin, because sends are about to reach the headroom.
+    pub(super) fn is_due(&self) -> bool {
+        self.is_due.load(Ordering::Relaxed)
+    }
+
+    /// Records whether a purge is running. During a purge, the log is already shorter while its space is not yet free.
+    pub(super) fn note_purging(&self, is_purging: bool) {
+        self.is_purging.store(is_purging, Ordering::SeqCst);
+    }
+
+    /// Records whether copying keeps failing. The headroom is then 0, because it would refuse sends for ever.
+    pub(super) fn note_failing(&self, is_failing: bool) {
+        self.is_failing.store(is_failing, Ordering::Relaxed);
+    }
+
+    /// Follows the disk for as long as the process runs.
+    pub(super) async fn run(self: Arc<Self>) {
+        let (node, log) = (&*self.node, self.node.machine.log());
+        let (mut next, mut last_room, mut step) = (Instant::now(), 0, 0);
+        loop {
+            sleep(disk_space::interval(node)).await;
+            if Instant::now() < next && room(log).abs_diff(last_room) < step {
+                continue;
+            }
+            last_room = room(log);
+            let outlook = {
+                let _turn = self.turn.lock().await;
+                self.update().await
+            };
+            step = outlook.margin / MARGIN_PART;
+            next = Instant::now()
+                + if outlook.is_due {
+                    INTERVAL_WHILE_DUE
+                } else {
+                    INTERVAL
+                };
+        }
+    }
+
+    /// Runs the purge that follows an early copy. Sends get none of the freed space until the headroom for the next
+    /// copy is known, which cannot be computed while the log is shorter than its files.
+    pub(super) async fn hold_during(
+        self: &Arc<Self>,
+        until: RollPoint,
+        purge: impl Future<Output = bool>,
+    ) -> bool {
+        let _turn = self.turn.lock().await;
+        let (node, log) = (&*self.node, self.node.machine.log());
+        let freed = until.physical_offset.saturating_sub(log.min_physical());
+        let most = headroom_upper_bound(node, &node.consensus.checkpoints().rolls());
+        log.space()
+            .set_headroom(most.min(log.space().headroom() + freed));
+        let is_purged = purge.await;
+        self.update().await;
+        is_purged
+    }
+
+    /// Recomputes and publishes the headroom. The caller holds `turn`.
+    async fn update(self: &Arc<Self>) -> Outlook {
+        let (node, log) = (&*self.node, self.node.machine.log());
+        let mut outlook = Outlook::default();
+        match self.look_ahead().await {
+            Ok(found) => outlook = found,
+            Err(error) => {
+                tracing::warn!(%error, "failed to add up the unread messages");
+                outlook.is_at_risk = node.unread_at_risk.load(Ordering::Relaxed);
+                outlook.margin = u64::MAX;
+            }
+        }
+        let is_failing = self.is_failing.load(Ordering::Relaxed);
+        log.space()
+            .set_headroom(if is_failing { 0 } else { outlook.headroom });
+        node.unread_at_risk
+            .store(outlook.is_at_risk, Ordering::Relaxed);
+        self.is_due.store(outlook.is_due, Ordering::Relaxed);
+        outlook
+    }
+
+    async fn look_ahead(self: &Arc<Self>) -> Result<Outlook, Error> {
+        let (this, expiry) = (Arc::clone(self), Expiry::of(&self.node).await?);
+        off_thread(move || this.outlook(&expiry)).await
+    }
+
+    /// Computes the headroom from the present backlog and free space. May block on the disk.
+    fn outlook(&self, expiry: &Expiry) -> Result<Outlook, StoreError> {
+        let (node, log, config) = (&*self.node, self.node.machine.log(), self.node.config());
+        let (retention, margin) = (&config.retention, margin(node)?);
+        let mut outlook = Outlook {
+            margin,
+            ..Outlook::default()
+        };
+        let rolls = node.consensus.checkpoints().rolls();
+        let has_rolls = purges(log.min_physical(), &rolls).next().is_some();
+        if !has_rolls || !retention.clean_forcibly || node.machine.level() < LEVEL_RETENTION {
+            return Ok(outlook);
+        }
+        let is_short =
+            node.disk.used_percent() > retention.max_used_ratio.min(retention.clean_forcibly_ratio);
+        let is_near = |headroom| node.disk.room_for_messages(log, headroom) < margin;
+        // Sends go on until the next computation, so this test looks one more margin ahead.
+        let may_matter = is_near(headroom_upper_bound(node, &rolls) + margin);
+        if !is_short && !may_matter {
+            return Ok(outlook);
+        }
+        let planner = Planner::new(expiry, &self.timers, true)?;
+        let (by_topic, log_bytes) = (
+            planner.bytes_by_topic(Protection::Promised)?,
+            planner.log_bytes(u64::MAX),
+        );
+        let peak = if may_matter {
+            peak(&planner, &rolls)?
+        } else {
+            0
+        };
+        let needed = peak + working_room(log);
+        let is_crowded = peak > 0 && is_near(needed);
+        outlook.is_at_risk = (is_short || is_crowded) && is_at_risk(&by_topic, log_bytes);
+        let can_lose = by_topic.iter().any(|one| one.backlog > 0);
+        if peak == 0 || !is_worth_copying(&planner, &by_topic, margin)? {
+            outlook.is_at_risk |= is_crowded && can_lose;
+            return Ok(outlook);
+        }
+        let is_purging = self.is_purging.load(Ordering::SeqCst);
+        log.look_at_space()?;
+        // The figure is an estimate, so a copy that has begun goes on until it fails.
+        let fits = needed <= room(log) || self.is_due();
+        if fits || is_purging {
+            (outlook.headroom, outlook.is_due) = (needed, fits && is_near(needed));
+        }
+        let is_stalled = room(log) < working_room(log);
+        outlook.is_at_risk |= can_lose && !is_purging && (!fits || is_stalled);
+        Ok(outlook)
+    }
+}
+
+fn margin(node: &Node) -> Result<u64, StoreError> {
+    let (config, volume) = (node.config(), node.machine.log().look_at_space()?);
+    let retention = &config.retention;
+    let percent = retention
+        .warning_ratio
+        .saturating_sub(retention.clean_forcibly_ratio)
+        .clamp(1, MARGIN_PERCENT_MAX);
+    let share = volume.total_bytes() / 100 * u64::from(percent);
+    // A send that is refused for the headroom must make the copy due, so the margin covers the largest message. In
+    // practice, no message is larger than a segment.
+    let segment_bytes = node.machine.log().config().segment_bytes;
+    Ok(share.max(segment_bytes.min(config.max_message_size.into())))
+}
+
+/// Whether an early copy frees enough, and the backlog can stay afterwards. Copies are larger than their originals, so
+/// copying a backlog that will be trimmed anyway would only get it trimmed sooner.
+fn is_worth_copying(
+    planner: &Planner,
+    by_topic: &[TopicBytes],
+    margin: u64,
+) -> Result<bool, StoreError> {
+    let (node, log) = (planner.node, planner.node.machine.log());
+    let backlog: u64 = by_topic.iter().map(|one| one.promised + one.backlog).sum();
+    let (log_bytes, messages) = (planner.log_bytes(u64::MAX), planner.backlog_messages());
+    let pays_in = |log_bytes| is_within(backlog, PRESSED_MOVED_PERCENT_MAX, log_bytes);
+    // The old consume queue entries of copied messages stay for a while.
+    let index_growth = (messages * (UNIT_BYTES + INDEX_BYTES))
+        .saturating_sub(node.machine.index().total_units() * UNIT_BYTES);
+
+    let volume = log.look_at_space()?;
+    let percent = node.config().retention.clean_forcibly_ratio;
+    let watermark = volume.total_bytes() / 100 * u64::from(percent);
+    let log_at_watermark = (log_bytes + watermark).saturating_sub(volume.used_bytes + index_growth);
+
+    let next_headroom =
+        backlog.min(log.config().segment_bytes) + working_room(log) + messages * UNIT_BYTES;
+    let log_at_next_turn = (log_bytes + node.disk.room_for_messages(log, 0))
+        .saturating_sub(index_growth + next_headroom + margin);
+    let hardly_grows = messages * INDEX_BYTES <= margin;
+
+    Ok((pays_in(log_bytes) || has_oversized_segment(log))
+        && topics_to_trim(by_topic, log_at_watermark).is_empty()
+        && (hardly_grows || pays_in(log_at_next_turn)))
+}
+
+/// Whether a closed segment was written with a larger segment size than the present one. Copying such a segment is
+/// worthwhile even if it frees nothing, because smaller segments need less headroom.
+fn has_oversized_segment(log: &CommitLog) -> bool {
+    let longest = log.config().segment_bytes + (HEADER_BYTES + PAYLOAD_BYTES_MAX) as u64;
+    let bases = log.segment_bases();
+    bases.windows(2).any(|pair| pair[1] - pair[0] > longest)
+}
+
+/// Returns the headroom if every message were backlog. Does not read the disk.
+fn headroom_upper_bound(node: &Node, rolls: &[RollPoint]) -> u64 {
+    let (log, index) = (node.machine.log(), node.machine.index());
+    let longest = purges(log.min_physical(), rolls).map(|(from, to)| to.physical_offset - from);
+    let growth = index.total_units() * (PackedMessage::HEAD_BYTES as u64 + INDEX_BYTES);
+    longest.max().unwrap_or(0) + growth + working_room(log)
+}
+
+/// Returns by how much the copies are ahead of the purges at most. Unit: bytes.
+fn peak(planner: &Planner, rolls: &[RollPoint]) -> Result<u64, StoreError> {
+    let mut peak = 0;
+    for (from, to) in sampled(planner.node.machine.log().min_physical(), rolls) {
+        let moves = planner.moves(to, |_| Protection::Backlog)?;
+        let messages = moves.iter().map(|one| one.offsets.end - one.offsets.start);
+        let copied = planner.packed_bytes(&moves)? + messages.sum::<u64>() * INDEX_BYTES;
+        peak = peak.max(copied.saturating_sub(planner.log_bytes(from)));
+    }
+    Ok(peak)
+}
+
+/// Returns the address at which each purge begins, and the roll point at which it ends.
+fn purges(begin: u64, rolls: &[RollPoint]) -> impl Iterator<Item = (u64, RollPoint)> {
+    let ahead = rolls
+        .iter()
+        .filter(move |roll| roll.physical_offset > begin);
+    ahead.scan(begin, |from, roll| {
+        Some((std::mem::replace(from, roll.physical_offset), *roll))
+    })
+}
+
+/// Returns the first and the last of the coming purges, all long purges, and an evenly spread sample of the others.
+fn sampled(begin: u64, rolls: &[RollPoint]) -> Vec<(u64, RollPoint)> {
+    let end = rolls.last().map_or(begin, |last| last.physical_offset);
+    let stride = (end.saturating_sub(begin) / SAMPLES as u64).max(1);
+    let is_chosen = |(from, to): &(u64, RollPoint)| {
+        let crosses = (from - begin) / stride < (to.physical_offset - begin) / stride;
+        *from == begin || to.physical_offset == end || crosses
+    };
+    purges(begin, rolls).filter(is_chosen).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmq_store::LogId;
+
+    use super::*;
+
+    fn sampled_ends(begin: u64, ends: impl IntoIterator<Item = u64>) -> Vec<(u64, u64)> {
+        let roll = |physical_offset| RollPoint {
+            id: LogId {
+                term: 1,
+                node: 0,
+                index: physical_offset,
+            },
+            physical_offset,
+            last_store_timestamp_ms: 1,
+        };
+        let rolls = Vec::from_iter(ends.into_iter().map(roll));
+        let ends = |(from, to): (u64, RollPoint)| (from, to.physical_offset);
+        sampled(begin, &rolls).into_iter().map(ends).collect()
+    }
+
+    #[test]
+    fn a_short_log_is_examined_at_each_purge() {
+        assert_eq!(sampled_ends(10, [10, 20, 50]), [(10, 20), (20, 50)]);
+        assert_eq!(sampled_ends(10, [5]), []);
+    }
+
+    #[test]
+    fn a_sample_of_a_long_log_has_its_ends_and_its_large_segments() {
+        let sample = sampled_ends(0, (1..=700).chain(801..=1_601));
+        assert!(sample.len() <= SAMPLES + 2);
+        for purge in [(0, 1), (700, 801), (1_600, 1_601)] {
+            assert!(sample.contains(&purge), "{purge:?}");
+        }
+    }
+}

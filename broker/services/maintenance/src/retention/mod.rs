@@ -1,0 +1,166 @@
+//! Retention and disk space: what a broker deletes as its disk fills up, and when the broker refuses sends.
+//!
+//! All topics share one log, and only the oldest segments can be deleted (purged). Purging alone would lose a slow
+//! consumer group's messages to a busy topic. So a broker first copies the messages that must stay to the end of the
+//! log, in entries called packs. Each broker purges its own log. With the default settings, it deletes in this order:
+//!
+//! 1. Segments older than `fileReservedTime` (72 h), consumed or not: in the hours of `deleteWhen`, or at any hour
+//!    above `diskMaxUsedSpaceRatio` (75 %). Messages with a longer retention (`needs.rs`) are copied first. Pending
+//!    timers and delays, popped messages, an archive that lags and a costly copy postpone this step (`plan.rs`).
+//! 2. Above `diskSpaceCleanForciblyRatio` (85 %), consumed messages of any age, oldest segment first. The backlog is
+//!    copied first: unconsumed and unacknowledged messages, pending timers and delays, open transactions, and messages
+//!    with a longer retention. This step begins below 85 % if the copies would not fit later (`headroom.rs`).
+//! 3. Above 85 %, if the backlog takes more than 80 % of the log, not counting messages within `retention.time`: the
+//!    oldest backlog of the topics with the largest backlogs (`triage.rs`). If other programs have filled the disk, the
+//!    backlog stays while another voter is unreachable or has more room (`last_copy.rs`).
+//! 4. Above 85 %, if this broker's disk takes no more messages and copying has failed for 20 s for a local cause, such
+//!    as lack of space: the oldest segment with its uncopied backlog, unless another voter is unreachable or can save
+//!    it (`relocation.rs`).
+//!
+//! A full disk never deletes a message within its topic's `retention.time`, and with `cleanFileForciblyEnable=false`
+//! no unexpired message at all. If such messages fill the log, sends stay refused until they expire or an administrator
+//! acts. Copies, and so `retention.time`, need feature level 12 (`raftmq_state::level`), which a new cluster has. Below
+//! that level, a disk above 85 % loses its oldest segment, consumed or not.
+//!
+//! Whatever the disk usage, the leader deletes messages beyond a topic's `retention.time` or `retention.bytes`, or at
+//! an administrator's request, by raising the first readable offset of their queues, the floor (`floors.rs`). A damaged
+//! range that no broker can repair is purged with everything before it.
+//!
+//! The leader refuses sends (`raftmq_replica::disk_guard`, `quorum_space.rs`):
+//!
+//! - above `diskSpaceWarningLevelRatio` (90 %), until the usage is back at 85 % or less;
+//! - if a send would leave less than 16 MiB (`MESSAGE_SPACE`, at most half a segment) plus the headroom for copies;
+//! - while so many other voters are full that the rest are no quorum.
+//!
+//! `scrub.rs` looks for damage, `disk_watch.rs` detects a stalled disk, and `usage.rs` reports a topic's size.
+
+mod ages;
+pub mod disk_space;
+mod disk_watch;
+mod early_copy;
+mod expiry;
+mod floors;
+mod headroom;
+mod last_copy;
+mod needs;
+mod obstacle;
+mod pack_room;
+mod packing;
+mod plan;
+mod purge;
+mod quorum_space;
+mod relocation;
+mod scatter;
+mod scrub;
+mod triage;
+mod usage;
+mod volume;
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use raftmq_host::process::blocking;
+use raftmq_node::{
+    access::Authorized,
+    error::{Cause, Error},
+    node::{Node, purged::StorePack},
+};
+use raftmq_produce::timers::Upcoming;
+use raftmq_store::{Disk, RealDisk, StoreError};
+use tokio::sync::Notify;
+
+#[doc(hidden)]
+pub use self::usage::{is_stricter, would_delete};
+use self::{early_copy::EarlyCopy, headroom::Headroom, packing::Packer, relocation::Relocator};
+pub use self::{
+    floors::{PurgeTopic, Purged},
+    usage::GetUsage,
+};
+use crate::{archive::ArchiveService, membership::MembershipService};
+
+/// Purges old segments after copying the messages that must stay, looks for damage, and watches the space and the speed
+/// of the disk.
+#[derive(Debug)]
+pub struct StorageService {
+    node: Arc<Node>,
+    archive: Arc<ArchiveService>,
+    membership: Arc<MembershipService>,
+    timers: Arc<Upcoming>,
+    packer: Arc<Packer>,
+    /// Wakes retention when an administrator asks to delete expired files now.
+    clean_asked: Arc<Notify>,
+}
+
+impl StorageService {
+    #[doc(hidden)]
+    pub fn new(
+        node: Arc<Node>,
+        archive: Arc<ArchiveService>,
+        membership: Arc<MembershipService>,
+        timers: Arc<Upcoming>,
+        clean_asked: Arc<Notify>,
+    ) -> Self {
+        Self {
+            packer: Arc::new(Packer::new(Arc::clone(&node))),
+            node,
+            archive,
+            membership,
+            timers,
+            clean_asked,
+        }
+    }
+
+    /// As the leader, appends a pack, which holds copies of messages that a broker is about to purge. Returns how many
+    /// log entries that broker must have applied to have the copies.
+    pub async fn store_pack(&self, pack: Authorized<'_, StorePack>) -> Result<u64, Error> {
+        self.packer.store(&pack).await
+    }
+
+    /// Returns the background tasks. Each is spawned by itself, so that none delays the watch for a stalled disk.
+    pub fn tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+        self.tasks_on(Arc::new(RealDisk))
+    }
+
+    /// Like [`Self::tasks`], for a data folder on `disk`.
+    #[doc(hidden)]
+    pub fn tasks_on(&self, disk: Arc<dyn Disk>) -> Vec<BoxFuture<'static, ()>> {
+        let node = || Arc::clone(&self.node);
+        let (membership, timers) = (Arc::clone(&self.membership), Arc::clone(&self.timers));
+        let (archive, asked) = (Arc::clone(&self.archive), Arc::clone(&self.clean_asked));
+        let headroom = Arc::new(Headroom::new(node(), Arc::clone(&timers)));
+        let retention = {
+            let (node, packer, headroom) =
+                (node(), Arc::clone(&self.packer), Arc::clone(&headroom));
+            let root = node.config().store_root.clone();
+            async move {
+                let early_copy = EarlyCopy::recall(Arc::clone(&disk), &root).await;
+                let relocator = Relocator::new(
+                    Arc::clone(&node),
+                    Arc::clone(&timers),
+                    packer,
+                    headroom,
+                    early_copy,
+                    disk,
+                );
+                purge::run(node, archive, membership, (timers, relocator), asked).await;
+            }
+        };
+        vec![
+            Box::pin(retention),
+            Box::pin(headroom.run()),
+            Box::pin(floors::run(node())),
+            Box::pin(disk_space::run(node())),
+            Box::pin(quorum_space::run(node(), Arc::clone(&self.packer))),
+            Box::pin(scrub::run(node())),
+            Box::pin(disk_watch::run(node())),
+        ]
+    }
+}
+
+async fn off_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, Error> {
+    Ok(blocking(work)
+        .await
+        .map_err(|error| Error::new(Cause::ShuttingDown, error.to_string()))??)
+}

@@ -1,0 +1,408 @@
+//! Works out, for each queue, which messages must survive a purge, and how strongly they are protected.
+//!
+//! A single "oldest offset in use" would not do. An abandoned consumer group would then pin the log for ever, and a
+//! full disk could not tell a guarantee from a preference. So a `Need` has four offsets. Each protects the messages
+//! from that offset to the end of the queue, and `end >= promised >= retained >= backlog >= unexpired`:
+//!
+//! - `promised`: messages within the topic's `retention.time`. A full disk never deletes them.
+//! - `retained`: also messages within `reserve.time`, dead letters for 14 days by default, and unconsumed messages
+//!   within a consumer group's `retention.unread`. They outlive the expiry of their segments.
+//! - `backlog`: also unexpired messages that some consumer group has not consumed. A full disk deletes them last. If no
+//!   group has offsets in a topic, as with broadcasting, all unexpired messages of the topic count as backlog.
+//! - `unexpired`: also consumed messages that have not expired.
+//!
+//! Popped but unacknowledged messages, pending timers and open transactions lie among finished messages. One offset
+//! would protect everything after the oldest of them, so `Need::scattered` lists them as separate runs. They count as
+//! backlog, and so do undelivered delayed messages. `plan.rs` chooses which offset applies at the present disk usage.
+//!
+//! The functions here read the consume queue and may block on the disk.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
+
+use raftmq_node::unread_lite::unread_lite_topics;
+use raftmq_produce::timers::Upcoming;
+use raftmq_remoting::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC, is_retry_topic};
+use raftmq_replica::{lag, machine::Machine};
+use raftmq_state::{
+    State, TimerPlace,
+    kept::QueueName,
+    retention::{Retention, unread_ms},
+};
+use raftmq_store::{StoreError, index::IndexUnit};
+
+use super::{
+    expiry::Expiry,
+    scatter::{self, Run},
+};
+
+/// Topics examined under one lock of the state.
+const TOPICS_AT_A_TIME: usize = 256;
+
+/// The protected messages of a queue. Each offset protects the messages from there to `end`, and `end >= promised >=
+/// retained >= backlog >= unexpired`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Need {
+    pub(super) queue: QueueName,
+    pub(super) end: u64,
+    /// First offset within the topic's `retention.time`, or `end`. A full disk never deletes these messages.
+    pub(super) promised: u64,
+    /// First offset of the messages that outlive the expiry of their segments.
+    pub(super) retained: u64,
+    /// First offset of the messages that a full disk deletes last: the retained ones, and unexpired unconsumed ones.
+    pub(super) backlog: u64,
+    /// First offset of the messages that are unexpired or retained.
+    pub(super) unexpired: u64,
+    /// Runs of messages before `backlog` that count as backlog too: popped messages, timers and open transactions.
+    pub(super) scattered: Vec<Run>,
+}
+
+/// Where a consumer group continues in a queue.
+#[derive(Clone, Debug)]
+pub(super) struct GroupCursor {
+    pub(super) group: Arc<str>,
+    pub(super) next: u64,
+    /// The offsets below `next` that the group has popped and not acknowledged; the lowest comes first.
+    popped: Vec<u64>,
+    /// Up to which age messages that the group has not consumed are retained (`retention.unread`). Unit: ms.
+    unread_ms: Option<u64>,
+}
+
+impl GroupCursor {
+    /// Returns the first offset that the group has not consumed or not acknowledged.
+    fn oldest(&self) -> u64 {
+        self.popped.first().copied().unwrap_or(self.next)
+    }
+}
+
+/// The positions of the consumer groups in all queues.
+#[derive(Debug, Default)]
+pub(super) struct GroupCursors {
+    /// By the number of their queue.
+    of_queues: BTreeMap<u32, Vec<GroupCursor>>,
+    /// The topics that at least one of these consumer groups consumes.
+    topics: BTreeSet<String>,
+}
+
+impl GroupCursors {
+    pub(super) fn of_topics(machine: &Machine, is_wanted: impl Fn(&str) -> bool) -> Self {
+        Self::find(machine, false, is_wanted)
+    }
+
+    /// Finds only the groups with `retention.unread`. That is enough for `Need::promised` and `Need::retained`, but not
+    /// for `Need::backlog`.
+    pub(super) fn with_unread_retention(machine: &Machine) -> Self {
+        Self::find(machine, true, |_| true)
+    }
+
+    fn find(machine: &Machine, must_keep: bool, is_wanted: impl Fn(&str) -> bool) -> Self {
+        let (mut cursors, groups) = (Self::default(), lag::groups(&machine.state()));
+        for group in groups.into_iter().map(Arc::<str>::from) {
+            let unread_ms = machine
+                .state()
+                .group(&group)
+                .and_then(|config| unread_ms(config));
+            let retries_ms = machine.state().unread_retries_ms(&group);
+            if must_keep && retries_ms.is_none() {
+                continue;
+            }
+            let mut topics = BTreeSet::from_iter(lag::topics_of(machine, &group));
+            // Committed offsets count too, so one consumer that broadcasts by mistake does not unprotect the group's
+            // backlog.
+            topics.extend(
+                machine
+                    .state()
+                    .offsets
+                    .topics_of_group(&group)
+                    .map(str::to_owned),
+            );
+            for topic in topics.into_iter().filter(|topic| is_wanted(topic)) {
+                let unread_ms = if is_retry_topic(&topic) {
+                    retries_ms
+                } else {
+                    unread_ms
+                };
+                if must_keep && unread_ms.is_none() {
+                    continue;
+                }
+                for (queue, next, popped) in group_offsets(machine, &group, &topic) {
+                    let cursor = GroupCursor {
+                        group: Arc::clone(&group),
+                        next,
+                        popped,
+                        unread_ms,
+                    };
+                    cursors.of_queues.entry(queue).or_default().push(cursor);
+                }
+                cursors.topics.insert(topic);
+            }
+        }
+        cursors
+    }
+
+    pub(super) fn of(&self, queue: u32) -> &[GroupCursor] {
+        self.of_queues.get(&queue).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Returns, for each queue of `topic` that `group` has to consume, the queue number, the next offset, and the popped
+/// offsets before the next offset.
+fn group_offsets(machine: &Machine, group: &str, topic: &str) -> Vec<(u32, u64, Vec<u64>)> {
+    let (queues, unread) = (
+        lag::queues_of(machine, group, topic),
+        unread_lite_topics(machine, group, topic),
+    );
+    let mut listed = Vec::from_iter(queues.iter().map(|queue| queue.number));
+    listed.sort_unstable();
+    let state = machine.state();
+    let is_unlisted = |(number, _): &(u32, u64)| listed.binary_search(number).is_err();
+    let begun = (0..).zip(queues).map(|(queue_id, queue)| {
+        let (next, popped) = (
+            queue.committed.unwrap_or(0),
+            state.pops.offsets_in(group, topic, queue_id),
+        );
+        (
+            queue.number,
+            next,
+            popped.filter(|offset| *offset < next).collect(),
+        )
+    });
+    begun
+        .chain(
+            unread
+                .into_iter()
+                .filter(is_unlisted)
+                .map(|(queue, first)| (queue, first, Vec::new())),
+        )
+        .collect()
+}
+
+/// A topic with its retention and its queues. Those of its lite topics come last.
+#[derive(Clone, Debug)]
+pub(super) struct TopicQueues {
+    pub(super) topic: String,
+    pub(super) retention: Retention,
+    pub(super) queues: Vec<QueueName>,
+}
+
+impl TopicQueues {
+    pub(super) fn of(state: &State, topic: &str) -> Option<Self> {
+        let found = state.topic(topic)?;
+        let own = (0..).zip(&found.queues);
+        let own = own.map(|(queue_id, queue)| QueueName::new(topic, queue_id, queue.number));
+        let lite = state.topics.lite.of_parent(topic);
+        let lite = lite.map(|(name, lite)| QueueName::new(name, 0, lite.queue.number));
+        Some(Self {
+            topic: topic.to_owned(),
+            retention: Retention::of(topic, &found.config.attributes),
+            queues: own.chain(lite).collect(),
+        })
+    }
+
+    /// Returns the topics whose retention settings satisfy `is_wanted`.
+    pub(super) fn all(machine: &Machine, is_wanted: impl Fn(Retention) -> bool) -> Vec<Self> {
+        let (mut all, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(after) = next.take() {
+            let state = machine.state();
+            let some = Vec::from_iter(
+                state
+                    .topics
+                    .after(&after)
+                    .take(TOPICS_AT_A_TIME)
+                    .map(|topic| &topic.config),
+            );
+            let wanted = some
+                .iter()
+                .filter(|config| is_wanted(Retention::of(&config.topic_name, &config.attributes)));
+            all.extend(wanted.filter_map(|config| Self::of(&state, &config.topic_name)));
+            next = some.last().map(|config| config.topic_name.clone());
+        }
+        all
+    }
+
+    /// Returns the queues of the topic without those of its lite topics. These queues hold each message once.
+    pub(super) fn own_queues(&self) -> impl Iterator<Item = &QueueName> {
+        self.queues
+            .iter()
+            .take_while(|queue| queue.topic == self.topic)
+    }
+
+    /// Adds up a number of each queue. A message of a lite topic may be left there, in its parent, or in both.
+    pub(super) fn total<'a>(&self, numbers: impl IntoIterator<Item = (&'a QueueName, u64)>) -> u64 {
+        let mut sums = [0, 0];
+        for (queue, number) in numbers {
+            sums[usize::from(queue.topic == self.topic)] += number;
+        }
+        sums[0].max(sums[1])
+    }
+
+    /// Whether no consumer group has offsets in this topic. Broadcasting consumers and some frameworks commit none, so
+    /// all unexpired messages then count as backlog. Always false for the queues of a parent of lite topics, whose
+    /// backlog is counted in the lite topics.
+    pub(super) fn is_untracked(&self, cursors: &GroupCursors, queue: &QueueName) -> bool {
+        let is_parent = queue.topic == self.topic
+            && self
+                .queues
+                .last()
+                .is_some_and(|last| last.topic != self.topic);
+        !is_parent && !cursors.topics.contains(&self.topic)
+    }
+
+    /// Returns the needs of the queues that have messages.
+    pub(super) fn needs(
+        &self,
+        expiry: &Expiry,
+        cursors: &GroupCursors,
+    ) -> Result<Vec<Need>, StoreError> {
+        let (index, mut needs) = (expiry.node.machine.index(), Vec::new());
+        let Retention {
+            time_ms,
+            at_least_ms,
+            ..
+        } = self.retention;
+        let life_ms = time_ms.unwrap_or(expiry.node.config().retention.reserved_ms());
+        for queue in &self.queues {
+            let ((first, end), own) = (index.bounds(queue.number), cursors.of(queue.number));
+            if first >= end && own.iter().all(|cursor| cursor.popped.is_empty()) {
+                continue;
+            }
+            let younger = |age_ms| {
+                expiry
+                    .first_younger(queue.number, age_ms)
+                    .map(|offset| offset.min(end))
+            };
+            let unexpired = younger(life_ms)?;
+            let promised = time_ms.map_or(end, |_| unexpired);
+            let mut retained = promised.min(at_least_ms.map_or(Ok(end), younger)?);
+            for cursor in own {
+                if let Some(age_ms) = cursor.unread_ms.filter(|_| cursor.oldest() < retained) {
+                    retained = retained.min(cursor.oldest().max(younger(age_ms)?));
+                }
+            }
+            let unread = own.iter().map(|cursor| cursor.next).fold(end, u64::min);
+            let backlog = retained.min(if self.is_untracked(cursors, queue) {
+                unexpired
+            } else {
+                unread.max(unexpired)
+            });
+            let popped =
+                BTreeSet::from_iter(own.iter().flat_map(|cursor| cursor.popped.iter().copied()));
+            let oldest = popped.first().copied().unwrap_or(backlog);
+            let scattered = scatter::needed(index, queue.number, oldest..backlog, |offset, _| {
+                popped.contains(&offset)
+            })?;
+            let (queue, unexpired) = (queue.clone(), unexpired.min(retained));
+            needs.push(Need {
+                queue,
+                end,
+                promised,
+                retained,
+                backlog,
+                unexpired,
+                scattered,
+            });
+        }
+        Ok(needs)
+    }
+
+    /// Returns the need of a system queue of delayed messages, timers or half messages of transactions.
+    fn waiting(
+        &self,
+        machine: &Machine,
+        timers: &Upcoming,
+        queue: &QueueName,
+    ) -> Result<Need, StoreError> {
+        let (index, number) = (machine.index(), queue.number);
+        let ((first, end), mut scattered) = (index.bounds(number), Vec::new());
+        let mut backlog = end;
+        match self.topic.as_str() {
+            SCHEDULE_TOPIC => {
+                backlog = machine
+                    .state()
+                    .schedule
+                    .get(queue.queue_id + 1)
+                    .clamp(first, end)
+            }
+            TIMER_TOPIC => {
+                let delivered = machine.state().timers.delivered();
+                let (oldest, indexed) = timers.oldest(number);
+                let from =
+                    indexed
+                        .min(oldest.map_or(Ok(end), |address| {
+                            lag::first_from(machine, number, address)
+                        })?);
+                let waits = |_, unit: &IndexUnit| {
+                    let due_ms = u64::try_from(unit.tags_code).unwrap_or(0);
+                    TimerPlace {
+                        due_ms,
+                        physical_offset: unit.physical_offset,
+                    } > delivered
+                };
+                // Timers before the queue's first offset survive only in packs. They are few, and the due index may not
+                // have them yet.
+                scattered = scatter::needed(index, number, 0..first, waits)?;
+                scattered.extend(scatter::needed(index, number, from.max(first)..end, waits)?);
+            }
+            _ => {
+                let open = BTreeSet::from_iter(
+                    machine
+                        .state()
+                        .half_messages
+                        .iter_from(0)
+                        .map(|(offset, _)| offset),
+                );
+                let from = open.first().copied().unwrap_or(end);
+                scattered =
+                    scatter::needed(index, number, from..end, |offset, _| open.contains(&offset))?;
+            }
+        }
+        Ok(Need {
+            queue: queue.clone(),
+            end,
+            promised: end,
+            retained: end,
+            backlog,
+            unexpired: backlog,
+            scattered,
+        })
+    }
+}
+
+impl Need {
+    pub(super) fn from(&self, first: u64) -> Range<u64> {
+        first..self.end
+    }
+}
+
+/// Returns the needs of all topics. Without `with_backlog`, only `Need::promised` and `Need::retained` are valid, and
+/// topics that retain nothing may be left out.
+pub(super) fn survey(
+    expiry: &Expiry,
+    timers: &Upcoming,
+    with_backlog: bool,
+) -> Result<Vec<Need>, StoreError> {
+    let machine = &expiry.node.machine;
+    let cursors = match with_backlog {
+        true => GroupCursors::of_topics(machine, |_| true),
+        false => GroupCursors::with_unread_retention(machine),
+    };
+    let mut all = Vec::new();
+    for topic_queues in TopicQueues::all(machine, |_| true) {
+        if [SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC]
+            .contains(&topic_queues.topic.as_str())
+        {
+            for queue in topic_queues.queues.iter().filter(|_| with_backlog) {
+                all.push(topic_queues.waiting(machine, timers, queue)?);
+            }
+        } else if with_backlog
+            || topic_queues.retention != Retention::default()
+            || cursors.topics.contains(&topic_queues.topic)
+        {
+            all.extend(topic_queues.needs(expiry, &cursors)?);
+        }
+    }
+    Ok(all)
+}

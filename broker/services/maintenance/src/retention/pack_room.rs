@@ -1,0 +1,89 @@
+//! Decides whether the group has room for a pack. One that no quorum can take would hold up every later entry, and so the
+//! offsets with which consumers free the space.
+
+use std::{sync::Arc, time::Duration};
+
+use raftmq_node::node::{
+    Node,
+    members::{Answers, ask_each},
+    purged::RoomReport,
+};
+use tokio::time::Instant;
+
+/// Longest wait for a voter. A healthy one answers within milliseconds.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Who lacks the room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shortage {
+    Leader,
+    Quorum,
+}
+
+/// As the leader, checks that a pack leaves `spare_bytes`. It may pass the watermark: packs are what makes room.
+pub(super) async fn check(node: &Node, pack_bytes: u64, spare_bytes: u64) -> Result<(), Shortage> {
+    let status = Arc::clone(&node.consensus.status().borrow());
+    let votes = |id: &u64| status.voters.iter().any(|voter| voter.id == *id);
+    let alive = status.peers.iter().filter(|peer| peer.answers);
+    let alive = Vec::from_iter(alive.map(|peer| peer.id).filter(votes));
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
+    let others = ask_each(&alive, |id| node.log_peers.room(id, deadline)).await;
+    let bytes = node.proposer.waiting_bytes() as u64 + pack_bytes;
+    let (own, voters) = (RoomReport::of(node), status.voters.len());
+    judge(own, &others, voters, bytes, spare_bytes)
+}
+
+/// `others` are the voters that Raft hears. One that is late with its answer may have room.
+fn judge(
+    own: RoomReport,
+    others: &Answers<RoomReport>,
+    voters: usize,
+    bytes: u64,
+    spare_bytes: u64,
+) -> Result<(), Shortage> {
+    let heard = || others.heard.iter().map(|(_, other)| other);
+    let full = heard().chain([&own]).filter(|one| one.is_full).count();
+    // Unless all are full, nobody gives up messages, and the spare must last until the consumers have caught up.
+    let may_stay_full = voters > 1 && full < voters;
+    let wanted = bytes + if may_stay_full { 2 } else { 1 } * spare_bytes;
+    let tight = heard().filter(|one| one.room_bytes < wanted).count();
+    let able = 1 + others.heard.len() + others.silent.len() - tight;
+    if own.room_bytes < wanted {
+        Err(Shortage::Leader)
+    } else if tight > 0 && 2 * able <= voters {
+        Err(Shortage::Quorum)
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Shortage::*, *};
+
+    #[test]
+    fn a_pack_needs_room_at_the_leader_and_at_a_quorum() {
+        let roomy = RoomReport::new(0, 0, 1_000, false);
+        let [empty, tight, enough] = [0, 15, 25].map(|bytes| RoomReport::new(0, 0, bytes, true));
+        let rows: [(_, &[_], &[u64], _, _); 10] = [
+            (tight, &[], &[], 1, Ok(())),
+            (empty, &[], &[], 1, Err(Leader)),
+            (tight, &[tight, tight], &[], 3, Ok(())),
+            (tight, &[empty, empty], &[], 3, Err(Quorum)),
+            (tight, &[roomy, tight], &[], 3, Err(Leader)),
+            (roomy, &[tight, tight], &[], 3, Err(Quorum)),
+            (roomy, &[empty, enough], &[], 3, Ok(())),
+            (roomy, &[empty], &[9], 3, Ok(())),
+            (enough, &[tight], &[], 3, Err(Quorum)),
+            (enough, &[enough], &[], 3, Ok(())),
+        ];
+        for (own, heard, silent, voters, expected) in rows {
+            let others = Answers {
+                heard: (2..).zip(heard.iter().copied()).collect(),
+                silent: silent.to_vec(),
+            };
+            let verdict = judge(own, &others, voters, 5, 10);
+            assert_eq!(verdict, expected, "{own:?} {others:?}");
+        }
+    }
+}

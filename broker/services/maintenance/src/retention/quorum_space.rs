@@ -1,0 +1,158 @@
+//! Lets the leader act on the disks of the other voters.
+//!
+//! A member makes room with packs, which the leader must store and a quorum must commit. So sends stop while too few voters
+//! have room for them, and a leader without room for packs makes way for a voter that has some.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use raftmq_node::node::{Node, members::ask_each, purged::DiskReport};
+use raftmq_telemetry::status::RaftStatus;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    disk_space,
+    last_copy::has_whole_log,
+    off_thread,
+    packing::{Packer, working_room},
+};
+
+/// The voters are asked whenever the log has grown by this much, or by an eighth of a segment. Unit: bytes.
+const STEP_BYTES: u64 = 1 << 20;
+const SEGMENT_PART: u64 = 8;
+/// Interval between questions while it grows more slowly. Other programs fill disks too.
+const SLOW_INTERVAL: Duration = Duration::from_secs(2);
+/// Longest interval between looks at a log that rests.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+/// Longest wait for a voter. A healthy one answers within milliseconds.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The last report of each other voter that is alive; `None` if it has given none yet.
+type Disks = BTreeMap<u64, Option<DiskReport>>;
+
+/// Follows the disks whenever this node leads.
+pub(super) async fn run(node: Arc<Node>, packer: Arc<Packer>) {
+    loop {
+        node.until_serving().await;
+        lead(&node, &packer).await;
+        node.quorum_is_full.store(false, Ordering::Relaxed);
+        sleep(disk_space::CHECK_INTERVAL).await;
+    }
+}
+
+async fn lead(node: &Node, packer: &Packer) {
+    let (log, mut disks) = (node.machine.log(), Disks::new());
+    let step = STEP_BYTES.min(log.config().segment_bytes / SEGMENT_PART);
+    let (mut asked_end, mut next) = (0, Instant::now());
+    while node.is_serving() {
+        let end = log.max_physical();
+        let (growth, is_late) = (end.abs_diff(asked_end), Instant::now() >= next);
+        let was_full = node.quorum_is_full.load(Ordering::Relaxed);
+        if growth >= step || growth > 0 && is_late || was_full {
+            (asked_end, next) = (end, Instant::now() + SLOW_INTERVAL);
+            let status = Arc::clone(&node.consensus.status().borrow());
+            disks = survey(node, &status, &disks).await;
+            note_quorum(node, &disks, status.voters.len());
+        }
+        if packer.take_refusal() {
+            make_way(node).await;
+        }
+        sleep(if Instant::now() < next {
+            disk_space::CHECK_INTERVAL
+        } else {
+            disk_space::interval(node).min(node.until_tick(IDLE_INTERVAL))
+        })
+        .await;
+    }
+}
+
+async fn survey(node: &Node, status: &RaftStatus, known: &Disks) -> Disks {
+    let votes = |id: &u64| status.voters.iter().any(|voter| voter.id == *id);
+    // Raft's status is a moment old, so the silent ones are asked too.
+    let others = Vec::from_iter(status.peers.iter().map(|peer| peer.id).filter(votes));
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
+    let answers = ask_each(&others, |id| node.log_peers.disk(id, deadline)).await;
+    let late = status
+        .peers
+        .iter()
+        .filter(|peer| peer.answers && answers.silent.contains(&peer.id))
+        .map(|peer| (peer.id, known.get(&peer.id).copied().flatten()));
+    let heard = answers.heard.iter().map(|(id, disk)| (*id, Some(*disk)));
+    heard.chain(late).collect()
+}
+
+/// Returns the full voters, if there is no quorum without them.
+fn in_the_way(disks: &Disks, voters: usize) -> Vec<u64> {
+    let full = disks
+        .iter()
+        .filter(|(_, disk)| disk.is_some_and(|disk| disk.is_full));
+    let full = Vec::from_iter(full.map(|(id, _)| *id));
+    let with_leader = disks.len() - full.len() + 1;
+    if 2 * with_leader > voters {
+        Vec::new()
+    } else {
+        full
+    }
+}
+
+fn note_quorum(node: &Node, disks: &Disks, voters: usize) {
+    let full = in_the_way(disks, voters);
+    let refuse_messages = !full.is_empty();
+    if node.quorum_is_full.swap(refuse_messages, Ordering::Relaxed) != refuse_messages {
+        tracing::warn!(
+            refuse_messages,
+            full = raftmq_telemetry::health::node_names(&full),
+            "disk watermark of other voters"
+        );
+    }
+}
+
+/// The lead only moves to clearly more free space, so it does not go back and forth.
+async fn make_way(node: &Node) {
+    let log = Arc::clone(node.machine.log());
+    let least = off_thread(move || Ok(log.look_at_space()?.available_bytes + working_room(&log)));
+    let Ok(least) = least.await else { return };
+    let status = Arc::clone(&node.consensus.status().borrow());
+    let disks = survey(node, &status, &Disks::new()).await;
+    let free = disks
+        .iter()
+        .filter_map(|(id, disk)| Some((disk.as_ref()?.free_bytes, *id)));
+    let roomier = Vec::from_iter(free.filter(|(bytes, _)| *bytes >= least));
+    let Some(&(_, voter)) = roomier.iter().max() else {
+        return;
+    };
+    // As a follower that the quorum needs, this node could make room only by giving up its copies.
+    if 2 * roomier.len() <= status.voters.len() && !has_whole_log(node, voter).await {
+        return;
+    }
+    match node.consensus.transfer_leader(Some(voter)).await {
+        Ok(leader) => tracing::warn!(leader, "no room for packs; another node leads now"),
+        Err(error) => tracing::warn!(%error, "no room for packs; failed to hand over"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_voters_stop_sends_only_if_a_quorum_needs_them() {
+        let [full, roomy] = [true, false].map(|is_full| Some(DiskReport::new(is_full, 0)));
+        let rows: [(&[_], _, &[u64]); 7] = [
+            (&[full, roomy], 3, &[]),
+            (&[full, None], 3, &[]),
+            (&[full, full], 3, &[2, 3]),
+            (&[full], 3, &[2]),
+            (&[], 3, &[]),
+            (&[full, full, roomy, roomy], 5, &[]),
+            (&[roomy, full, full], 4, &[3, 4]),
+        ];
+        for (alive, voters, expected) in rows {
+            let disks = (2..).zip(alive.iter().copied()).collect();
+            assert_eq!(in_the_way(&disks, voters), expected, "{alive:?}");
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! What tools, the console and metrics show about a broker.
+
+mod consumers;
+mod flows;
+mod group_watch;
+mod history;
+mod names;
+mod progress;
+pub mod report;
+mod reporting;
+mod rocketmq;
+mod runtime;
+mod sampler;
+mod topic_totals;
+mod totals;
+mod vitals;
+mod watch;
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use raftmq_groups::clients::session::Sessions;
+pub use raftmq_node::access::ViewCluster;
+use raftmq_node::{
+    error::Error,
+    node::Node,
+    stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
+};
+use raftmq_produce::timers::Upcoming;
+use tokio::{sync::Semaphore, time::sleep};
+
+#[doc(hidden)]
+pub use self::watch::Watched;
+pub use self::{
+    consumers::{GetSubscription, ListGroupsOfTopic, ListTopicsOfGroup},
+    flows::{Flows, TimerLag},
+    progress::{
+        AllProgress, GetAllProgress, GetProgress, GetTimeSpans, GetTopicStats, GroupProgress,
+        QueueProgress, QueueStats, TimeSpan, TopicProgress, TopicStats,
+    },
+    reporting::{GetReport, ReportPeers, ReportToMember, VisitBroker},
+    runtime::{Backlog, DelayLevel, GetCounter, GetOwnCounter, RuntimeInfo},
+    sampler::SendTimes,
+    topic_totals::{ListTopicTotals, queue_totals},
+    totals::{ListGroupTotals, group_totals},
+};
+use self::{history::History, watch::LastLook};
+
+/// Concurrent scrapes that read consumer lag. Anyone who reaches the HTTP port can scrape, and consumers need
+/// the same threads to read old messages.
+const NAME_READS_MAX: usize = 1;
+
+/// Reads statistics, on any member. It changes nothing but the counts of lost messages.
+#[derive(Debug)]
+pub struct MonitoringService {
+    node: Arc<Node>,
+    sessions: Arc<Sessions>,
+    stats: Arc<Stats>,
+    peers: Arc<dyn ReportPeers>,
+    timers: Arc<Upcoming>,
+    watched: Watched,
+    history: History,
+    last_look: LastLook,
+    /// Permits for scrapes that read consumer lag.
+    name_reads: Arc<Semaphore>,
+    /// Start of this process. Unit: ms since 1970.
+    boot_timestamp_ms: u64,
+}
+
+impl MonitoringService {
+    #[doc(hidden)]
+    pub fn new(
+        node: Arc<Node>,
+        sessions: Arc<Sessions>,
+        stats: Arc<Stats>,
+        peers: Arc<dyn ReportPeers>,
+        timers: Arc<Upcoming>,
+        watched: Watched,
+    ) -> Self {
+        Self {
+            boot_timestamp_ms: node.clock.now_ms(),
+            node,
+            sessions,
+            stats,
+            peers,
+            timers,
+            watched,
+            history: History::default(),
+            last_look: LastLook::default(),
+            name_reads: Arc::new(Semaphore::new(NAME_READS_MAX)),
+        }
+    }
+
+    /// Samples the counters and watches the groups for as long as the process runs.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let (node, stats) = (&self.node, &self.stats);
+        tokio::join!(
+            sample_stats(node, stats),
+            self.history.run(node, stats),
+            self.watch()
+        );
+    }
+
+    /// Runs a read of scattered old parts of the log on a thread that may block on the disk.
+    async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let this = Arc::clone(self);
+        self.node.cold_reads.run(move || work(&this)).await?
+    }
+
+    /// Returns the background tasks.
+    #[doc(hidden)]
+    pub fn tasks(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {
+        vec![Box::pin(Arc::clone(self).run())]
+    }
+}
+
+async fn sample_stats(node: &Node, stats: &Stats) {
+    loop {
+        let local_ms = node.clock.now_ms() + node.clock.local_offset_ms();
+        stats.sample(node.uptime_ms(), local_ms / MS_PER_DAY);
+        sleep(node.until_tick(SAMPLE_INTERVAL)).await;
+    }
+}

@@ -1,0 +1,185 @@
+//! Tells how this broker is, for the view of the cluster. It waits for no disk and no other broker.
+
+use std::sync::Arc;
+
+use raftmq_node::{access::Authorized, node::losses::Waiter};
+use raftmq_remoting::version;
+use raftmq_telemetry::{
+    health::{Cause, Finding, Vitals, Waiting, span},
+    problem::Reason,
+    status::ArchiveStatus,
+};
+
+use super::{
+    MonitoringService, ViewCluster,
+    report::{Question, Report},
+};
+
+/// Lag of the archive from which it is reported. Unit: ms.
+const ARCHIVE_LAG_MS: u64 = 60_000;
+
+impl MonitoringService {
+    pub fn vitals(&self, _: Authorized<'_, ViewCluster>) -> Vitals {
+        let (node, log) = (&self.node, self.read_log());
+        let status = Arc::clone(&node.consensus.status().borrow());
+        let (mut vitals, config) = (Vitals::from(&*status), node.config());
+        vitals.has_master = !config.enable_dledger_commit_log;
+        vitals.is_draining = node.machine.state().drain().is_some();
+        vitals.version = Some(env!("CARGO_PKG_VERSION").to_owned());
+        vitals.console = self.console_address();
+        (vitals.disk_used_percent, vitals.disk_full) = (Some(log.disk_used_percent), log.disk_full);
+        vitals.problems = node.problems();
+        vitals.other_names = self.other_names();
+        vitals.findings = self.check_disk(&vitals, log.damaged_places);
+        vitals
+            .findings
+            .extend(node.metrics.tls.findings(node.clock.now_ms() / 1_000));
+        vitals
+            .findings
+            .extend(node.lost_waiters().into_iter().map(lost));
+        let seen = self.last_look.lock().clone();
+        if node.serving_term() == Some(seen.term) {
+            vitals.group_troubles = seen.groups;
+            vitals.findings.extend(seen.findings);
+            vitals.findings.extend(
+                self.watched
+                    .archive
+                    .present_status()
+                    .iter()
+                    .flat_map(check_archive),
+            );
+        }
+        let (totals, load) = (self.stats.summary(node.uptime_ms()), &mut vitals.load);
+        (load.put_per_second, load.get_per_second) =
+            (totals.put_rates[0], totals.transferred_rates[0]);
+        load.put_latency99_ms =
+            Some(self.history.send_times().quantile_ms(0.99)).filter(|ms| *ms > 0.0);
+        (load.log_end, load.protocol) = (
+            Some(log.end_physical),
+            Some(version::CURRENT_NAME.to_owned()),
+        );
+        let mut waiting = Waiting::default();
+        (waiting.delayed, waiting.popped) = (log.delayed_messages, log.popped_messages);
+        waiting.transactions = log.pending_transactions;
+        waiting.timers = u64::try_from(node.metrics.timers.waiting.get()).unwrap_or(0);
+        vitals.waiting = Some(waiting);
+        vitals
+    }
+
+    /// Returns what the report of another member tells, for callers that cannot reach it.
+    pub async fn vitals_of(
+        self: &Arc<Self>,
+        _: Authorized<'_, ViewCluster>,
+        member: u64,
+    ) -> Option<Vitals> {
+        let report = self.ask(member, &Question::without_samples()).await?;
+        let damaged_places = report.damaged_places;
+        let mut vitals = of_report(report);
+        vitals.findings = self.check_disk(&vitals, damaged_places);
+        Some(vitals)
+    }
+
+    /// Returns the other broker names that should be running.
+    pub fn other_names(&self) -> Vec<String> {
+        let mut names = self.watched.offsets.names_in_service();
+        names.extend(self.watched.catalog.names_in_service());
+        names.retain(|name| *name != self.node.config().broker_name);
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
+    fn check_disk(&self, vitals: &Vitals, damaged_places: u64) -> Vec<Finding> {
+        let has = |reason: Reason| {
+            vitals
+                .problems
+                .iter()
+                .any(|problem| problem.reason == reason.name())
+        };
+        let (limit, mut findings) = (
+            self.node.config().retention.clean_forcibly_ratio,
+            Vec::new(),
+        );
+        if vitals
+            .disk_used_percent
+            .is_some_and(|used| u64::from(used) >= u64::from(limit))
+            && !vitals.disk_full
+        {
+            let message = format!(
+                "the disk is at least {limit} % full, so messages may be deleted before they expire"
+            );
+            findings.push(Finding::new(
+                Cause::DiskFilling,
+                message,
+                "free some space, enlarge the disk, or shorten the retention",
+            ));
+        }
+        if damaged_places > 0 && !has(Reason::LogGap) && !has(Reason::IndexDamaged) {
+            let advice =
+                "start the members that are down, so that it can be repaired from their copies";
+            findings.push(Finding::new(
+                Cause::RepairFailed,
+                "the log has damage that is not repaired yet",
+                advice,
+            ));
+        }
+        findings
+    }
+}
+
+fn lost(kind: Waiter) -> Finding {
+    let what = match kind {
+        Waiter::Delayed => "delayed messages were gone when they were due",
+        Waiter::Popped => "popped messages were gone when they were to be delivered again",
+        Waiter::Transaction => "open transactions had lost their messages",
+    };
+    let advice = "they were deleted or damaged; send them again, or restore them from the archive";
+    Finding::new(
+        Cause::MessagesLost,
+        format!("in the last hour, {what}"),
+        advice,
+    )
+}
+
+fn check_archive(archive: &ArchiveStatus) -> Vec<Finding> {
+    let (advice, mut findings) = (
+        "check the bucket, its credentials and the network",
+        Vec::new(),
+    );
+    if !archive.problem.is_empty() {
+        findings.push(Finding::new(
+            Cause::ArchiveLagging,
+            format!("the archive fails: {}", archive.problem),
+            advice,
+        ));
+    } else if archive.lag_ms >= ARCHIVE_LAG_MS {
+        let message = format!("the archive is {} behind", span(archive.lag_ms / 1_000));
+        findings.push(Finding::new(Cause::ArchiveLagging, message, advice));
+    }
+    if archive.gaps > 0 {
+        let message = "the archive lacks a part of the log, because the disk was too full to wait for the upload";
+        findings.push(Finding::new(
+            Cause::ArchiveGap,
+            message,
+            "`raftmq backup list` shows what can be restored",
+        ));
+    }
+    findings
+}
+
+fn of_report(report: Report) -> Vitals {
+    let mut vitals = Vitals::default();
+    let known = |text: String| Some(text).filter(|text| !text.is_empty());
+    vitals.console = report
+        .console()
+        .map(|url| url.trim_start_matches("http://").to_owned());
+    (vitals.node_id, vitals.term, vitals.role) = (report.node, report.term, report.role);
+    (vitals.has_quorum, vitals.initialized) = (report.has_quorum, true);
+    (vitals.ready, vitals.not_ready_reason) = (report.not_ready.is_none(), report.not_ready);
+    (vitals.version, vitals.address) = (known(report.version), known(report.broker_address));
+    let used = report.disk_bytes.saturating_sub(report.disk_free_bytes);
+    let percent = used.saturating_mul(100).checked_div(report.disk_bytes);
+    vitals.disk_used_percent = percent.and_then(|percent| u8::try_from(percent).ok());
+    (vitals.disk_full, vitals.problems) = (report.is_disk_full, report.problems);
+    vitals
+}

@@ -1,0 +1,174 @@
+//! What a leader checks in the background, so that a question for its vitals is answered from memory.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use raftmq_catalog::catalog::CatalogService;
+use raftmq_groups::offsets::OffsetService;
+use raftmq_maintenance::archive::ArchiveService;
+use raftmq_node::registry::Registry;
+use raftmq_telemetry::health::{Cause, Finding, GroupTrouble};
+use tokio::time::{Instant, sleep};
+
+use super::{MonitoringService, group_watch::GroupWatch};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// With very many groups, the pause is this many times as long as the look at them.
+const REST_FACTOR: u32 = 20;
+/// How long something must last that also happens in passing: while a broker registers, while a change or a release of
+/// an application spreads, and while an ordered topic is resized.
+const REGISTERING: Duration = Duration::from_secs(4);
+const SPREADING: Duration = Duration::from_secs(120);
+const RESIZING: Duration = Duration::from_secs(900);
+
+/// The services whose troubles a broker reports.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Watched {
+    pub archive: Arc<ArchiveService>,
+    pub catalog: Arc<CatalogService>,
+    pub offsets: Arc<OffsetService>,
+    pub registry: Arc<dyn Registry>,
+}
+
+/// The result of the last look.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Seen {
+    /// The term in which this node led then.
+    pub term: u64,
+    pub findings: Vec<Finding>,
+    pub groups: Option<Vec<GroupTrouble>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct LastLook(Mutex<Seen>);
+
+impl LastLook {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Seen> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Since when conditions have held without a break, by a key.
+#[derive(Debug, Default)]
+struct Lasting {
+    before: BTreeMap<String, Instant>,
+    now: BTreeMap<String, Instant>,
+}
+
+impl Lasting {
+    /// Notes that a condition holds in this look, and returns whether it has for `time`.
+    fn has_lasted(&mut self, key: String, time: Duration) -> bool {
+        let since = self.before.get(&key).copied().unwrap_or_else(Instant::now);
+        self.now.insert(key, since);
+        since.elapsed() >= time
+    }
+
+    fn end_look(&mut self) {
+        self.before = std::mem::take(&mut self.now);
+    }
+}
+
+impl MonitoringService {
+    /// Runs as long as the process does. Idle while this node does not lead.
+    pub(super) async fn watch(&self) {
+        let mut role = self.node.consensus.role();
+        loop {
+            let Ok(term) = role
+                .wait_for(|role| role.serving)
+                .await
+                .map(|role| role.term)
+            else {
+                return;
+            };
+            tokio::select! {
+                biased;
+                _ = role.wait_for(|role| role.serving_term() != Some(term)) => {}
+                () = Box::pin(self.watch_in(term)) => {}
+            }
+            if role.has_changed().is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn watch_in(&self, term: u64) {
+        let (node, mut groups, mut lasting) =
+            (&self.node, GroupWatch::default(), Lasting::default());
+        *self.last_look.lock() = Seen {
+            term,
+            ..Seen::default()
+        };
+        loop {
+            node.note_silent_voters();
+            let began = Instant::now();
+            let troubles = groups.look(node).await;
+            let rest = (began.elapsed() * REST_FACTOR).saturating_sub(INTERVAL);
+            let mut divided = self.sessions.divided_groups();
+            divided.retain(|group| lasting.has_lasted(format!("group {group}"), SPREADING));
+            let divided = divided
+                .iter()
+                .map(|group| GroupTrouble::new(Cause::SubscriptionsDiffer, (group, ""), 0, 0));
+            self.last_look.lock().groups =
+                troubles.map(|all| all.into_iter().chain(divided).collect());
+            let findings = self.check_cluster(&mut lasting).await;
+            self.last_look.lock().findings = findings;
+            lasting.end_look();
+            sleep(rest.min(SPREADING) + node.until_tick(INTERVAL)).await;
+        }
+    }
+
+    async fn check_cluster(&self, lasting: &mut Lasting) -> Vec<Finding> {
+        let Watched {
+            catalog,
+            offsets,
+            registry,
+            ..
+        } = &self.watched;
+        let mut findings = Vec::new();
+        for address in registry.missing_name_servers().await {
+            if lasting.has_lasted(format!("server {address}"), REGISTERING) {
+                let message = format!("name server {address} does not answer the brokers");
+                findings.push(Finding::new(
+                    Cause::NameServerDown,
+                    message,
+                    "start it, or take it out of namesrvAddr",
+                ));
+            }
+        }
+        let (trouble, resizes) = catalog.troubles();
+        let advice = "`raftmq cluster catalog` shows what it waits for";
+        if let Some(trouble) =
+            trouble.filter(|_| lasting.has_lasted("catalog".to_owned(), SPREADING))
+        {
+            let message = format!("this broker name may lack changes of the catalog: {trouble}");
+            findings.push(Finding::new(Cause::CatalogWaits, message, advice));
+        }
+        let mut slow = resizes;
+        slow.retain(|topic| lasting.has_lasted(format!("topic {topic}"), RESIZING));
+        if !slow.is_empty() {
+            let message = format!(
+                "resizes of ordered topics have waited for long: {}",
+                slow.len()
+            );
+            findings.push(Finding::new(Cause::CatalogWaits, message, advice));
+        }
+        let mut names = offsets.names_with_other_users();
+        names.retain(|name| lasting.has_lasted(format!("users {name}"), SPREADING));
+        if !names.is_empty() {
+            let message = format!(
+                "the users or rules differ from those of {}",
+                names.join(", ")
+            );
+            findings.push(Finding::new(
+                Cause::UsersDiffer,
+                message,
+                "`raftmq user list` and `raftmq acl list` show where",
+            ));
+        }
+        findings
+    }
+}

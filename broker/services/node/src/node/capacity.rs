@@ -1,0 +1,47 @@
+//! How long the log can get: its length and its room together.
+//!
+//! After a purge or a snapshot, the log is shorter before its space is free. So other members are told the recent peak.
+
+use std::sync::{Mutex, PoisonError};
+
+use raftmq_replica::disk_guard::room;
+use raftmq_store::CommitLog;
+
+/// A peak counts until the end of the next period. Unit: ms.
+const PERIOD_MS: u64 = 30_000;
+
+/// Returns the capacity by the last measurement. Unit: bytes.
+pub fn capacity(log: &CommitLog) -> u64 {
+    let length = log.max_physical().saturating_sub(log.min_physical());
+    length.saturating_add(room(log))
+}
+
+/// The number of the present period, and the highest capacities in it and in the one before.
+#[derive(Debug, Default)]
+pub(crate) struct PeakCapacity(Mutex<(u64, [u64; 2])>);
+
+impl PeakCapacity {
+    /// Adds a capacity, and returns the peak.
+    pub(crate) fn note(&self, bytes: u64, uptime_ms: u64) -> u64 {
+        let mut peaks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (period, [present, former]) = &mut *peaks;
+        if uptime_ms / PERIOD_MS > *period {
+            (*period, *former, *present) = (uptime_ms / PERIOD_MS, *present, 0);
+        }
+        *present = bytes.max(*present);
+        *present.max(former)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peak_outlasts_a_dip_and_then_ends() {
+        let peak = PeakCapacity::default();
+        let steps = [(400, 29_000), (50, 30_000), (60, 59_999), (55, 60_000)];
+        let peaks = steps.map(|(bytes, uptime_ms)| peak.note(bytes, uptime_ms));
+        assert_eq!(peaks, [400, 400, 400, 60]);
+    }
+}

@@ -1,0 +1,56 @@
+//! What a leader remembers about the logs of the other voters, for `purged.rs`.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use raftmq_telemetry::status::RaftStatus;
+use tokio::time::Instant;
+
+/// What the leader knows about the logs of the other voters.
+#[derive(Debug, Default)]
+pub(crate) struct PeerLogs {
+    known: Mutex<Known>,
+    /// Held during a hand-over.
+    pub leaving: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// Answers that hold while the term and the living members stay the same.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct Known {
+    term: u64,
+    living: Vec<u64>,
+    /// By topic and queue id, the offset below which no voter has a message.
+    pub gone_below: BTreeMap<(String, u32), u64>,
+    /// Since when members have not answered this leader.
+    pub silent_since: BTreeMap<u64, Instant>,
+}
+
+impl PeerLogs {
+    /// Runs `work` on the answers that still hold.
+    pub(crate) fn with<T>(&self, status: &RaftStatus, work: impl FnOnce(&mut Known) -> T) -> T {
+        let living = status.peers.iter().filter(|peer| peer.answers);
+        let living: Vec<u64> = living.map(|peer| peer.id).collect();
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.term != status.term || known.living != living {
+            let since = |id| {
+                known
+                    .silent_since
+                    .get(&id)
+                    .filter(|_| known.term == status.term)
+                    .copied()
+            };
+            let silent = status.peers.iter().filter(|peer| !peer.answers);
+            let silent = silent.map(|peer| (peer.id, since(peer.id).unwrap_or_else(Instant::now)));
+            *known = Known {
+                silent_since: silent.collect(),
+                term: status.term,
+                living,
+                gone_below: BTreeMap::new(),
+            };
+        }
+        work(&mut known)
+    }
+}

@@ -1,0 +1,333 @@
+//! Keeps a leader from skipping messages that it has purged and another voter still has.
+//!
+//! Each replica purges for itself, so one with a fuller disk has a shorter log. Before a leader moves a consumer or a
+//! delivery past missing messages, it asks the other voters where that queue begins. If one has more of it, nothing is
+//! skipped, and that voter takes over. The lead only moves to longer logs, so it does not go back and forth. A voter
+//! that does not answer may be restarting, so it is waited for, up to [`RETURN_TIMEOUT`].
+
+use std::{fmt::Debug, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use raftmq_replica::{disk_guard::room, raft::ForwardError};
+use raftmq_telemetry::status::RaftStatus;
+use tokio::time::{Instant, sleep};
+
+use super::members::ask_each;
+use crate::{
+    access::{Action, Authorized, Operation, Permission},
+    error::{Cause, Error},
+    node::Node,
+};
+
+/// Longest wait for a voter. A healthy one answers within milliseconds.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a voter that has stopped answering may still bring messages back.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(120);
+/// Pause after a failed hand-over, which holds up sends for a moment.
+const HAND_OVER_PAUSE: Duration = Duration::from_secs(3);
+
+/// What a leader asks other members about their logs.
+pub trait LogPeers: Debug + Send + Sync {
+    /// Returns the first offset of a queue in a member's log; `None` if its disk is too busy to tell.
+    fn min_offset<'a>(
+        &'a self,
+        member: u64,
+        topic: &'a str,
+        queue_id: u32,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Option<u64>, ForwardError>>;
+
+    /// Returns the address at which a member's log begins, if it tells.
+    fn log_start(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async { None })
+    }
+
+    /// Returns how full a member's disk is, if it tells.
+    fn disk(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<DiskReport>> {
+        Box::pin(async { None })
+    }
+
+    /// Returns what a member's log can still take, if it tells.
+    fn room(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<RoomReport>> {
+        Box::pin(async { None })
+    }
+
+    /// Has the leader store a pack. Returns how many entries must be applied to have it.
+    fn store_pack<'a>(
+        &'a self,
+        _leader: u64,
+        _pack: &'a StorePack,
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<u64, Error>> {
+        Box::pin(async { Err(Error::new(Cause::FeatureDisabled, "packs cannot be sent")) })
+    }
+}
+
+/// What a member tells about its disk.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct DiskReport {
+    /// Whether it would refuse messages as the leader.
+    pub is_full: bool,
+    pub free_bytes: u64,
+}
+
+impl DiskReport {
+    pub fn new(is_full: bool, free_bytes: u64) -> Self {
+        Self {
+            is_full,
+            free_bytes,
+        }
+    }
+}
+
+/// What a member tells about its log when packs are made.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct RoomReport {
+    /// The address at which it begins.
+    pub log_start: u64,
+    /// How long it could get at most, in the last 30 to 60 s.
+    pub capacity_bytes: u64,
+    /// By how much it can grow, preallocated space included.
+    pub room_bytes: u64,
+    /// Whether the member would refuse messages as the leader.
+    pub is_full: bool,
+}
+
+impl RoomReport {
+    pub fn new(log_start: u64, capacity_bytes: u64, room_bytes: u64, is_full: bool) -> Self {
+        Self {
+            log_start,
+            capacity_bytes,
+            room_bytes,
+            is_full,
+        }
+    }
+
+    /// Returns this node's report. It does not wait for the disk.
+    pub fn of(node: &Node) -> Self {
+        let (log, is_full) = (node.machine.log(), !node.has_room_for_message(0));
+        Self::new(log.min_physical(), node.note_capacity(), room(log), is_full)
+    }
+}
+
+/// A member's request to store a pack.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct StorePack {
+    /// The encoded command.
+    pub command: Bytes,
+    /// It is not needed if its messages below this offset are in packs from `location` on.
+    pub needed_end: u64,
+    pub location: u64,
+}
+
+impl StorePack {
+    pub fn new(command: Bytes, needed_end: u64, location: u64) -> Self {
+        Self {
+            command,
+            needed_end,
+            location,
+        }
+    }
+}
+
+impl Operation for StorePack {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Replicate)]
+    }
+}
+
+/// A leader's question where a queue begins in this member's log.
+#[derive(Debug)]
+pub struct QueueStart<'a> {
+    pub topic: &'a str,
+    pub queue_id: u32,
+}
+
+impl Operation for QueueStart<'_> {
+    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
+        [Permission::cluster(Action::Replicate)]
+    }
+}
+
+/// Like [`may_skip`], for a consumer, which has no claim to expired messages.
+pub async fn consumer_may_skip(node: &Arc<Node>, topic: &str, queue_id: u32) -> bool {
+    has_expired(node, topic) || may_skip(node, topic, queue_id, u64::MAX).await
+}
+
+/// Returns the offset below which consumers can no longer get the messages of a queue that this leader has purged; `None`
+/// while a voter has not told.
+#[doc(hidden)]
+pub async fn gone_for_consumers(node: &Arc<Node>, topic: &str, queue_id: u32) -> Option<u64> {
+    let status = Arc::clone(&node.consensus.status().borrow());
+    let own = min_offset(node, topic, queue_id).await?;
+    if has_expired(node, topic) || status.voters.len() < 2 || own <= floor(node, topic, queue_id) {
+        return Some(own);
+    }
+    let (longest, is_complete) = longest_queue(node, &status, &(topic.to_owned(), queue_id)).await;
+    is_complete.then(|| longest.map_or(own, |(min, _)| min.min(own)))
+}
+
+/// Whether all that this log has lost of a topic is older than the retention time.
+fn has_expired(node: &Node, topic: &str) -> bool {
+    let begin = node.machine.log().min_physical();
+    let kept_ms = node.config().retention.reserved_ms();
+    let expired_ms = node.time.expired_ms(kept_ms);
+    let mut rolls = node.consensus.checkpoints().rolls().into_iter();
+    let first = rolls.find(|roll| roll.physical_offset >= begin);
+    let has_expired = first.is_some_and(|roll| roll.last_store_timestamp_ms <= expired_ms);
+    has_expired && !node.machine.state().may_outlive_log(topic)
+}
+
+/// Returns whether an offset that a search by time has found is the first of its queue only in this leader's log.
+/// A consumer that began there would skip messages.
+pub async fn cuts_search_short(node: &Arc<Node>, topic: &str, queue_id: u32, found: u64) -> bool {
+    found > 0
+        && node.machine.log().purged_id().is_some()
+        && min_offset(node, topic, queue_id)
+            .await
+            .is_none_or(|min| found <= min)
+        && !consumer_may_skip(node, topic, queue_id).await
+}
+
+/// Refuses the result of a search by time while a voter with older messages takes over.
+#[doc(hidden)]
+pub async fn check_complete(
+    node: &Arc<Node>,
+    topic: &str,
+    queue_id: u32,
+    found: u64,
+) -> Result<(), Error> {
+    if cuts_search_short(node, topic, queue_id, found).await {
+        let text = "another broker has older messages and takes over, or is down and may have some; try again";
+        return Err(Error::new(Cause::HandingOver, text));
+    }
+    Ok(())
+}
+
+/// Returns whether this leader may give up the messages of a queue that it has purged below the offset `below`.
+/// Otherwise the caller tries again later; a voter that has some of them is asked to take over.
+pub async fn may_skip(node: &Arc<Node>, topic: &str, queue_id: u32, below: u64) -> bool {
+    let status = Arc::clone(&node.consensus.status().borrow());
+    if below == 0 || status.voters.len() < 2 {
+        return true;
+    }
+    let Some(own) = min_offset(node, topic, queue_id).await else {
+        return false;
+    };
+    if own <= floor(node, topic, queue_id) {
+        return true;
+    }
+    let (below, key) = (below.min(own), (topic.to_owned(), queue_id));
+    let logs = &node.peer_logs;
+    let gone = logs.with(&status, |known| known.gone_below.get(&key).copied());
+    if below <= gone.unwrap_or(0) {
+        return true;
+    }
+    let (longest, is_complete) = longest_queue(node, &status, &key).await;
+    if let Some((_, voter)) = longest.filter(|(min, _)| *min < below) {
+        hand_over(node, voter);
+        return false;
+    }
+    if !is_complete {
+        return false;
+    }
+    logs.with(&status, |known| known.gone_below.insert(key, below));
+    true
+}
+
+/// Returns the lowest first offset of a queue among the other voters with that voter, and whether all have told.
+async fn longest_queue(
+    node: &Node,
+    status: &RaftStatus,
+    queue: &(String, u32),
+) -> (Option<(u64, u64)>, bool) {
+    let others = status.voters.iter().map(|voter| voter.id);
+    let others: Vec<u64> = others.filter(|id| *id != status.node_id).collect();
+    let answers = ask_each(&others, |id| ask(node, status, id, queue)).await;
+    let longest = answers.heard.iter().map(|&(id, min)| (min, id)).min();
+    (longest, answers.silent.is_empty())
+}
+
+/// Returns the first offset of a queue that a voter could serve as the leader: `u64::MAX` if there is none, and `None`
+/// if the voter has not told, and is alive or may still return.
+async fn ask(
+    node: &Node,
+    status: &RaftStatus,
+    voter: u64,
+    (topic, queue_id): &(String, u32),
+) -> Option<u64> {
+    let progress = status.peers.iter().find(|peer| peer.id == voter)?;
+    if progress.matched_index.is_some() && progress.matched_index < status.purged_index {
+        // It can only catch up by a snapshot, which replaces its log.
+        return Some(u64::MAX);
+    }
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
+    match node
+        .log_peers
+        .min_offset(voter, topic, *queue_id, deadline)
+        .await
+    {
+        Ok(offset) => offset,
+        // The followers of older releases do not tell.
+        Err(ForwardError::NotLeader) => Some(u64::MAX),
+        Err(_) => {
+            let since = node
+                .peer_logs
+                .with(status, |known| known.silent_since.get(&voter).copied());
+            (since?.elapsed() >= RETURN_TIMEOUT).then_some(u64::MAX)
+        }
+    }
+}
+
+/// Returns the offset below which the group has deleted the messages of a queue.
+fn floor(node: &Node, topic: &str, queue_id: u32) -> u64 {
+    let state = node.machine.state();
+    let queue = state.topics.queue_or_lite(topic, queue_id);
+    queue
+        .and_then(|queue| state.kept.get(queue.number))
+        .map_or(0, |kept| kept.floor)
+}
+
+/// Tells a leader where a queue begins on this node.
+pub async fn answer(node: &Arc<Node>, asked: Authorized<'_, QueueStart<'_>>) -> Option<u64> {
+    min_offset(node, asked.topic, asked.queue_id).await
+}
+
+/// Returns the first offset of a queue in this node's log, or 0 for an unknown queue; `None` if the disk is too busy.
+async fn min_offset(node: &Arc<Node>, topic: &str, queue_id: u32) -> Option<u64> {
+    let number = {
+        let state = node.machine.state();
+        let queue = state.topics.queue_or_lite(topic, queue_id);
+        queue.map(|queue| queue.number)
+    };
+    let machine = Arc::clone(&node.machine);
+    let read = move || number.map_or(0, |number| machine.bounds_in_log(number).0);
+    node.cold_reads.run(read).await.ok()
+}
+
+fn hand_over(node: &Node, voter: u64) {
+    let Ok(turn) = Arc::clone(&node.peer_logs.leaving).try_lock_owned() else {
+        return;
+    };
+    if !node.is_serving() {
+        return;
+    }
+    let consensus = Arc::clone(&node.consensus);
+    tokio::spawn(async move {
+        tracing::warn!(
+            voter,
+            "another node has messages that are needed and were purged here; handing over to it"
+        );
+        if let Err(error) = consensus.transfer_leader(Some(voter)).await
+            && consensus.role_now().serving
+        {
+            tracing::warn!(%error, "failed to hand over; these messages wait");
+            sleep(HAND_OVER_PAUSE).await;
+        }
+        drop(turn);
+    });
+}
