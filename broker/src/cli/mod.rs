@@ -3,6 +3,7 @@
 
 mod broker;
 mod help;
+mod log_targets;
 mod namesrv;
 #[cfg(test)]
 mod page_test;
@@ -178,7 +179,8 @@ fn log_filter(given: Option<&OsStr>) -> (EnvFilter, Option<String>) {
     let Some(given) = given else {
         return (default(), None);
     };
-    match given.to_str().map(EnvFilter::try_new) {
+    let given = given.to_str().map(log_targets::with_present_names);
+    match given.map(EnvFilter::try_new) {
         Some(Ok(filter)) => (filter, None),
         Some(Err(error)) => (default(), Some(error.to_string())),
         None => (default(), Some("it is not UTF-8".to_owned())),
