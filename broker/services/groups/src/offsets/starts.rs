@@ -25,9 +25,15 @@
 //! answer to its offset query. If the consumer may want older messages, it chooses for itself, and a move (`moves.rs`)
 //! keeps it from choosing a later offset (`groups.rs`). A queue whose message at offset 0 is within one segment of the
 //! end of the log begins at 0 for every consumer group.
+//!
+//! The rules are synchronous functions in `starts/plan.rs`, `starts/listing.rs` and `starts/beginning.rs`. The other files
+//! ask the broker names, read the log, and propose the results.
 
 mod adoption;
+mod beginning;
 mod late;
+mod listing;
+mod plan;
 mod roster;
 mod users;
 
@@ -44,34 +50,25 @@ use raftmq_node::{
     error::Error,
     lookup,
     node::Node,
-    registry::{ListStarts, Registry, StartList, Untold, start_list::is_told},
+    registry::{ListStarts, Registry, StartList, Untold, start_list::has_shared_start},
 };
-use raftmq_remoting::name::is_system_group;
-use raftmq_replica::{
-    branch::Branch,
-    lag,
-    raft::{has_ancestor, is_restored},
-};
-use raftmq_state::{Drain, State, level::LEVEL_DELIVERY};
+use raftmq_replica::lag;
+use raftmq_state::level::LEVEL_DELIVERY;
 use tokio::{
     sync::{Notify, OnceCell},
     time::Instant,
 };
 
-pub use self::late::forget_beginning;
+pub use self::beginning::forget_beginning;
 pub use self::roster::{ForgetName, ListNames};
+use self::{
+    listing::Listing,
+    plan::{Backlog, RemoteStart, Restore, earliest},
+};
 use super::OffsetService;
 
-/// Most starts in one answer.
-const STARTS_MAX: usize = 10_000;
 /// How long the answers of other broker names about one group and topic are cached. A consumer asks once per queue.
 const ANSWER_TTL: Duration = Duration::from_secs(3);
-/// A broker name that the name servers have dropped counts as silent for this long after its last answer. Unit: ms.
-const UNLISTED_SILENT_MS: u64 = 600_000;
-/// Tolerance when start times are compared: they are computed from ages, and vary with network delay. Unit: ms.
-const SLACK_MS: u64 = 10_000;
-/// For this long after a restore, a consumer group that looks new may have lost its offsets in the restore. Unit: ms.
-const AFTER_RESTORE_MS: u64 = 86_400_000;
 /// How long the list of broker names is kept.
 const NAMES_TTL: Duration = Duration::from_secs(5);
 
@@ -86,77 +83,23 @@ impl OffsetService {
         let listed = self.starts.known().listed.clone();
         let is_emptied = self.starts.known().emptied.is_some();
         let users = asked.from.as_ref().and_then(|_| self.starts.users_digest());
-        let state = self.node.machine.state();
-        let inherited = |group: &str, topic: &str| {
-            let start = state.claims.adopted(group, topic)?;
-            // A consumer waits for this answer, which nobody keeps; the name that told the start may just have gone.
-            let is_urgent = asked.only.is_some() && asked.from.is_none();
-            let is_gone = is_urgent || !listed.as_ref()?.contains_key(&start.broker_name);
-            let age_ms = Some(now_ms.saturating_sub(start.time_ms));
-            is_gone.then(|| (group.to_owned(), topic.to_owned(), age_ms))
+        let listing = Listing {
+            state: &self.node.machine.state(),
+            now_ms,
+            is_leader,
+            is_emptied,
+            listed: listed.as_deref(),
         };
-        let row = |group: &str, topic: &str| {
-            let consumes = state.group(group).is_some();
-            let start = state.start_of(group, topic);
-            let age_ms = start.map(|start| now_ms.saturating_sub(start.time_ms));
-            (consumes && is_told(group, topic))
-                .then(|| (group.to_owned(), topic.to_owned(), age_ms))
-        };
-        let mut list = StartList {
-            is_retiring: is_emptied && state.drain() == Some(Drain::Closed),
-            is_closed: state.drain() == Some(Drain::Closed),
+        StartList {
             users,
-            ..StartList::default()
-        };
-        if let Some((group, topic)) = &asked.only {
-            let own = state.offsets.in_topic(group, topic);
-            let own = own.and_then(|_| row(group, topic));
-            let both = own.into_iter().chain(inherited(group, topic));
-            list.starts.extend(both.max_by_key(|(.., age_ms)| *age_ms));
-            let knows = is_leader && listed.is_some() && state.topic(topic).is_some();
-            list.is_refuted = knows && list.starts.is_empty();
-            return list;
+            ..listing.answer(&asked)
         }
-        let adopted = state.claims.all_adopted();
-        let first = adopted.filter_map(|(group, topic, _)| inherited(group, topic));
-        let first = Vec::from_iter(first.take(STARTS_MAX));
-        list.version = Some(format!("{} {}", version_of(&state), first.len()));
-        if asked.known != list.version || state.level() < LEVEL_DELIVERY {
-            if asked.is_for_all() {
-                list.starts = first;
-            }
-            let inherited = list.starts.len();
-            let pairs = state.offsets.after(&asked.after.0, &asked.after.1);
-            let rows = pairs.filter_map(|(group, topic, _)| row(group, topic));
-            list.starts.extend(rows.take(STARTS_MAX));
-            list.has_more = list.starts.len() - inherited == STARTS_MAX;
-        }
-        list
     }
-}
-
-/// Changes when a start is recorded, and when a group is created or deleted.
-fn version_of(state: &State) -> String {
-    let (formation, groups) = (state.formation(), state.groups.version().counter);
-    let revision = match state.level() < LEVEL_DELIVERY {
-        true => state.applied_index(),
-        false => state.claims.revision(),
-    };
-    format!("{} {revision} {groups}", formation.unwrap_or_default())
 }
 
 /// The other broker names, each with the client addresses of its members.
 type Names = Arc<BTreeMap<String, Vec<String>>>;
 type Answer = Arc<OnceCell<RemoteStart>>;
-
-/// What the other broker names report about one consumer group and topic.
-#[derive(Clone, Debug, Default)]
-struct RemoteStart {
-    /// The consumer group's earliest start under those broker names. Unit: ms since 1970.
-    start_ms: Option<u64>,
-    /// The names that have answered.
-    answered: Vec<String>,
-}
 
 /// Finds the starts of groups.
 #[derive(Debug)]
@@ -173,7 +116,7 @@ pub struct Starts {
 struct Known {
     answers: BTreeMap<(String, String), (Instant, Answer)>,
     /// By name, when this process last adopted its starts. Unit: ms since 1970.
-    heard: BTreeMap<String, u64>,
+    last_answers: BTreeMap<String, u64>,
     /// The names that have asked or answered.
     met: BTreeMap<String, Met>,
     /// The names that have refused to answer in the last round.
@@ -232,44 +175,23 @@ impl Starts {
             let adopted = state.claims.adopted(group, topic);
             (state.start_of(group, topic), adopted.map(|one| one.time_ms))
         };
-        let elsewhere_ms = match adopted_ms {
-            None if is_told(group, topic) => self.ask_all(group, topic).await.start_ms,
+        let remote_ms = match adopted_ms {
+            None if has_shared_start(group, topic) => self.ask_all(group, topic).await.start_ms,
             known => known,
         };
-        let began_ms = own.map_or_else(|| node.clock.now_ms(), |own| own.time_ms);
-        let restored = self.restored_before(group, began_ms).await?;
-        let address = own
-            .map(|own| own.physical_offset)
-            .into_iter()
-            .chain(restored)
-            .min();
+        let (now_ms, branch) = (node.clock.now_ms(), node.branch().await?);
+        let restore = branch.and_then(|at| Restore::of(&at.formation, at.physical, at.since_ms));
+        let backlog = Backlog::of(group, own, remote_ms, restore, now_ms);
         let reader = Arc::clone(node);
         let find = move || -> Result<Option<u64>, Error> {
-            let by_address =
-                address.map(|address| lag::first_from(&reader.machine, queue, address));
-            let by_time = elsewhere_ms.map(|time_ms| reader.offset_since(queue, time_ms));
-            let offsets = [by_address.transpose()?, by_time.transpose()?];
-            Ok(offsets.into_iter().flatten().min())
+            let first_from = |address| lag::first_from(&reader.machine, queue, address);
+            let first_since = |time_ms| reader.offset_since(queue, time_ms);
+            Ok(earliest([
+                backlog.address.map(first_from).transpose()?,
+                backlog.since_ms.map(first_since).transpose()?,
+            ]))
         };
-        let starts_ms = own.map(|own| own.time_ms).into_iter().chain(elsewhere_ms);
-        Ok((node.cold_reads.run(find).await??, starts_ms.min()))
-    }
-
-    /// Returns the address at which the log was restored, if a group begins soon after that. It may have consumed in the part
-    /// that was undone, and only looks new.
-    async fn restored_before(&self, group: &str, began_ms: u64) -> Result<Option<u64>, Error> {
-        let is_recent = |branch: &Branch| {
-            let is_soon = branch
-                .since_ms
-                .is_none_or(|since_ms| began_ms < since_ms + AFTER_RESTORE_MS);
-            is_soon && is_restored(&branch.formation) && has_ancestor(&branch.formation)
-        };
-        let branch = self
-            .node
-            .branch()
-            .await?
-            .filter(|_| !is_system_group(group));
-        Ok(branch.filter(is_recent).map(|branch| branch.physical))
+        Ok((node.cold_reads.run(find).await??, backlog.start_ms))
     }
 
     /// Returns the latest offset at which a consumer group without a committed offset may begin, and the oldest offset
@@ -316,8 +238,7 @@ impl Starts {
         answer
     }
 
-    /// Asks all other broker names for a consumer group's start. Under a silent broker name the group may have started
-    /// right after that name's last answer, or at any time if it never answered. [`late`] covers unknown broker names.
+    /// Asks all other broker names for a consumer group's start. [`late`] covers broker names that are not known now.
     async fn ask_all(&self, group: &str, topic: &str) -> RemoteStart {
         let pair = (group.to_owned(), topic.to_owned());
         let answer = {
@@ -339,31 +260,12 @@ impl Starts {
             names.extend(listed.iter().flat_map(|listed| BTreeMap::clone(listed)));
             let now_ms = self.node.clock.now_ms();
             let mut each = Vec::new();
-            for (name, addresses) in names.iter() {
-                each.push(async move {
-                    let answer = self.ask(addresses, asked).await;
-                    let heard_ms = self.known().heard.get(name).copied();
-                    match answer {
-                        Ok(list) => {
-                            let age_ms = list.starts.first().and_then(|(.., age_ms)| *age_ms);
-                            let start_ms = age_ms.map(|age_ms| now_ms.saturating_sub(age_ms));
-                            (start_ms, Some(name.clone()))
-                        }
-                        Err(Untold::Refused) => (heard_ms, None),
-                        Err(_) => (heard_ms.or(Some(0)), None),
-                    }
-                });
+            for addresses in names.values() {
+                each.push(self.ask(addresses, asked));
             }
-            let (starts, answered): (Vec<_>, Vec<_>) = join_all(each).await.into_iter().unzip();
-            let known = self.known();
-            let gone = known.heard.iter().filter(|(name, heard_ms)| {
-                !names.contains_key(*name) && now_ms.saturating_sub(**heard_ms) < UNLISTED_SILENT_MS
-            });
-            let gone = gone.map(|(_, heard_ms)| *heard_ms);
-            RemoteStart {
-                start_ms: starts.into_iter().flatten().chain(gone).min(),
-                answered: answered.into_iter().flatten().collect(),
-            }
+            let replies = join_all(each).await;
+            let replies = names.into_keys().zip(replies).collect();
+            RemoteStart::of(&replies, &self.known().last_answers, now_ms)
         };
         answer.get_or_init(ask_each).await.clone()
     }

@@ -68,7 +68,7 @@ pub struct StartList {
 impl StartList {
     /// Creates the answer of a broker that can only tell which groups have offsets in which topics.
     pub fn without_ages(pairs: impl Iterator<Item = (String, String)>) -> Self {
-        let pairs = pairs.filter(|(group, topic)| is_told(group, topic));
+        let pairs = pairs.filter(|(group, topic)| has_shared_start(group, topic));
         Self {
             starts: pairs.map(|(group, topic)| (group, topic, None)).collect(),
             ..Self::default()
@@ -76,7 +76,7 @@ impl StartList {
     }
 }
 
-/// Why a broker name has not told its starts.
+/// Why a broker name has not reported its starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Untold {
@@ -84,8 +84,9 @@ pub enum Untold {
     Refused,
 }
 
-/// Retries and dead letters stay with the broker name that has made them.
-pub fn is_told(group: &str, topic: &str) -> bool {
+/// Whether broker names report the start of this consumer group in this topic to each other. Retries and dead letters stay
+/// with the broker name that has made them.
+pub fn has_shared_start(group: &str, topic: &str) -> bool {
     !name::is_system_group(group)
         && !name::is_retry_topic(topic)
         && !name::is_dlq_topic(topic)

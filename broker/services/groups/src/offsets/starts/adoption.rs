@@ -1,15 +1,18 @@
-//! The leader copies into its log when groups began under other broker names, for as long as they lack an offset in
-//! some queue here. Lag and drains then count what these groups are owed, and it stays owed when that name is gone.
+//! The leader copies the starts under other broker names into its log, and keeps each until the consumer group has an offset
+//! in every queue here. So lag and drains count the backlog of such a group, and it outlasts the other broker name.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use raftmq_state::{AdoptedStart, ClaimChange, Command, Drain, State, level::LEVEL_DELIVERY};
+use raftmq_state::{ClaimChange, Command, Drain, level::LEVEL_DELIVERY};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ListStarts, SLACK_MS, StartList, Starts, Untold};
+use super::{
+    ListStarts, StartList, Starts, Untold,
+    plan::{self, Asked, Change},
+};
 use crate::offsets::OffsetService;
 
 /// Interval between rounds, and the shortest one while a drain waits.
@@ -18,29 +21,16 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Starts in one command.
 const CHANGES_MAX: usize = 512;
 
-type Change = (String, String, Option<AdoptedStart>);
-
 /// The last complete answer of a name.
 struct Heard {
     /// Unit: ms since 1970.
     asked_ms: u64,
     /// Its version, and that of the own topics then.
     versions: (Option<String>, u64),
-    /// Whether it took back a start.
+    /// Whether it withdrew a start.
     has_refuted: bool,
     /// The digest of its users.
     users: Option<u32>,
-}
-
-/// Whether a group lacks an offset in some queue of a topic, or the topic may be created here when the other name is gone.
-fn lacks_offset(state: &State, group: &str, topic: &str) -> bool {
-    let offsets = state
-        .offsets
-        .in_topic(group, topic)
-        .map_or(0, BTreeMap::len);
-    state
-        .topic(topic)
-        .is_none_or(|topic| offsets < topic.queues.len())
 }
 
 impl Starts {
@@ -69,7 +59,7 @@ impl Starts {
         }
     }
 
-    /// Returns who has not told its starts within this time, in words, and has them asked again.
+    /// Describes the broker names that have not reported their starts within this time, and asks them again.
     pub fn unheard_within(&self, time: Duration) -> Vec<String> {
         if self.node.machine.level() < LEVEL_DELIVERY {
             return Vec::new();
@@ -99,12 +89,7 @@ impl Starts {
         offsets: &OffsetService,
         heard: &mut BTreeMap<String, Heard>,
     ) -> Vec<String> {
-        let needless: Vec<Change> = {
-            let state = self.node.machine.state();
-            let all = state.claims.all_adopted();
-            let needless = all.filter(|(group, topic, _)| !lacks_offset(&state, group, topic));
-            Vec::from_iter(needless.map(|(group, topic, _)| (group.into(), topic.into(), None)))
-        };
+        let needless = plan::to_drop(&self.node.machine.state());
         // The next round tries again.
         let _ = self.propose(needless).await;
         let _ = self.forget_old_beginnings().await;
@@ -114,7 +99,7 @@ impl Starts {
         };
         heard.retain(|name, _| names.contains_key(name));
         self.known().listed = Some(names.clone());
-        // A start that one name takes back may still hold at another, which must then tell its starts again.
+        // A start that one broker name withdraws may still hold at another, which must then list its starts again.
         if heard.values().any(|last| last.has_refuted) {
             heard.values_mut().for_each(|last| last.versions.0 = None);
         }
@@ -143,7 +128,7 @@ impl Starts {
         let times = heard
             .iter()
             .map(|(name, last)| (name.clone(), last.asked_ms));
-        self.known().heard.extend(times);
+        self.known().last_answers.extend(times);
         self.known().refusing = refusing;
         let own = self.users_digest();
         let differs = |last: &Heard| own.zip(last.users).is_some_and(|(own, other)| own != other);
@@ -171,30 +156,21 @@ impl Starts {
             known: known.and_then(|known| known.versions.0.clone()),
             ..ListStarts::default()
         };
-        // A start of unknown age came after the last answer, or may be older than this process.
         let booted_ms = asked_ms.saturating_sub(node.uptime_ms());
-        let unknown_ms = before.map_or(booted_ms, |before| before.asked_ms);
+        let times = Asked {
+            at_ms: asked_ms,
+            previous_ms: before.map_or(booted_ms, |before| before.asked_ms),
+        };
         let mut list = self.ask(addresses, &asked).await?;
         self.meet(name, list.is_retiring, list.is_closed);
-        let formation = list
-            .version
-            .as_deref()
-            .and_then(|version| version.split(' ').next());
-        if let Some(formation) = formation.filter(|formation| !formation.is_empty()) {
-            if self.has_other_log(name, formation) {
-                self.disown(name).await?;
-            }
-            self.record(name, Some(formation))
-                .await
-                .map_err(|_| Untold::Silent)?;
-        }
+        self.note_log(name, &list).await?;
         let mut now = Heard {
             asked_ms,
             has_refuted: false,
             users: list.users,
             versions: (list.version.clone(), topics.counter),
         };
-        let mut untold = self.adopted_from(name);
+        let mut unconfirmed = self.adopted_from(name);
         if asked
             .known
             .take()
@@ -203,21 +179,21 @@ impl Starts {
             return Ok(now);
         }
         loop {
-            let changes = self.news(name, &list, (asked_ms, unknown_ms));
+            let changes = plan::to_adopt(&node.machine.state(), name, &list, times);
             self.propose(changes).await?;
             let honoured = offsets.honour_late_starts(name, &list, asked_ms).await;
             honoured.map_err(|_| Untold::Silent)?;
             for (group, topic, _) in list.starts {
                 asked.after = (group, topic);
-                untold.remove(&asked.after);
+                unconfirmed.remove(&asked.after);
             }
             if !list.has_more {
                 break;
             }
             list = self.ask(addresses, &asked).await?;
         }
-        untold.retain(|_| now.versions.0.is_some());
-        for (group, topic) in untold {
+        unconfirmed.retain(|_| now.versions.0.is_some());
+        for (group, topic) in unconfirmed {
             // If only the topic is gone there, the group is still owed the messages here.
             asked.only = Some((group.clone(), topic.clone()));
             let is_nowhere = node.machine.state().topic(&topic).is_none();
@@ -229,23 +205,19 @@ impl Starts {
         Ok(now)
     }
 
-    /// Keeps the starts that a name has told as those of a name that is gone. The group that has the name now never knew
-    /// them, and must not take them back.
-    async fn disown(&self, name: &str) -> Result<(), Untold> {
-        let changes: Vec<Change> = {
-            let state = self.node.machine.state();
-            let told = state
-                .claims
-                .all_adopted()
-                .filter(|(.., start)| start.broker_name == name);
-            let of_former = |(group, topic, start): (&str, &str, &AdoptedStart)| {
-                let mut start = start.clone();
-                start.broker_name = format!("{name} (former)");
-                (group.to_owned(), topic.to_owned(), Some(start))
-            };
-            told.map(of_former).collect()
+    /// Records which log a broker name has. If that is a new one, the starts from the former one stay.
+    async fn note_log(&self, name: &str, list: &StartList) -> Result<(), Untold> {
+        let version = list.version.as_deref();
+        let formation = version.and_then(|version| version.split(' ').next());
+        let Some(formation) = formation.filter(|formation| !formation.is_empty()) else {
+            return Ok(());
         };
-        self.propose(changes).await
+        if self.has_other_log(name, formation) {
+            let changes = plan::to_disown(&self.node.machine.state(), name);
+            self.propose(changes).await?;
+        }
+        let recorded = self.record(name, Some(formation)).await;
+        recorded.map_err(|_| Untold::Silent)
     }
 
     pub(super) fn adopted_from(&self, name: &str) -> BTreeSet<(String, String)> {
@@ -256,41 +228,7 @@ impl Starts {
             .collect()
     }
 
-    /// Returns the starts of an answer that matter here, and are earlier than what is known.
-    fn news(
-        &self,
-        name: &str,
-        list: &StartList,
-        (asked_ms, unknown_ms): (u64, u64),
-    ) -> Vec<Change> {
-        let state = self.node.machine.state();
-        let news = list.starts.iter().filter_map(|(group, topic, age_ms)| {
-            let time_ms = age_ms.map_or(unknown_ms, |age_ms| asked_ms.saturating_sub(age_ms));
-            let known = state.claims.adopted(group, topic);
-            // The same start comes with a slightly different time in each answer.
-            let is_earlier = known.is_none_or(|known| {
-                time_ms
-                    + if known.broker_name == name {
-                        SLACK_MS
-                    } else {
-                        0
-                    }
-                    < known.time_ms
-            });
-            let start = || {
-                (
-                    group.clone(),
-                    topic.clone(),
-                    Some(AdoptedStart::new(name, time_ms)),
-                )
-            };
-            let has_room = state.topic(topic).is_some() || state.claims.has_spare_room();
-            (is_earlier && has_room && lacks_offset(&state, group, topic)).then(start)
-        });
-        news.collect()
-    }
-
-    /// What is not in the log counts as not heard.
+    /// If the changes do not reach the log, the broker name counts as one that has not answered.
     async fn propose(&self, changes: Vec<Change>) -> Result<(), Untold> {
         for some in changes.chunks(CHANGES_MAX) {
             let command = Command::Claim(ClaimChange::Adopt(some.to_vec()));

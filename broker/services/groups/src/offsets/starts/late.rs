@@ -1,147 +1,73 @@
-//! A group that does not begin with the oldest message may be owed more: a broker name that could not be asked then, because it
-//! was down or refused, may tell later that the group had begun there before. The group is then moved back.
+//! Rewinds a consumer group when a broker name reports, late, that the group had started there before it began here.
 //!
-//! So each such beginning is in the key-value table, with the names that did answer, for as long as the messages that it
-//! has passed last.
+//! That broker name may have been down, or may have refused the question. So the leader records each beginning that may
+//! skip messages, and keeps the record until those messages have expired. `beginning.rs` has the record and the rules.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
-use raftmq_node::error::Error;
-use raftmq_state::{Command, MoveKind, State, level::LEVEL_LATE_STARTS};
+use raftmq_node::{
+    error::Error,
+    registry::{StartList, start_list::has_shared_start},
+};
+use raftmq_state::{MoveKind, level::LEVEL_LATE_STARTS};
 
-use super::{SLACK_MS, StartList, Starts};
+use super::{
+    Starts,
+    beginning::{self, Beginning, QueueOffsets, forget_beginning},
+};
 use crate::offsets::OffsetService;
 
-/// A key is a group and a topic. A value is a time, broker names, and the words below if they apply. Spaces separate them.
-const NAMESPACE: &str = "begun-at-end";
-/// The time is that of a start that was known, or to which the group was moved back.
-const MOVED: &str = "*moved";
-/// Precedes the name of the group whose offsets this one was cloned from, and whose starts count for it.
-const CLONE_OF: &str = "*clone:";
-/// Precedes the id of a queue in which the group's position was set on purpose.
-const RESET: &str = "*reset:";
-/// Leaves most of the table to others. The oldest beginning makes room.
-const KEYS_MAX: usize = 4_096;
-
-fn key_of(group: &str, topic: &str) -> String {
-    format!("{group} {topic}")
-}
-
-fn forget(key: String) -> Command {
-    let namespace = NAMESPACE.to_owned();
-    Command::DeleteKv { namespace, key }
-}
-
-/// Returns the command after which no late start moves a group in a topic.
-pub fn forget_beginning(group: &str, topic: &str) -> Command {
-    forget(key_of(group, topic))
-}
-
-/// Unit: ms since 1970.
-fn time_of(value: &str) -> u64 {
-    let first = value.split(' ').next();
-    first.and_then(|time| time.parse().ok()).unwrap_or(0)
-}
-
-fn words_of(value: &str) -> impl Iterator<Item = &str> {
-    value.split(' ').skip(1)
-}
-
-fn original_of(value: &str) -> Option<&str> {
-    words_of(value).find_map(|word| word.strip_prefix(CLONE_OF))
-}
-
-/// Returns the groups that have a beginning, by the key of the group that they were cloned from.
-fn clones(state: &State) -> BTreeMap<String, Vec<String>> {
-    let mut all = BTreeMap::<_, Vec<_>>::new();
-    for (key, value) in state.key_values.iter(NAMESPACE) {
-        if let Some(((group, topic), original)) = key.split_once(' ').zip(original_of(value)) {
-            all.entry(key_of(original, topic))
-                .or_default()
-                .push(group.to_owned());
-        }
-    }
-    all
-}
-
 impl Starts {
-    /// Records that a group begins at a known start, or else now. Its consumer does not wait for a log that is full or slow to
-    /// recover, so a failure is only reported.
+    /// Records that a consumer group begins at a known start, or else now. A failure is only logged, so that consumers
+    /// can read from a broker whose log is full.
     pub(super) async fn note_beginning(&self, group: &str, topic: &str, start_ms: Option<u64>) {
         let node = &self.node;
-        let is_wanted = node.machine.level() >= LEVEL_LATE_STARTS && super::is_told(group, topic);
+        let is_wanted = node.machine.level() >= LEVEL_LATE_STARTS && has_shared_start(group, topic);
         if !is_wanted || !node.is_serving() || self.beginning(group, topic).is_some() {
             return;
         }
-        let value = if let Some(start_ms) = start_ms {
-            format!("{start_ms} {MOVED}")
+        let record = if let Some(start_ms) = start_ms {
+            Beginning::at_start(start_ms)
         } else {
-            let mut words = vec![node.clock.now_ms().to_string()];
-            words.extend(self.ask_all(group, topic).await.answered);
-            words.join(" ")
+            let now_ms = node.clock.now_ms();
+            Beginning::of_new_group(now_ms, self.ask_all(group, topic).await.answered)
         };
-        if let Err(error) = self.put_beginning(key_of(group, topic), value).await {
+        if let Err(error) = self.put_beginning(group, topic, &record).await {
             tracing::warn!(group, topic, %error, "failed to record where a group begins");
         }
     }
 
-    fn beginning(&self, group: &str, topic: &str) -> Option<String> {
-        let state = self.node.machine.state();
-        state
-            .key_values
-            .get(NAMESPACE, &key_of(group, topic))
-            .map(str::to_owned)
+    fn beginning(&self, group: &str, topic: &str) -> Option<Beginning> {
+        Beginning::find(&self.node.machine.state(), group, topic)
     }
 
-    async fn put_beginning(&self, key: String, value: String) -> Result<(), Error> {
-        let oldest = {
-            let table = &self.node.machine.state().key_values;
-            let is_full =
-                table.count(NAMESPACE) >= KEYS_MAX && table.get(NAMESPACE, &key).is_none();
-            let all = table.iter(NAMESPACE).take_while(|_| is_full);
-            all.min_by_key(|(_, value)| time_of(value))
-                .map(|(key, _)| forget(key.to_owned()))
-        };
-        let namespace = NAMESPACE.to_owned();
-        let put = Command::PutKv {
-            namespace,
-            key,
-            value,
-        };
-        self.node
-            .propose_all(oldest.into_iter().chain([put]).collect())
-            .await
+    async fn put_beginning(
+        &self,
+        group: &str,
+        topic: &str,
+        record: &Beginning,
+    ) -> Result<(), Error> {
+        let commands = record.put(&self.node.machine.state(), group, topic);
+        self.node.propose_all(commands).await
     }
 
-    /// A clone has passed what its original has passed.
+    /// A clone has skipped what its original has skipped.
     pub(in crate::offsets) async fn copy_beginning(
         &self,
         from: &str,
         to: &str,
         topic: &str,
     ) -> Result<(), Error> {
-        let Some(mut value) = self.beginning(from, topic) else {
-            return self.spare_topic(to, topic).await;
-        };
-        if original_of(&value).is_none() {
-            value = format!("{value} {CLONE_OF}{from}");
+        match self.beginning(from, topic) {
+            Some(record) => {
+                self.put_beginning(to, topic, &record.cloned_from(from))
+                    .await
+            }
+            None => self.spare_topic(to, topic).await,
         }
-        self.put_beginning(key_of(to, topic), value).await
     }
 
-    /// Records that a group was moved back to a start. Another name may tell a still earlier one.
-    async fn note_moved(&self, group: &str, topic: &str, start_ms: u64) -> Result<(), Error> {
-        let Some(value) = self.beginning(group, topic) else {
-            return Ok(());
-        };
-        let kept = words_of(&value).filter(|word| word.starts_with('*') && *word != MOVED);
-        let moved = kept.fold(format!("{start_ms} {MOVED}"), |text, word| {
-            text + " " + word
-        });
-        self.put_beginning(key_of(group, topic), moved).await
-    }
-
-    /// For a group whose position was set on purpose.
+    /// Keeps a consumer group from being rewound in a topic, because somebody has set its offsets there.
     pub(in crate::offsets) async fn spare_topic(
         &self,
         group: &str,
@@ -153,90 +79,63 @@ impl Starts {
         Ok(())
     }
 
-    /// The same for one queue.
+    /// Does the same for one queue.
     pub(in crate::offsets) async fn spare_queue(
         &self,
         group: &str,
         topic: &str,
         queue_id: u32,
     ) -> Result<(), Error> {
-        let word = format!("{RESET}{queue_id}");
-        match self
-            .beginning(group, topic)
-            .filter(|value| words_of(value).all(|other| other != word))
-        {
-            Some(value) => {
-                self.put_beginning(key_of(group, topic), format!("{value} {word}"))
-                    .await
-            }
+        let record = self.beginning(group, topic);
+        match record.and_then(|record| record.after_reset(queue_id)) {
+            Some(record) => self.put_beginning(group, topic, &record).await,
             None => Ok(()),
         }
     }
 
-    /// Forgets the beginnings that can have passed no message that is still there.
     pub(super) async fn forget_old_beginnings(&self) -> Result<(), Error> {
         let node = &self.node;
         let expired_ms = node.clock.now_ms().saturating_sub(node.message_life_ms());
-        let old: Vec<Command> = {
-            let state = node.machine.state();
-            let is_old = |(key, value): &(&str, &str)| {
-                let (group, topic) = key.split_once(' ').unwrap_or_default();
-                let is_gone = state.group(group).is_none() || state.topic(topic).is_none();
-                is_gone || time_of(value) < expired_ms && !state.may_outlive_log(topic)
-            };
-            let old = state.key_values.iter(NAMESPACE).filter(is_old);
-            old.map(|(key, _)| forget(key.to_owned())).collect()
-        };
-        node.propose_all(old).await
+        let commands = beginning::forget_obsolete(&node.machine.state(), expired_ms);
+        node.propose_all(commands).await
     }
 }
 
 impl OffsetService {
-    /// Moves back the groups that began later here than under this name, which has told `list` at `asked_ms`.
+    /// Rewinds the consumer groups that began here after their start under a broker name, which was asked at `asked_ms`.
     pub(super) async fn honour_late_starts(
         &self,
         name: &str,
         list: &StartList,
         asked_ms: u64,
     ) -> Result<(), Error> {
-        let clones = clones(&self.node.machine.state());
-        for (group, topic, age_ms) in &list.starts {
+        let affected = beginning::by_source(&self.node.machine.state());
+        for (source, topic, age_ms) in &list.starts {
             let Some(start_ms) = age_ms.map(|age_ms| asked_ms.saturating_sub(age_ms)) else {
                 continue;
             };
-            let clones = clones.get(&key_of(group, topic)).into_iter().flatten();
-            // A clone's offsets were set on purpose, so its own earlier starts no longer count.
-            let value = self.starts.beginning(group, topic);
-            let own = value
-                .filter(|value| original_of(value).is_none())
-                .map(|_| group);
-            for group in clones.chain(own) {
-                self.honour_start(name, (group, topic), start_ms).await?;
+            let groups = affected.get(&(source.clone(), topic.clone()));
+            for group in groups.into_iter().flatten() {
+                // A rewind takes time, in which somebody may reset or clone the next consumer group.
+                let record = self.starts.beginning(group, topic).filter(|record| {
+                    record.original().unwrap_or(group) == source && record.is_after(name, start_ms)
+                });
+                if let Some(record) = record {
+                    self.rewind(name, (group, topic), record, start_ms).await?;
+                }
             }
         }
         Ok(())
     }
 
-    async fn honour_start(
+    async fn rewind(
         &self,
         name: &str,
         (group, topic): (&str, &str),
+        record: Beginning,
         start_ms: u64,
     ) -> Result<(), Error> {
-        let Some(value) = self.starts.beginning(group, topic) else {
-            return Ok(());
-        };
-        // There the group may have begun just after the answer, or this is the start that it began at. Neither is a reason
-        // for repeats.
-        let is_known = words_of(&value).any(|word| word == name || word == MOVED);
-        let begun_ms = time_of(&value);
-        if start_ms + if is_known { SLACK_MS } else { 0 } >= begun_ms {
-            return Ok(());
-        }
-        let mut targets = self.passed(group, topic, (start_ms, begun_ms)).await?;
-        let reset = words_of(&value).filter_map(|word| word.strip_prefix(RESET)?.parse().ok());
-        let reset: Vec<u32> = reset.collect();
-        targets.retain(|(queue_id, _)| !reset.contains(queue_id));
+        let mut targets = self.rewind_targets(group, topic, record, start_ms).await?;
         if !targets.is_empty() {
             tracing::warn!(
                 group,
@@ -257,15 +156,20 @@ impl OffsetService {
             });
             self.mover.set((group, topic), &targets).await?;
         }
-        self.starts.note_moved(group, topic, start_ms).await
+        let Some(record) = self.starts.beginning(group, topic) else {
+            return Ok(());
+        };
+        let record = record.after_rewind(start_ms);
+        self.starts.put_beginning(group, topic, &record).await
     }
 
-    /// Returns the first offset of each queue that has got messages between two times, unless the group is before it.
-    async fn passed(
+    /// Returns the id and the new offset of each queue in which a consumer group goes back.
+    async fn rewind_targets(
         &self,
         group: &str,
         topic: &str,
-        (start_ms, begun_ms): (u64, u64),
+        record: Beginning,
+        start_ms: u64,
     ) -> Result<Vec<(u32, u64)>, Error> {
         let queues: Vec<(u32, u32, Option<u64>)> = {
             let state = self.node.machine.state();
@@ -276,15 +180,16 @@ impl OffsetService {
         };
         let node = Arc::clone(&self.node);
         let find = move || -> Result<Vec<(u32, u64)>, Error> {
-            let mut firsts = Vec::new();
+            let mut targets = Vec::new();
             for (queue_id, number, committed) in queues {
-                let offset = node.offset_since(number, start_ms)?;
-                let is_passed = offset < node.offset_since(number, begun_ms + SLACK_MS)?;
-                if is_passed && committed.is_none_or(|committed| offset <= committed) {
-                    firsts.push((queue_id, offset));
-                }
+                let offsets = QueueOffsets {
+                    at_start: node.offset_since(number, start_ms)?,
+                    after_skipped: node.offset_since(number, record.skipped_until_ms())?,
+                    committed,
+                };
+                targets.extend(record.rewind(queue_id, offsets).map(|to| (queue_id, to)));
             }
-            Ok(firsts)
+            Ok(targets)
         };
         self.node.cold_reads.run(find).await?
     }

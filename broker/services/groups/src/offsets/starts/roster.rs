@@ -1,5 +1,5 @@
 //! The other broker names that this one has met. Name servers forget a name that is down, and so would a new leader, so
-//! they are in the key-value table: as long as their messages last, or a start that they have told.
+//! they are in the key-value table. A record stays until that name's messages have expired and no start from it is adopted.
 
 use std::collections::BTreeMap;
 

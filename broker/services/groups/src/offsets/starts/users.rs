@@ -1,4 +1,4 @@
-//! A digest of the users, by which broker names notice that theirs differ. Secrets are not part of it, since it is told to others.
+//! A digest of the users, by which broker names notice that theirs differ. Secrets are not part of it, because it is sent to others.
 
 use raftmq_auth::User;
 use raftmq_remoting::message::body_crc;
