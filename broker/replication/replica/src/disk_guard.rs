@@ -15,9 +15,9 @@
 //! The reserve for checkpoints counts as taken even while it is released: a checkpoint releases it
 //! and takes it again right after, between two checks.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
-use raftmq_store::CommitLog;
+use raftmq_store::{CommitLog, DiskSpace};
 
 use crate::config::BrokerConfig;
 
@@ -79,6 +79,9 @@ pub struct DiskGuard {
     used_percent: AtomicU8,
     /// Whether the disk is above the watermark, by RocketMQ's rule.
     above: AtomicBool,
+    /// The log's available bytes at the watermark. The log counts what it takes, so sends stop there without waiting for
+    /// the next measurement. The space above the watermark is needed to copy unread messages.
+    available_at_watermark: AtomicU64,
 }
 
 impl DiskGuard {
@@ -89,6 +92,7 @@ impl DiskGuard {
             limits: RoomLimits::of_segment(config.log.segment_bytes),
             used_percent: AtomicU8::new(0),
             above: AtomicBool::new(false),
+            available_at_watermark: AtomicU64::new(0),
         }
     }
 
@@ -100,8 +104,9 @@ impl DiskGuard {
     /// Returns whether a message of `bytes` bytes may be proposed while `waiting` bytes are in flight.
     pub fn accepts_message(&self, log: &CommitLog, waiting: usize, bytes: usize) -> bool {
         let wanted = self.limits.message_space + waiting as u64 + bytes as u64;
+        let at_watermark = self.available_at_watermark.load(Ordering::Relaxed);
         !self.above.load(Ordering::Relaxed)
-            && log.space().available_bytes() >= wanted
+            && log.space().available_bytes() >= wanted.max(at_watermark)
             && room(log) >= wanted + log.space().headroom()
     }
 
@@ -118,6 +123,15 @@ impl DiskGuard {
     /// Returns whether a node with this log may stand for election.
     pub fn may_lead(&self, log: &CommitLog) -> bool {
         room(log) >= self.limits.election_room
+    }
+
+    /// Records where the watermark is on the log's file system, which has just been measured.
+    #[doc(hidden)]
+    pub fn note_log_space(&self, log: &CommitLog, space: DiskSpace, config: &BrokerConfig) {
+        let left = bytes_below(space, config.retention.warning_ratio);
+        let at_watermark = log.space().available_bytes().saturating_sub(left);
+        self.available_at_watermark
+            .store(at_watermark, Ordering::Relaxed);
     }
 
     /// Records how full the file systems are, and applies the watermarks configured now.
@@ -147,9 +161,28 @@ fn is_above(was: bool, used: u8, warning: u8, clean_forcibly: u8) -> bool {
     used > warning || (was && used > clean_forcibly)
 }
 
+/// Returns how many more bytes may be used before a file system is more than `percent` full.
+fn bytes_below(space: DiskSpace, percent: u8) -> u64 {
+    let allowed = u128::from(space.total_bytes()) * u128::from(percent) / 100;
+    let allowed = u64::try_from(allowed).unwrap_or(u64::MAX);
+    allowed.saturating_sub(space.used_bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sends_stop_at_the_byte_at_which_a_measurement_would_stop_them() {
+        let using = |used_bytes| DiskSpace {
+            used_bytes,
+            available_bytes: 12_345 - used_bytes,
+        };
+        let last = 1_000 + bytes_below(using(1_000), 90);
+        let percents = [last, last + 1].map(|used| using(used).used_percent());
+        assert_eq!(percents, [90, 91]);
+        assert_eq!(bytes_below(using(last + 1), 90), 0);
+    }
 
     #[test]
     fn messages_are_refused_above_the_watermark_until_cleaning_is_done() {

@@ -25,8 +25,11 @@ pub fn look(node: &Node) {
             false => checkpoints.reserve_bytes(space),
         });
     }
-    let mut used = None;
-    for (folder, space) in [("commitlog", log.look_at_space()), ("store", root)] {
+    let (mut used, of_log) = (None, log.look_at_space());
+    if let Ok(space) = &of_log {
+        node.disk.note_log_space(log, *space, &node.config());
+    }
+    for (folder, space) in [("commitlog", of_log), ("store", root)] {
         match space {
             Ok(space) => {
                 used = used.max(Some(space.used_percent()));
