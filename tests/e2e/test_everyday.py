@@ -143,7 +143,7 @@ def test_a_dead_letter_is_resent_with_a_warning_if_the_broker_declines_to_redriv
     (dead,) = messages(cluster, "%DLQ%g")
     with Client(cluster["a"]) as client:
         client.topic("%RETRY%g")
-        client.await_route("%RETRY%g")
+        e2e.await_that("the route of the retries", SOON, lambda: cluster.queues("%RETRY%g"))
         client.heartbeat("g", ["T"], model="BROADCASTING")
         done = cluster.run(f"message resend %DLQ%g {dead['messageId']} --group g")
     assert "does not count as redriven" in done.stderr

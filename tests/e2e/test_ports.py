@@ -97,6 +97,18 @@ def test_a_local_cluster_does_not_leave_a_port_that_a_connection_has():
 
 
 @pytest.mark.usefixtures("own_network")
+def test_a_local_node_is_not_reported_as_started_while_a_connection_has_its_port():
+    with local_cluster_of_one(has_low_ports=False) as local:
+        local.start()
+        local.kill("n1")
+        e2e.await_that("its end to be noticed", e2e.START_TIMEOUT, lambda: not local.nodes()["n1"].get("pid"))
+        with connection_from(40911):
+            refused = archived.run("local", "restart", "n1", "--data-dir", local.data)
+        assert refused.returncode == 1
+        assert f"listen on {HOST}:40911" in refused.stderr and SYSCTL in refused.stderr
+
+
+@pytest.mark.usefixtures("own_network")
 def test_a_broker_and_the_doctor_name_the_connection_that_has_a_port(tmp_path):
     file = tmp_path / "broker.conf"
     file.write_text(f"brokerIP1={HOST}\nraftPort=40911\nstorePathRootDir={tmp_path}/store\n")

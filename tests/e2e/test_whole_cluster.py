@@ -129,6 +129,17 @@ def test_broker_is_refused_where_other_names_would_lose_something():
         assert at_a()[2] == before[2]
 
 
+def test_a_retention_of_dead_letters_under_one_name_counts_only_those():
+    with names.running("a", "b") as cluster:
+        for name, count in (("a", 4), ("b", 9)):
+            with Client(cluster[name]) as client:
+                client.topic("%DLQ%g")
+                client.send("%DLQ%g", *[bytes(8000)] * count)
+        e2e.await_that("the route", SOON, lambda: len(cluster.queues("%DLQ%g").split()) == 2)
+        said = cluster.run("topic update %DLQ%g --attribute retention.bytes=4KiB --broker a", 1).stderr
+        assert re.search(r"would delete about [34] messages;", said), said
+
+
 @with_and_without_catalog
 def test_the_console_changes_topics_and_groups_under_all_names(settings):
     with names.running("a", "b", **WRITABLE, **settings) as cluster:

@@ -310,14 +310,20 @@ impl PutArgs {
         if !changes.keys().any(is_retention) {
             return Ok(settings);
         }
-        // A catalog carries the change to all broker names, whichever are named, and also to those that are down.
-        let all = context
-            .brokers_of_topic(&self.topic, &BrokerArgs::all())
-            .await?;
+        // A catalog carries the change to all broker names, whichever are named, and also to those that are down. It does
+        // not carry the topics of retries and dead letters.
+        let is_for_all = is_of_users(&self.topic) || !self.brokers.names_brokers();
+        let everywhere = BrokerArgs::all();
+        let wanted = if is_for_all {
+            &everywhere
+        } else {
+            &self.brokers
+        };
+        let all = context.brokers_of_topic(&self.topic, wanted).await?;
         let Some(messages) = would_delete(context, &all, &self.topic, &changes).await? else {
             return Ok(settings);
         };
-        let unknown = context.down.names().first();
+        let unknown = context.down.names().first().filter(|_| is_for_all);
         let loss = match unknown {
             Some(name) => {
                 format!("about {messages} messages, and perhaps some at {name}, which is down")

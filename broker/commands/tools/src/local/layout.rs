@@ -477,6 +477,17 @@ impl NodeDescription {
         first_taken(net, self.addresses()).await.map_or(Ok(()), Err)
     }
 
+    /// Returns the first of its addresses that an outgoing connection has. A listener there may be the node's port keeper.
+    pub(super) async fn taken_by_connection(&self, net: &dyn Net) -> Option<Taken> {
+        for address in self.addresses() {
+            let taken = first_taken(net, [address]).await;
+            if let Some(taken) = taken.filter(|taken| is_taken_by_connection(&taken.error)) {
+                return Some(taken);
+            }
+        }
+        None
+    }
+
     /// Gives a new node the first Raft port that is free. If none is, it keeps the usual one.
     async fn choose_raft_port(&mut self, net: &dyn Net, raft_ports: RaftPorts) {
         let usual = (raft_ports == RaftPorts::Usual).then(|| self.raft_address.clone());

@@ -22,7 +22,7 @@ impl Cluster {
     pub(super) async fn execute(&mut self, command: &Command) -> Result<String, String> {
         match command {
             // The watch reports it.
-            Command::Restart(node) => self.restart(node),
+            Command::Restart(node) => self.restart(node).await,
             Command::Add => self.add().await.inspect(|done| self.notice(done)),
             Command::Remove(node) => self.remove(node).await.inspect(|done| self.notice(done)),
         }
@@ -42,11 +42,15 @@ impl Cluster {
         Ok(place + 1)
     }
 
-    fn restart(&mut self, node: &str) -> Result<String, String> {
+    async fn restart(&mut self, node: &str) -> Result<String, String> {
         let place = self.place_of(node)?;
         if self.servers[place].ended().is_none() {
             let pid = self.servers[place].pid().unwrap_or_default();
             return Err(format!("{node} runs, pid {pid}"));
+        }
+        let described = &self.description.nodes[place - 1];
+        if let Some(taken) = described.taken_by_connection(&TcpNet).await {
+            return Err(format!("{node} cannot {taken}"));
         }
         self.start_and_describe(place)
     }
