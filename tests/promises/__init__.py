@@ -1,6 +1,6 @@
 """Tests of the two promises: what a release offered stays, and its data keeps opening.
 
-Each folder in `recorded` belongs to a release and never changes. `record.py` adds one.
+Each folder in `recorded` belongs to a release, and its files never change. `record.py` adds one.
 """
 
 from pathlib import Path

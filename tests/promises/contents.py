@@ -15,7 +15,7 @@ import archived
 import cluster as e2e
 import remoting
 from promises.deployment import BROKERS, GROUPS, JUST_AFTER, Broker, Deployment
-from promises.workload import RUNS, SUBSCRIPTION_VERSION, Client, Code
+from promises.workload import MOVED_END, MOVES, RUNS, SUBSCRIPTION_VERSION, Client, Code
 
 TABLES = {
     remoting.GET_ALL_TOPICS: "topicConfigTable",
@@ -106,6 +106,14 @@ def lite_topics(client: Client) -> Iterator[str]:
         yield f"lite client {client.lite} {name} = {answer(Code.LITE_CLIENT, clientId=name)['liteTopicSet']}"
 
 
+def moves_and_losses(client: Client) -> Iterator[str]:
+    """A pull from the end of the queue is sent to the target of a move, and leaves the move pending."""
+    for kind in MOVES:
+        code, offset = client.pull(*client.mover(kind), MOVED_END)
+        yield f"move {client.name} {kind} = code {code}, offset {offset}"
+    yield from leaves(f"lost {client.name}", client.losses())
+
+
 def of_leader(deployment: Deployment, group: str) -> Iterator[str]:
     """Yields what only a leader tells."""
     clients = [Client(deployment, group, run) for run in RUNS]
@@ -114,6 +122,9 @@ def of_leader(deployment: Deployment, group: str) -> Iterator[str]:
     for client in (one for one in clients if one.lite in topics):
         yield from users(client)
         yield from lite_topics(client)
+    # Releases before 0.4.0 stored neither moves nor losses.
+    for client in (one for one in clients if f"{one.name}_moved" in topics):
+        yield from moves_and_losses(client)
 
 
 def of_replica(broker: Broker) -> Iterator[str]:

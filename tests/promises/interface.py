@@ -95,16 +95,20 @@ def json_paths(path: str, value: object) -> Iterator[str]:
             yield from json_paths(f"{path}[]", inner)
 
 
-def printed_fields(version: Version, command: str) -> Iterator[str]:
-    option = "--format" if command.startswith("bench") else "--output"
-    # The exit code of doctor depends on the machine, and the recorded broker names have different topics.
-    may_fail = command.startswith(("doctor", "cluster diff")) or command in version.failing
-    text = version.deployment.run(f"{command} {option} json", check=not may_fail).strip()
-    assert text, f"{command} printed nothing"
-    while text:
+def json_fields_in(command: str, text: str) -> Iterator[str]:
+    while text := text.lstrip():
         value, end = json.JSONDecoder().raw_decode(text)
         yield from json_paths(f"{command}: ", value)
-        text = text[end:].lstrip()
+        text = text[end:]
+
+
+def printed_fields(version: Version, command: str) -> Iterator[str]:
+    option = "--format" if command.startswith("bench") else "--output"
+    # The exit code of doctor depends on the machine. The recorded broker names have different topics, and losses.
+    may_fail = command.startswith(("doctor", "cluster diff", "health")) or command in version.failing
+    text = version.deployment.run(f"{command} {option} json", check=not may_fail).strip()
+    assert text, f"{command} printed nothing"
+    return json_fields_in(command, text)
 
 
 def json_fields(version: Version) -> Iterator[str]:
@@ -114,6 +118,9 @@ def json_fields(version: Version) -> Iterator[str]:
         yield from printed_fields(version, command)
     with deployment.running(SECOND_RUN), connected_client(deployment):
         deployment.await_catalog()
+        # A leader looks at its consumer groups only every few seconds.
+        master = deployment.leading("pair").http
+        e2e.await_that("the losses", e2e.CATCH_UP_TIMEOUT, lambda: "MessagesLost" in request(master, "/status")[1])
         for command in samples.ONLINE_COMMANDS:
             yield from printed_fields(version, command)
         for broker in BROKERS:

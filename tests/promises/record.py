@@ -1,6 +1,8 @@
 """Records the data, the archive and the interface of a release in a new folder of `recorded`.
 
 tests/python tests/promises/record.py target/release/raftmq target/release/raftmq-operator
+
+For a release that has its folder already, it adds the lists of `scripting.py` that the folder lacks.
 """
 
 import argparse
@@ -17,7 +19,7 @@ sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in (""
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 import cluster as e2e
-from promises import RECORDED
+from promises import RECORDED, scripting
 from promises.contents import contents, contents_after_restore, only_archive, restored
 from promises.deployment import JUST_AFTER, Deployment
 from promises.interface import OBSERVERS, Version
@@ -62,10 +64,14 @@ def main() -> None:
     arguments = parser.parse_args()
     program, operator = str(arguments.raftmq.resolve()), str(arguments.operator.resolve())
     folder = RECORDED / (arguments.release or subprocess.check_output([program, "--version"], text=True).split()[1])
-    if folder.exists():
-        parser.error(f"{folder} exists, and a recording never changes")
-    with e2e.temporary_folder() as scratch:
-        shutil.copytree(record(program, operator, arguments.source, frozenset(arguments.failing), scratch), folder)
+    missing = [observe for observe in scripting.OBSERVERS if not (folder / f"{observe.__name__}.txt").exists()]
+    if not missing:
+        parser.error(f"{folder} is complete, and a recorded file never changes")
+    if not folder.exists():
+        with e2e.temporary_folder() as scratch:
+            shutil.copytree(record(program, operator, arguments.source, frozenset(arguments.failing), scratch), folder)
+    for observe in missing:
+        write_lines(folder / f"{observe.__name__}.txt", observe(program))
 
 
 if __name__ == "__main__":

@@ -58,6 +58,7 @@ ONLINE_COMMANDS = [
     "cluster config raft",
     "cluster namesrv-config",
     "top",
+    "health",
     "doctor -c n0.conf",
     f"bench produce -n {NAME_SERVER} -t raft_logged -m 4",
     f"bench consume -n {NAME_SERVER} -t raft_logged -m 1",

@@ -11,13 +11,27 @@ import remoting
 from promises import RECORDED, releases
 from promises.contents import contents, restored, table
 from promises.corrections import promised
-from promises.deployment import AUDITED, BROKERS, ENCRYPTED, GROUPS, INNER_USER, JUST_AFTER, NEXT_DAY
-from promises.workload import COMMIT, HELD_OFFSET, HOUR_MS, RUNS, Client, Code, send_once
+from promises.deployment import AUDITED, BROKERS, ENCRYPTED, GROUPS, INNER_USER, JUST_AFTER, NEXT_DAY, request
+from promises.workload import (
+    COMMIT,
+    HELD_OFFSET,
+    HOUR_MS,
+    LOSSES,
+    MOVED_END,
+    MOVES,
+    PULL_NOT_FOUND,
+    PULL_OFFSET_MOVED,
+    RUNS,
+    Client,
+    Code,
+    send_once,
+)
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("promises")]
+pytestmark = [pytest.mark.e2e, pytest.mark.basic, pytest.mark.xdist_group("promises")]
 every_release = pytest.mark.parametrize("release", releases())
 since_level_6 = pytest.mark.parametrize("release", releases(since="0.2.0"))
 since_level_14 = pytest.mark.parametrize("release", releases(since="0.3.0"))
+since_level_17 = pytest.mark.parametrize("release", releases(since="0.4.0"))
 
 
 @pytest.fixture
@@ -116,8 +130,8 @@ def test_secrets_and_policies_hold_at_every_replica(deployment, clients):
         for client in clients:
             for broker in deployment.members(client.group):
                 for kind, secret, expected in cases:
-                    request = (remoting.GET_MAX_OFFSET, {"topic": client.name, "queueId": 0})
-                    assert is_allowed(broker, f"{client.name}_{kind}", secret, *request) == expected, (broker, kind)
+                    asked = (remoting.GET_MAX_OFFSET, {"topic": client.name, "queueId": 0})
+                    assert is_allowed(broker, f"{client.name}_{kind}", secret, *asked) == expected, (broker, kind)
             user = (deployment.leading(client.group), f"{client.name}_user", "secret-of-user", remoting.SEND_MESSAGE)
             assert is_allowed(*user, remoting.send_fields(client.name, ""))
             assert not is_allowed(*user, remoting.send_fields(client.lite, ""))
@@ -178,3 +192,33 @@ def test_the_catalog_takes_a_change_to_both_broker_names(deployment):
         Client(deployment, "pair", "new").admin("PutUser", user={"name": "newcomer", "secret": "secret-of-newcomer"})
         deployment.await_catalog()
         assert "newcomer" in [user.name for user in Client(deployment, "raft", "new").admin("ListUsers").users]
+
+
+@since_level_17
+def test_a_move_is_pending_until_a_consumer_follows_it(deployment, clients):
+    with deployment.running(NEXT_DAY):
+        for client in clients:
+            # Only the reset of a running group also holds against the commit of a tool.
+            client.commit(*client.mover("reset"), MOVED_END)
+            assert remoting.committed_offset(deployment.leader(client.group), *client.mover("reset"), 0) == 1
+            for kind, target in MOVES.items():
+                assert client.pull(*client.mover(kind), MOVED_END) == (PULL_OFFSET_MOVED, target), kind
+                assert client.pull(*client.mover(kind), target) == (remoting.SUCCESS, MOVED_END), kind
+            for kind in (*MOVES, "followed"):
+                assert client.pull(*client.mover(kind), MOVED_END) == (PULL_NOT_FOUND, MOVED_END), kind
+            offsets = table(deployment.leading(client.group), remoting.GET_ALL_CONSUMER_OFFSETS)
+            assert f"{client.name}_moved@{client.name}_followed" in offsets
+            assert f"{client.name}_moved@{client.name}_left" not in offsets
+
+
+@since_level_17
+def test_losses_stay_counted_once_and_units_keep_their_meaning(deployment, clients):
+    with deployment.running(JUST_AFTER):
+        for client in clients:
+            # This pull skips the gap, and would count it if the broker did not know it.
+            assert client.pull(f"{client.name}_stopped", f"{client.name}_purged", 0) == (PULL_OFFSET_MOVED, 3)
+            assert client.losses() == LOSSES
+            assert send_once(client, "units") == 0
+        for group in GROUPS:
+            metrics = request(deployment.leading(group).http, "/metrics")[1]
+            assert "raftmq_messages_skipped_total 0" in metrics.splitlines()

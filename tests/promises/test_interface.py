@@ -5,7 +5,7 @@ import os
 import pytest
 
 import cluster as e2e
-from promises import RECORDED, releases
+from promises import RECORDED, releases, scripting
 from promises.contents import restored
 from promises.deployment import Deployment
 from promises.interface import OBSERVERS, Version
@@ -27,7 +27,7 @@ def test_nothing_was_removed(observe, tmp_path):
 
 
 def test_every_recorded_list_is_compared():
-    compared = {"contents", "restored", *(each.__name__ for each in OBSERVERS)}
+    compared = {"contents", "restored", *(each.__name__ for each in [*OBSERVERS, *scripting.OBSERVERS])}
     assert {file.stem for file in RECORDED.glob("*/*.txt")} == compared
 
 

@@ -34,6 +34,16 @@ COMPRESSED, PREPARED, COMMIT, ROLL_BACK = 1, 4, 8, 12
 SUBSCRIPTION_VERSION = 1767268800000
 HELD_OFFSET = 2
 QUOTA = "quotaSendMessagesPerUser=1000000"
+# The newest feature level that the workload uses.
+LEVEL = 17
+# For each kind of pending move, the offset at which its consumer group must continue. The queue ends at `MOVED_END`.
+MOVES = {"reset": 1, "offline": 1, "started": 2, "recreated": 0}
+MOVED_END = 3
+# How many messages each consumer group has lost. "stopped" is still before the gap, and "resumed" has read on.
+LOSSES = {"stopped": 3, "resumed": 2}
+PULL_NOT_FOUND, PULL_OFFSET_MOVED = 19, 21
+# Flags of a pull.
+WITH_COMMIT, WITH_EXPRESSION = 1, 4
 
 admin_pb, admin_services = generated_modules()
 
@@ -103,6 +113,28 @@ class Client:
         fields: dict[str, Any] = {"maxMsgNums": 32, "pollTime": 0, "bornTime": int(time.time() * 1000), "initMode": 0}
         return self.ask(Code.POP, queueId=queue, invisibleTime=invisible_ms, order=order, **fields)
 
+    def pull(self, group: str, topic: str, offset: int) -> tuple[int, int]:
+        """Pulls from queue 0 and commits, as a running consumer does. Returns the code and the next offset."""
+        fields = {"consumerGroup": group, "topic": topic, "queueId": 0, "queueOffset": offset, "commitOffset": offset}
+        fields |= {"maxMsgNums": 32, "sysFlag": WITH_COMMIT | WITH_EXPRESSION, "subscription": "*"}
+        with remoting.Connection(self.deployment.leader(self.group), e2e.LEADER_TIMEOUT) as connection:
+            header, _ = connection.call(remoting.PULL_MESSAGE, fields)
+        assert "nextBeginOffset" in header.get("extFields", {}), header
+        return header["code"], int(header["extFields"]["nextBeginOffset"])
+
+    def commit(self, group: str, topic: str, offset: int, queue: int = 0) -> None:
+        self.ask(remoting.UPDATE_CONSUMER_OFFSET, consumerGroup=group, topic=topic, queueId=queue, commitOffset=offset)
+
+    def mover(self, kind: str) -> tuple[str, str]:
+        """Returns the consumer group and the topic of a kind of move."""
+        return f"{self.name}_{kind}", f"{self.name}_{'recreated' if kind == 'recreated' else 'moved'}"
+
+    def losses(self) -> dict[str, int]:
+        """Returns the counts that the leader exports, by the keys of `LOSSES`."""
+        text = request(self.deployment.leading(self.group).http, "/metrics")[1]
+        series = rf'^raftmq_group_lost_messages_total{{.*group="{self.name}_(\w+)".*}} (\d+)$'
+        return {kind: int(count) for kind, count in re.findall(series, text, re.MULTILINE)}
+
     def await_topic(self, topic: str) -> None:
         e2e.await_that(topic, e2e.LEADER_TIMEOUT, lambda: self.deployment.registered(topic))
 
@@ -141,7 +173,7 @@ def store_metadata(client: Client) -> None:
     for each in (name, f"{name}_deleted"):
         client.run(f"topic create {each} --queues 2 --type mixed")
         client.await_topic(each)
-        client.run(f"group create {each} --retries 3")
+        client.deployment.run(f"group create {each} --retries 3")
         client.deployment.run(f"group mode {each} {each} pop")
     client.run(f"topic update {name} --queues 4")
     client.deployment.run(f"group update {name} --retries 5")
@@ -198,6 +230,8 @@ def store_transactions(client: Client) -> None:
 
 
 def store_pops(client: Client) -> None:
+    # The broker would copy the retries of a group that only pops to its pop retry topic.
+    client.ask(remoting.QUERY_CONSUMER_OFFSET, topic=f"%RETRY%{client.name}", queueId=0)
     for kind in ("pop acknowledged", "pop invisible", "pop retried"):
         client.send(kind, queueId=1)
     client.send("pop ordered", queueId=2)
@@ -209,14 +243,18 @@ def store_pops(client: Client) -> None:
     client.await_topic(f"%RETRY%{client.name}_{client.name}")
 
 
-def store_subscription(client: Client) -> None:
-    group = f"{client.name}_filtered"
-    client.run(f"group create {group}")
-    wanted = {"topic": client.name, "subString": "tag", "expressionType": "TAG", "subVersion": SUBSCRIPTION_VERSION}
+def heartbeat(client_id: str, group: str, topic: str, tags: str) -> bytes:
+    wanted = {"topic": topic, "subString": tags, "expressionType": "TAG", "subVersion": SUBSCRIPTION_VERSION}
     consumer = {"groupName": group, "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING"}
     consumer["consumeFromWhere"] = "CONSUME_FROM_FIRST_OFFSET"
-    heartbeat = {"clientID": "filtering", "consumerDataSet": [{**consumer, "subscriptionDataSet": [wanted]}]}
-    client.ask(remoting.HEART_BEAT, json.dumps(heartbeat).encode())
+    body = {"clientID": client_id, "consumerDataSet": [{**consumer, "subscriptionDataSet": [wanted]}]}
+    return json.dumps(body).encode()
+
+
+def store_subscription(client: Client) -> None:
+    group = f"{client.name}_filtered"
+    client.deployment.run(f"group create {group}")
+    client.ask(remoting.HEART_BEAT, heartbeat("filtering", group, client.name, "tag"))
 
 
 def store_users(client: Client) -> None:
@@ -243,7 +281,7 @@ def store_lite_topics(client: Client) -> None:
     name = client.lite
     client.run(f"topic create {name} --queues 2 --type lite")
     attributes = f"--attribute lite.bind.topic={name} --attribute lite.sub.model=Exclusive"
-    client.run(f"group create {name} --orderly true {attributes}")
+    client.deployment.run(f"group create {name} --orderly true {attributes}")
 
     def sync(subscriber: Any, action: str, *lite_topics: str) -> None:
         both = {"topic": messaging.named(name), "group": messaging.named(name)}
@@ -279,16 +317,86 @@ def store_dedup_key(client: Client) -> None:
     send_once(client)
 
 
-def send_once(client: Client) -> int:
+def send_once(client: Client, topic: str = "once") -> int:
     """Returns the queue offset of the message with a deduplication key."""
-    return int(client.send("once", {"DEDUP_KEY": "only"}, topic=f"{client.name}_once")["queueOffset"])
+    return int(client.send("once", {"DEDUP_KEY": "only"}, topic=f"{client.name}_{topic}")["queueOffset"])
+
+
+def store_units(client: Client) -> None:
+    """Sets durations with units."""
+    client.run(f"topic create {client.name}_units --queues 1 --attribute dedup.window=1d --attribute resize.wait=2m")
+    send_once(client, "units")
+
+
+def prepare_readers(client: Client) -> None:
+    """Creates the topics and consumer groups of `store_moves` and `store_losses`."""
+    for topic in ("moved", "recreated", "purged"):
+        client.run(f"topic create {client.name}_{topic} --queues 2")
+    for group in (*MOVES, "followed", "left", *LOSSES):
+        client.deployment.run(f"group create {client.name}_{group}")
+    # A young queue needs no move, because every group begins it at its first message.
+    client.send("old", topic=f"{client.name}_moved")
+
+
+def store_moves(client: Client) -> None:
+    """Leaves each kind of move pending. The group "followed" has ended its move, and "left" has left the topic."""
+    started, topic = client.mover("started")
+
+    def send(topic: str, count: int) -> None:
+        for _ in range(count):
+            client.send("moved", topic=topic)
+
+    @contextlib.contextmanager
+    def member(group: str) -> Iterator[None]:
+        with remoting.Connection(client.deployment.leader(client.group), e2e.LEADER_TIMEOUT) as connection:
+            connection.call(remoting.HEART_BEAT, {}, heartbeat("moving", group, topic, "*"))
+            yield
+
+    def reset(kind: str) -> None:
+        client.commit(*client.mover(kind), MOVED_END)
+        client.run(f"group reset {client.name}_{kind} {topic} --to-offset 1 --queue 0 --yes")
+
+    # A group that has begun in queue 1 is owed what comes to queue 0 afterwards.
+    send(topic, 1)
+    client.commit(started, topic, 0, queue=1)
+    send(topic, 1)
+    with member(started), contextlib.suppress(remoting.Failed):
+        client.ask(remoting.QUERY_CONSUMER_OFFSET, consumerGroup=started, topic=topic, queueId=0)
+    with member(f"{client.name}_reset"):
+        reset("reset")
+    reset("offline")
+    reset("followed")
+    client.pull(*client.mover("followed"), 1)
+    client.commit(*client.mover("left"), 1)
+    client.deployment.run(f"group delete-offsets {client.name}_left {topic} --yes")
+
+    group, recreated = client.mover("recreated")
+    send(recreated, MOVED_END)
+    client.commit(group, recreated, MOVED_END)
+    client.deployment.run(f"topic delete {recreated} --yes")
+    client.run(f"topic create {recreated} --queues 2")
+    send(recreated, MOVED_END)
+    for kind, target in MOVES.items():
+        assert client.pull(*client.mover(kind), MOVED_END) == (PULL_OFFSET_MOVED, target), kind
+
+
+def store_losses(client: Client) -> None:
+    topic, end = f"{client.name}_purged", max(LOSSES.values())
+    for _ in range(end):
+        client.send("purged", topic=topic)
+    for kind, count in LOSSES.items():
+        client.commit(f"{client.name}_{kind}", topic, end - count)
+    client.run(f"topic purge {topic} --yes")
+    client.send("after the purge", topic=topic)
+    e2e.await_that("the losses to be counted", e2e.LEADER_TIMEOUT, lambda: client.losses() == LOSSES)
+    client.commit(f"{client.name}_resumed", topic, end + 1)
 
 
 def store_redrive(client: Client) -> None:
     """Leaves two dead letters, of which the first was redriven."""
     name = f"{client.name}_redriven"
     client.run(f"topic create {name} --queues 1")
-    client.run(f"group create {name}")
+    client.deployment.run(f"group create {name}")
 
     def bury(kind: str) -> None:
         client.ask(Code.SEND_BACK, group=name, offset=log_offset(client.send(kind, topic=name)), delayLevel=-1)
@@ -324,11 +432,13 @@ def store_epoch(client: Client) -> None:
     if client.group == "pair":
         client.run(f"topic create {client.held} --queues 1")
         client.await_topic(client.held)
-        client.run(f"group create {client.held}")
+        client.deployment.run(f"group create {client.held}")
         for _ in range(HELD_OFFSET + 1):
             client.send("held", topic=client.held)
         remoting.commit_offset(client.deployment.leader("pair"), client.held, client.held, 0, 1)
         client.deployment.run(f"group reset {client.held} {client.held} --to earliest --yes")
+        # Until a consumer has followed the reset, the slave drops other offsets.
+        client.pull(client.held, client.held, 0)
 
 
 def hold_offsets(deployment: Deployment) -> None:
@@ -393,13 +503,13 @@ def store_everything(deployment: Deployment) -> None:
 
     every_kind = [store_metadata, store_messages, store_pops, store_timers, store_transactions]
     every_kind += [store_subscription, store_epoch, store_users, store_lite_topics]
-    every_kind += [store_dedup_key, store_redrive, store_catalog]
+    every_kind += [store_dedup_key, store_redrive, store_catalog, store_units, store_moves, store_losses]
     (deployment.folder / "bucket").mkdir()
     with deployment.running(PREPARATION, f"{CALM} archiveIntervalMillis=200 minLiteTTl=0"):
-        e2e.await_that("the feature level", e2e.START_TIMEOUT, lambda: min(statuses("featureLevel")) >= 14)
+        e2e.await_that("the feature level", e2e.START_TIMEOUT, lambda: min(statuses("featureLevel")) >= LEVEL)
         deployment.await_catalog()
         for run in RUNS:
-            store(run, prepare_expiry)
+            store(run, prepare_expiry, prepare_readers)
         # Downtime makes nothing older, so this takes a minute, which the timed runs do not have.
         for run in RUNS:
             store(run, store_expiry)
