@@ -179,7 +179,10 @@ fn live(seed: u64, seconds: u64) -> ExitCode {
 fn end_if_it_hangs() {
     let mut steps = 0;
     loop {
-        std::thread::sleep(HANGS_AFTER);
+        // In pieces, so that the time for which `tests/run` pauses this process does not count.
+        for _ in 0..HANGS_AFTER.as_secs() {
+            std::thread::sleep(Duration::from_secs(1));
+        }
         let before = std::mem::replace(&mut steps, STEPS.load(Ordering::Relaxed));
         if steps == before {
             let ms = steps * STEP_MS;

@@ -204,7 +204,9 @@ def test_without_security(name):
 @pytest.mark.parametrize(
     "name",
     [
-        pytest.param(name, marks=pytest.mark.compat if name == "sdk52" else pytest.mark.compat_full)
+        pytest.param(name, marks=[pytest.mark.compat, pytest.mark.basic])
+        if name == "sdk52"
+        else pytest.param(name, marks=pytest.mark.compat_full)
         for name in SCENARIOS
     ],
 )

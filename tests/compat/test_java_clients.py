@@ -28,7 +28,7 @@ def quick_jvm(monkeypatch):
 @pytest.mark.parametrize(
     ("client", "suite"),
     [
-        pytest.param("client55", EVERYTHING, marks=pytest.mark.compat, id="5.5"),
+        pytest.param("client55", EVERYTHING, marks=[pytest.mark.compat, pytest.mark.basic], id="5.5"),
         pytest.param("client53", f"{SHORT} pop", marks=pytest.mark.compat, id="5.3-short"),
         pytest.param("client49", SHORT, marks=pytest.mark.compat, id="4.9-short"),
         pytest.param("client42", "compat.Old", marks=pytest.mark.compat, id="4.2"),
@@ -47,6 +47,7 @@ def test_client(client, suite, local_cluster, monkeypatch):
 
 
 @pytest.mark.compat
+@pytest.mark.basic
 def test_mqadmin(local_cluster):
     leader = local_cluster.status(local_cluster.await_leader())
     arguments = [local_cluster.name_server(), leader["cluster"], leader["group"], leader["addresses"]["broker"]]

@@ -202,7 +202,6 @@ def test_a_group_goes_back_when_a_name_that_was_down_tells_where_it_had_begun(wa
                 assert bodies(gather(2, lambda: again.pull("late", "late"))) == [b"a", b"b"]
 
 
-@pytest.mark.release
 def test_a_clone_goes_back_with_its_original_and_both_again_for_an_earlier_start():
     def begin(brokers):
         with Client(brokers) as old:
@@ -257,7 +256,6 @@ def test_offsets_that_were_set_on_purpose_are_not_moved_back():
         assert (new.offset("late", "late", 1), new.offset("earlier", "late")) == (3, cloned) and cloned > 0
 
 
-@pytest.mark.release
 def test_commands_tell_of_a_broker_name_that_is_down():
     with broker_name("up") as up, Client(up) as here:
         here.topic("split")
@@ -385,7 +383,6 @@ def test_a_message_without_room_for_a_retry_becomes_a_dead_letter(first, client,
     assert "does not say where it came from" in delivery.command(first, *resend, "--group", name).stderr
 
 
-@pytest.mark.release
 def test_a_name_passes_on_the_groups_of_one_that_it_has_replaced(first, client, name):
     with broker_name(f"{name}old", first) as old, Client(old) as there:
         there.topic(name)
@@ -438,7 +435,6 @@ def test_nothing_is_moved_that_a_member_tends_or_does_not_subscribe_to(client, n
     assert moved[-1] == [name]
 
 
-@pytest.mark.release
 def test_a_drain_waits_for_a_group_of_another_name_and_for_dead_letters(first, client, name):
     consume_one(client, name)
     with broker_name(f"{name}b", first) as second, Client(second) as there:

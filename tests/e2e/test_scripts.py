@@ -17,6 +17,10 @@ def alone(script):
     return pytest.param(script, marks=pytest.mark.alone)
 
 
+def basic(script):
+    return pytest.param(script, marks=pytest.mark.basic)
+
+
 # Long scripts come first, so that none is left to run by itself at the end.
 E2E = [
     "console.py",
@@ -43,10 +47,10 @@ E2E = [
     "form_group.py",
     "cancelled.py",
     "power_cut.py 3",
-    "failover.py 5",
+    basic("failover.py 5"),
     "quorum.py",
     "selected.py 2",
-    "crash_all.py 3",
+    basic("crash_all.py 3"),
     "keys.py",
     "tools.py",
     "listeners.py",
