@@ -1,6 +1,7 @@
 # The wrong results of releases that a later one has corrected, as far as a test of the promises meets them. A recording
 # is never rewritten: where it has the wrong result, `lines` gives the right line for each wrong one. `occasion` says
-# when those count: after a `start` on the recorded data, or after a `restore` of the recorded archive.
+# when those count: after a `start` on the recorded data, after a `restore` of the recorded archive, or in the list of
+# `scripting.py` with that name.
 
 - release: 0.2.0
   wrong: A restore left out the messages that the brokers had purged, although the archive had them.
@@ -33,6 +34,12 @@
   reason: >-
     The option promises to leave those names alone, and such a loss cannot be undone. The command changes nothing and exits with 2,
     as in 0.4.0. `test_broker_is_refused_where_other_names_would_lose_something` has each case.
+  occasion: exit_codes_of_two_names
+  lines:
+    ? "user delete deleted --broker a --yes: exits with 0"
+    : "user delete deleted --broker a --yes: exits with 2"
+    ? "user delete deleted --broker a --yes: prints a result"
+    : null
 
 - release: 0.3.0
   wrong: A cut-over from RocketMQ's folders went on without `--accept-loss` although not everything could be carried over.
@@ -44,6 +51,12 @@
   reason: >-
     0.4.0 prints `n0`, which moves the later columns by one, and `raftmq admin` prints what it has changed before that line. Both
     forms are released and one line cannot have both, so that of 0.4.0 stays. The JSON is the same in both releases.
+  occasion: piped_columns
+  lines:
+    ? "admin status --address {address}: E2eCluster/a node N leader term N leader N applied N voters [N=N] learners [] level N/N version N config N incarnation N ready"
+    : "admin status --address {address}: E2eCluster/a n1 leader term N leader n1 applied N voters [n1=N] learners [] level N/N version N config N incarnation N ready"
+    ? "status --address {address}: E2eCluster/a node N leader term N leader N applied N voters [N=N] learners [] level N/N version N config N incarnation N ready"
+    : "status --address {address}: E2eCluster/a n1 leader term N leader n1 applied N voters [n1=N] learners [] level N/N version N config N incarnation N ready"
 
 - release: 0.3.0
   wrong: >-
@@ -57,6 +70,32 @@
   reason: >-
     Scripts for 0.3.0 use it. Unless another broker name would lose something, the command makes the change, warns that it applies to
     all broker names, and exits with 0.
+  occasion: exit_codes_of_two_names
+  lines:
+    ? "acl deny u --producer --topic C --broker a: exits with 2"
+    : "acl deny u --producer --topic C --broker a: exits with 0"
+    ? "acl grant u --producer --topic A --broker a: exits with 2"
+    : "acl grant u --producer --topic A --broker a: exits with 0"
+    ? "acl revoke u --producer --topic A --broker a: exits with 2"
+    : "acl revoke u --producer --topic A --broker a: exits with 0"
+    ? "cluster quota quotaSendMessagesPerUser=6000 --broker a: exits with 2"
+    : "cluster quota quotaSendMessagesPerUser=6000 --broker a: exits with 0"
+    ? "group create new2 --broker a: exits with 2"
+    : "group create new2 --broker a: exits with 0"
+    ? "group create new2 --broker b: exits with 2"
+    : "group create new2 --broker b: exits with 1"
+    ? "topic update Changed --attribute retention.time=forever --broker a: exits with 2"
+    : "topic update Changed --attribute retention.time=forever --broker a: exits with 0"
+    ? "topic update Changed --type mixed --broker a: exits with 2"
+    : "topic update Changed --type mixed --broker a: exits with 0"
+    ? "user create new2 --broker a: exits with 2"
+    : "user create new2 --broker a: exits with 0"
+    ? "user disable u --broker a: exits with 2"
+    : "user disable u --broker a: exits with 0"
+    ? "user enable u --broker a: exits with 2"
+    : "user enable u --broker a: exits with 0"
+    ? "user rotate u --now --broker a: exits with 2"
+    : "user rotate u --now --broker a: exits with 0"
 
 - release: 0.4.0
   wrong: >-
@@ -67,3 +106,35 @@
 - release: 0.4.0
   wrong: "`raftmq cluster list` exited with 1 and listed nothing if every broker refused to tell its status."
   reason: 0.3.0 listed their addresses, each with its `error`, and exited with 0. The command does so again.
+
+- release: 0.3.0
+  wrong: "`raftmq acl deny` and `acl revoke` exited with 1 while the brokers did not enforce rules."
+  reason: Scripts prepare rules before access control is turned on. The commands warn and exit with 0, as in 0.2.0.
+  occasion: exit_codes_of_one_name
+  lines:
+    ? "acl deny u --actions Update --resource Cluster:* --source 10.0.0.0/8 --replace-sources: exits with 1"
+    : "acl deny u --actions Update --resource Cluster:* --source 10.0.0.0/8 --replace-sources: exits with 0"
+    ? "acl deny u --consumer --topic D --group d --source 10.0.0.0/8: exits with 1"
+    : "acl deny u --consumer --topic D --group d --source 10.0.0.0/8: exits with 0"
+    ? "acl deny u --producer --topic C --broker a: exits with 1"
+    : "acl deny u --producer --topic C --broker a: exits with 0"
+    ? "acl revoke u --consumer --topic B --group g --source 10.0.0.0/8: exits with 1"
+    : "acl revoke u --consumer --topic B --group g --source 10.0.0.0/8: exits with 0"
+    ? "acl revoke u --producer --topic A --broker a: exits with 1"
+    : "acl revoke u --producer --topic A --broker a: exits with 0"
+
+- release: 0.3.0
+  wrong: "`raftmq acl deny` and `acl revoke` exited with 1 while the brokers did not enforce rules."
+  reason: Scripts prepare rules before access control is turned on. The commands warn and exit with 0, as in 0.2.0.
+  occasion: exit_codes_of_two_names
+  lines:
+    ? "acl deny u --actions Update --resource Cluster:* --source 10.0.0.0/8 --replace-sources: exits with 1"
+    : "acl deny u --actions Update --resource Cluster:* --source 10.0.0.0/8 --replace-sources: exits with 0"
+    ? "acl deny u --consumer --topic D --group d --source 10.0.0.0/8: exits with 1"
+    : "acl deny u --consumer --topic D --group d --source 10.0.0.0/8: exits with 0"
+    ? "acl deny u --producer --topic C --broker a: exits with 1"
+    : "acl deny u --producer --topic C --broker a: exits with 0"
+    ? "acl revoke u --consumer --topic B --group g --source 10.0.0.0/8: exits with 1"
+    : "acl revoke u --consumer --topic B --group g --source 10.0.0.0/8: exits with 0"
+    ? "acl revoke u --producer --topic A --broker a: exits with 1"
+    : "acl revoke u --producer --topic A --broker a: exits with 0"
