@@ -99,7 +99,7 @@ spec:
                 - message: perm must be 6 (read and write), 4 (read) or 2 (write)
                   rule: self in [2, 4, 6]
               readQueueNums:
-                description: Queues that consumers read, on each broker name. Set it together with `writeQueueNums`. To remove queues, lower `writeQueueNums` first, and this one once the others are consumed. A new topic has 8.
+                description: Queues that consumers read, on each broker name. Set it together with `writeQueueNums`. Surplus queues stay readable while a consumer group has unconsumed messages there. A new topic has 8.
                 format: int32
                 maximum: 16384.0
                 minimum: 1.0

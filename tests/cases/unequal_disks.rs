@@ -16,7 +16,7 @@ use crate::leaders::{leader, with_client};
 /// The queue that nobody reads, and the one that is consumed at once.
 const UNREAD: u32 = 0;
 const BUSY: u32 = 1;
-/// Far longer than a member tries to copy before it gives up. Unit: ms.
+/// Time for many passes of retention. Unit: ms.
 const PATIENCE_MS: u64 = 45_000;
 /// The file of another program.
 const FILLER: &str = "/filler";
@@ -282,7 +282,7 @@ fn a_backlog_stays_whenever_the_other_program_frees_the_space() {
 
 #[test]
 fn one_larger_disk_does_not_stop_a_group_at_a_backlog_that_fills_the_others() {
-    let (mut cluster, leads, followers) = group(9);
+    let (mut cluster, leads, _) = group(9);
     fill_to(&cluster, leads, 10);
     let mut stored = 0;
     for _ in 0..1_000 {
@@ -292,5 +292,22 @@ fn one_larger_disk_does_not_stop_a_group_at_a_backlog_that_fills_the_others() {
     // Twice what a follower can hold.
     assert!(stored > 800, "{stored}");
     let unread = beginnings(&mut cluster, UNREAD);
-    assert!(followers.iter().all(|at| unread[*at] > 0), "{unread:?}");
+    assert!(unread[0] > 0 && unread == [unread[0]; 3], "{unread:?}");
+}
+
+#[test]
+fn one_smaller_disk_costs_the_others_nothing_and_its_member_keeps_up() {
+    let (mut cluster, leads, [small, other]) = group(10);
+    for at in [leads, other] {
+        fill_to(&cluster, at, 10);
+    }
+    for _ in 0..600 {
+        assert_eq!(send(&mut cluster, UNREAD), Outcome::Done(()));
+        cluster.step_until(400, |_| false);
+    }
+    let unread = beginnings(&mut cluster, UNREAD);
+    assert_eq!([unread[leads], unread[other]], [0, 0]);
+    assert!(unread[small] > 0);
+    cluster.nodes[other].kill(End::Killed);
+    assert_eq!(send(&mut cluster, UNREAD), Outcome::Done(()));
 }

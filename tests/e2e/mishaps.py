@@ -170,6 +170,10 @@ def stuck_volume(checks):
         disks.mount("-o", "remount,size=256m", str(group.data / "n1"))
         group.start()
         remoting.create_topic(address(group), "Other", 1)
+        e2e.await_that("the cut of the backlog", 30, lambda: remoting.queue_bounds(at, "T", 0)[0] > 0)
+        checks.check(not accepts(at), "sends wait while the rest of the backlog cannot be copied")
+        remoting.create_group(at, "e2e_pull")
+        remoting.commit_offset(at, "e2e_pull", "T", 0, 170)
         e2e.await_that("room for a message", 30, lambda: accepts(at))
         checks.check(end_of(group, "T") == 171, "a volume that one open segment had filled takes messages again")
 

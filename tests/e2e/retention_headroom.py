@@ -29,8 +29,8 @@ QUARTER = {"mappedFileSizeCommitLog": VOLUME_MIB << 18}
 BACKLOG = 300
 BATCH = 5_000
 AT_RISK = 'raftmq_problem{reason="UnreadAtRisk"}'
-# How long a broker gets to do what it must not, and how long it tries to copy before it gives up. Unit: seconds.
-REST, PATIENCE = 8, 20
+# How long a broker gets to do what it must not. Unit: seconds.
+REST = 8
 
 
 def start(broker, settings):
@@ -157,7 +157,7 @@ def foreign_file(checks, broker, restarts=False):
         time.sleep(REST)
         broker.kill("n1")
         broker.start()
-    time.sleep(PATIENCE + REST)
+    time.sleep(2 * REST)
     filler.unlink()
     with Client(broker) as client:
         send(client, "Busy", LARGE)
@@ -177,15 +177,31 @@ def too_late(checks, broker):
         client.send("Orders", *[LARGE] * 10)
         send_consumed_until(client, "a nearly full volume", lambda: used_share(broker) > 0.82)
     with start(broker, QUARTER) as client:
-        send_consumed_until(client, "the purge of the first segment", lambda: bounds(client, "Clicks")[0] > 0)
-        check_whole(checks, client, "Orders", 10, "a small backlog stays beside one that does not fit")
+        while (header := client.try_send("Busy", LARGE))["code"] == remoting.SUCCESS:
+            client.commit("G", "Busy", int(header["extFields"]["queueOffset"]) + 1)
+        time.sleep(2 * REST)
+        check_whole(checks, client, "Clicks", BACKLOG, "a backlog whose copy does not fit stays, and sends wait")
+        client.commit("G", "Clicks", BACKLOG)
+        send(client, "Busy", LARGE)
+        check_whole(checks, client, "Orders", 10, "sends go on once it is consumed, and a small backlog stays")
+
+
+def burst(checks, broker):
+    """The older backlog is the smaller one."""
+    with start(broker, {}) as client:
+        subscribe(client, "Unread")
+        client.send("Unread", *[LARGE] * BACKLOG)
+        for sent in range(2 * (VOLUME_MIB << 20) // len(LARGE)):
+            send(client, "Busy", LARGE)
+            client.commit("G", "Busy", sent // 5)
+        check_whole(checks, client, "Unread", BACKLOG, "a burst costs only the largest backlog messages")
     named = set(re.findall("deleting the oldest of these topics topics=(.*)", broker.log_of("n1").read_text()))
-    checks.check(named == {'"Clicks"'}, "only the topic that has lost messages is named", named)
+    checks.check(named == {'"Busy"'}, "only the topic that has lost messages is named", named)
 
 
 def run(checks):
     cases = [tiny_messages, too_many_tiny_messages, large_segments, former_segments, former_segments_unread]
-    cases += [early_warning, foreign_file, foreign_file_and_restart, too_late]
+    cases += [early_warning, foreign_file, foreign_file_and_restart, too_late, burst]
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
         brokers = []
         for case in cases:

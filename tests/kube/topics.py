@@ -48,6 +48,7 @@ def run(checks):
         created(checks, cluster, events, billing)
         changed(checks, cluster, events)
         repaired(checks, cluster, events, billing)
+        surplus_queues(checks, cluster)
         adopted(checks, cluster)
         said(checks, cluster, events)
         rest(checks)
@@ -227,6 +228,23 @@ def repaired(checks, cluster, events, billing):
     checks.check(billing.ready()[0] == "True", "the group stays ready")
     # The topic is ordered, so its status tells of a resize until its keys are back under both names.
     checks.check(events.await_ready(), "and the topic is ready again")
+
+
+def surplus_queues(checks, cluster):
+    """Removes queues in which a group is owed a message."""
+    address = brokers(cluster)["broker-a"]
+    jobs = Declared("topic", "jobs", {"readQueueNums": 8, "writeQueueNums": 8}).make()
+    jobs.await_ready()
+    remoting.commit_offset(address, "billing", "jobs", 7, 0)
+    remoting.ask(address, remoting.SEND_MESSAGE, remoting.send_fields("jobs", "", queueId=7), b"owed")
+    message = jobs.set(readQueueNums=4, writeQueueNums=4).await_ready("False", "QueuesInUse")
+    found = topic_at(address, "jobs")
+    is_held = (found["readQueueNums"], found["writeQueueNums"]) == (8, 4) and "broker-a" in message
+    checks.check(is_held, "surplus queues take no messages, and stay readable", (found, message))
+    remoting.commit_offset(address, "billing", "jobs", 7, 1)
+    jobs.await_ready()
+    checks.check(queues(topic_at(address, "jobs")) == (4, 4), "they go once they are consumed")
+    jobs.delete()
 
 
 def adopted(checks, cluster):

@@ -2,6 +2,7 @@
 //! that checks the history recorded by their clients.
 
 pub mod archive;
+pub mod backlogs;
 pub mod bucket;
 pub mod classes;
 pub mod client;

@@ -345,7 +345,7 @@ pub fn run(plan: Plan) -> Report {
 }
 
 /// Adds the problems and the faults of the group to a report.
-fn add_group(report: &mut Report, cluster: &mut Cluster, nemesis: &Nemesis) {
+pub(super) fn add_group(report: &mut Report, cluster: &mut Cluster, nemesis: &Nemesis) {
     report.problems.append(&mut cluster.problems);
     report
         .problems

@@ -72,8 +72,8 @@ pub struct RaftTopicSpec {
     #[x_kube(validation = rules::legal_characters("topicName"))]
     pub topic_name: Option<String>,
 
-    /// Queues that consumers read, on each broker name. Set it together with `writeQueueNums`. To remove queues, lower
-    /// `writeQueueNums` first, and this one once the others are consumed. A new topic has 8.
+    /// Queues that consumers read, on each broker name. Set it together with `writeQueueNums`. Surplus queues stay
+    /// readable while a consumer group has unconsumed messages there. A new topic has 8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = QUEUES_MAX), extend("format" = "int32"))]
     pub read_queue_nums: Option<u32>,

@@ -383,7 +383,7 @@ fn gravity(reason: &str) -> u8 {
         "WriteRefused" => 1,
         "DiskLost" => 2,
         "MembersDiffer" | "ImageTooOld" | "SecretUnreadable" => 3,
-        "MemberUnreachable" => 5,
+        "ArchiveHasMore" | "MemberUnreachable" => 5,
         "MemberBehind" | NOT_READY => 6,
         _ => 4,
     }

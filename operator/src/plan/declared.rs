@@ -27,6 +27,8 @@ const RESIZING_AGAIN_MAX: Duration = Duration::from_secs(5);
 pub(super) const AWAY: &str = "BrokersUnreachable";
 /// Reason while the keys of an ordered topic move.
 const RESIZING: &str = "Resizing";
+/// Reason while surplus queues of a topic stay readable.
+const QUEUES_IN_USE: &str = "QueuesInUse";
 /// Reason while a broker name has not followed the catalog.
 const PENDING: &str = "Pending";
 /// Reason when a broker rejects the configuration.
@@ -66,6 +68,13 @@ impl Problem {
         Self::new(
             RESIZING,
             format!("its keys move in order; waiting for {waits}"),
+        )
+    }
+
+    pub(crate) fn queues_in_use(specified: u32, waits: &str) -> Self {
+        Self::new(
+            QUEUES_IN_USE,
+            format!("the queues beyond the first {specified} stay readable until {waits}"),
         )
     }
 
@@ -416,7 +425,8 @@ pub fn status(
 #[must_use]
 pub fn again(status: &DeclaredStatus, outcome: &Outcome, now: Timestamp) -> Option<Duration> {
     let mut problems = outcome.problems().into_iter();
-    let first = problems.find(|problem| [AWAY, PENDING, RESIZING].contains(&problem.reason))?;
+    let first = problems
+        .find(|problem| [AWAY, PENDING, RESIZING, QUEUES_IN_USE].contains(&problem.reason))?;
     let most = if first.reason == RESIZING {
         RESIZING_AGAIN_MAX
     } else {

@@ -42,6 +42,7 @@ pub mod settings;
 mod slaves;
 mod spread;
 mod step;
+pub(crate) mod surplus_queues;
 mod terms;
 pub(crate) mod user_keys;
 pub(crate) mod users;

@@ -134,8 +134,14 @@ impl<'a> SurvivingLogs<'a> {
 
     /// Describes the decision.
     fn offer(&self, group: &GroupId) -> String {
+        let archive = match self.view.archive {
+            Some(_) => {
+                ". If its archive has more, the cause ArchiveHasMore says so within a minute"
+            }
+            None => "",
+        };
         format!(
-            "{}. To continue with it alone, and let the others join it with new volumes: {}",
+            "{}{archive}. To continue with it alone, and let the others join it with new volumes: {}",
             self.words(),
             self.command(group, ANNOTATION_RECOVER)
         )

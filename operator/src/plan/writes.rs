@@ -21,6 +21,8 @@ pub(crate) struct Seen<C> {
     pub(crate) wanted: Option<C>,
     /// What a resize waits for.
     pub(crate) resizing: Option<String>,
+    /// How many queues of a topic must be readable for the groups to get all they are owed; `None` if it does not tell.
+    pub(crate) read_queues_needed: Option<u32>,
 }
 
 /// What each broker name has, or why that is not known.

@@ -18,7 +18,7 @@ fn seen(present: Option<u32>, wanted: Option<u32>) -> Seen<TopicConfig> {
     Seen {
         present: present.map(|queues| topic(Some(queues), &[])),
         wanted: wanted.map(|queues| topic(Some(queues), &[])),
-        resizing: None,
+        ..Seen::default()
     }
 }
 

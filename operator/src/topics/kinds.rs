@@ -15,7 +15,9 @@ use crate::brokers::topics::{
     ExponentialRetryPolicy, GroupRetryPolicy, Leader, SubscriptionGroupConfig, TopicConfig,
 };
 use crate::crd::{self, DeclaredStatus, DeletionPolicy, RaftGroup, RaftTopic};
-use crate::plan::writes::{Divisible, Seen};
+use crate::plan::declared::Problem;
+use crate::plan::surplus_queues::without_hiding;
+use crate::plan::writes::{Divisible, Seen, Survey};
 
 /// A resource that declares something under a name at the brokers of a cluster.
 pub(crate) trait Reconciled: Custom + Send + Sync + 'static {
@@ -55,6 +57,11 @@ pub(super) trait Declared: Reconciled {
 
     /// Returns the fields set in the specification.
     fn wanted(&self) -> Self::Config;
+
+    /// Returns those that the brokers may get now, and what the others wait for.
+    fn wanted_now(&self, _survey: &Survey<Self::Config>) -> (Self::Config, Option<Problem>) {
+        (self.wanted(), None)
+    }
 
     /// Returns what happens at the brokers when the resource is deleted.
     fn deletion_policy(&self) -> DeletionPolicy;
@@ -125,6 +132,10 @@ impl Declared for RaftTopic {
         }
     }
 
+    fn wanted_now(&self, survey: &Survey<TopicConfig>) -> (TopicConfig, Option<Problem>) {
+        without_hiding(self.wanted(), survey)
+    }
+
     fn deletion_policy(&self) -> DeletionPolicy {
         self.spec.deletion_policy
     }
@@ -138,6 +149,7 @@ impl Declared for RaftTopic {
         Ok(Seen {
             present: answer.config,
             wanted: answer.wanted,
+            read_queues_needed: answer.read_queues_needed,
             resizing: Some(answer.resizing).filter(|waits| !waits.is_empty()),
         })
     }

@@ -188,7 +188,8 @@ impl<K: Declared> Pass<'_, K> {
     /// specified.
     async fn compare(&self) -> BTreeMap<String, Result<(), Problem>> {
         let before = self.resource.status().cloned().unwrap_or_default();
-        let (wanted, mut survey) = (self.resource.wanted(), self.survey().await);
+        let mut survey = self.survey().await;
+        let (wanted, _) = self.resource.wanted_now(&survey);
         let found = without_guesses(&wanted, heading_for(&survey));
         let (puts, members) = (
             puts(&wanted, self.generation(), &before, &found),
@@ -210,12 +211,15 @@ impl<K: Declared> Pass<'_, K> {
         if is_changed {
             survey = self.survey().await;
         }
+        let waits = self.resource.wanted_now(&survey).1;
         let mut all = survey.values().flatten();
         let resizing = all.find_map(|seen| seen.resizing.as_deref());
         let judge = |(name, seen): (&String, &Result<_, Problem>)| {
             let result = match (problems.get(name), seen) {
                 (Some(problem), _) | (None, Err(problem)) => Err(problem.clone()),
-                (None, Ok(seen)) => verdict(&wanted, (name, seen), resizing),
+                (None, Ok(seen)) => {
+                    verdict(&wanted, (name, seen), resizing).and(waits.clone().map_or(Ok(()), Err))
+                }
             };
             (name.clone(), result)
         };

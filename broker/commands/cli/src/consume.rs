@@ -76,7 +76,14 @@ pub(crate) fn parse_start(text: &str) -> Result<Start, String> {
     match text {
         "earliest" => Ok(Start::First),
         "latest" => Ok(Start::Last),
-        time => moment::parse(time).map(|Moment(time_ms)| Start::Time(time_ms)),
+        time => moment::parse_past(time).map(|Moment(time_ms)| Start::Time(time_ms)),
+    }
+}
+
+/// Says how the time of an option was understood, if it names one.
+pub(crate) fn tell_start(option: &str, start: Option<Start>) {
+    if let Some(Start::Time(time_ms)) = start {
+        Moment::tell(option, Some(Moment(time_ms)));
     }
 }
 
@@ -111,6 +118,7 @@ impl ConsumeArgs {
 
 pub(crate) async fn run(args: &ConsumeArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
+    tell_start("--from", Some(args.from));
     let only = BrokerArgs::of(args.broker.as_deref());
     let brokers = context.brokers_of_topic(&args.topic, &only).await?;
     let mut progress = match &args.group {

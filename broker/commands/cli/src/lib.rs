@@ -62,6 +62,8 @@ use self::group::GroupCommand;
 use self::health::HealthArgs;
 use self::man::ManArgs;
 use self::message::MessageCommand;
+#[doc(hidden)]
+pub use self::moment::parse_past as parse_past_moment;
 pub use self::moment::{Moment, parse as parse_moment};
 use self::produce::ProduceArgs;
 pub use self::security::{GRANT_ADVICE, SIGN_IN_ADVICE, SecurityArgs};

@@ -252,6 +252,7 @@ pub(crate) async fn run(args: &ProduceArgs) -> Result<(), CliError> {
     }
     let mut context = args.connect.context()?;
     context.down.is_ignored = true;
+    Moment::tell("--deliver-at", args.delay.deliver_at);
     let only = BrokerArgs::of(args.broker.as_deref());
     let brokers = context.brokers_of_topic(&args.topic, &only).await?;
     if args.queue.is_some() && brokers.len() > 1 {

@@ -1,7 +1,9 @@
 //! `raftmq topic`: the topics of a cluster.
 
 mod change;
+mod fewer_queues;
 mod list;
+mod losses;
 pub(crate) mod resize;
 mod retention;
 mod stats;

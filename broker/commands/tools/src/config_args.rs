@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use raftmq_config::{BrokerConfig, ConfigError, Warning};
 
+use crate::terminal::shell_word;
+
 /// How a broker is configured.
 #[derive(Debug, Args)]
 pub struct ConfigArgs {
@@ -42,6 +44,19 @@ impl ConfigArgs {
             set: self.set.clone(),
             strict: self.strict,
         }
+    }
+
+    /// Returns the options that name the same configuration in another command.
+    pub(crate) fn as_typed(&self) -> String {
+        let files = self
+            .config
+            .iter()
+            .map(|path| ("-c", path.display().to_string()));
+        let keys = self.set.iter().map(|pair| ("--set", pair.clone()));
+        let options = files
+            .chain(keys)
+            .map(|(option, value)| format!("{option} {}", shell_word(&value)));
+        Vec::from_iter(options).join(" ")
     }
 
     /// Whether a file is named.

@@ -28,6 +28,7 @@ mod log;
 mod progress;
 mod promote;
 mod recover;
+mod recover_archive;
 mod restore;
 mod shutdown;
 mod sign_in;

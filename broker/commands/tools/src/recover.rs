@@ -16,6 +16,7 @@ use raftmq_telemetry::health::node_name;
 
 use crate::{
     config_args::ConfigArgs,
+    recover_archive::{self, Comparison},
     terminal::{confirm, print},
 };
 
@@ -79,6 +80,10 @@ pub(crate) enum RecoverError {
         what it lacks. To continue with its log anyway, stop them first"
     )]
     Needless,
+    #[error(
+        "the archive has more than this log; nothing was changed. Restore it, or add --accept-loss to continue without it"
+    )]
+    ArchiveHasMore,
     #[error("standard input or output: {0}")]
     Terminal(#[from] io::Error),
     #[error("not confirmed; nothing was changed. Without a terminal, use --accept-loss")]
@@ -105,6 +110,8 @@ pub(crate) async fn run(
     } else {
         compare(args, &config, &survivor, survivors).await?
     };
+    let archive_has_more =
+        !survivor.is_interrupted() && compare_archive(args, &config, &survivor).await?;
     if !args.only_survivor {
         return Ok(());
     }
@@ -113,6 +120,11 @@ pub(crate) async fn run(
     }
     if !survivor.is_interrupted() && survivors.runs_without(&config, survivor.remains()).await {
         return Err(RecoverError::Needless);
+    }
+    if archive_has_more && !args.accept_loss {
+        return Err(RecoverError::ArchiveHasMore);
+    } else if archive_has_more {
+        warn("continuing without what only the archive has");
     }
     let is_needless = survivor.is_interrupted() || args.accept_loss;
     let question = "Acknowledged messages may be lost.";
@@ -131,6 +143,30 @@ pub(crate) async fn run(
         saved.display()
     ));
     Ok(())
+}
+
+fn warn(text: &str) {
+    let _ = writeln!(io::stderr(), "warning: {text}");
+}
+
+/// Prints how the archive compares to this log. Returns whether it is known to have more.
+async fn compare_archive(
+    args: &RecoverArgs,
+    config: &BrokerConfig,
+    survivor: &Survivor,
+) -> io::Result<bool> {
+    match recover_archive::compare(config, survivor).await {
+        Comparison::NoArchive => {}
+        Comparison::Contained => print("archive: it has nothing that this log lacks")?,
+        Comparison::Unknown(reason) => warn(&format!(
+            "the archive may have more than this log, but cannot be compared: {reason}"
+        )),
+        Comparison::HasMore(surplus) => {
+            print(surplus.advice(config, &args.config))?;
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Prints how the other logs compare to this one. Returns the folder of the best one that is more complete.

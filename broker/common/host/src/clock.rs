@@ -79,6 +79,24 @@ pub fn parse_mqadmin(text: &str) -> Option<u64> {
     u64::try_from(time.timestamp_millis()).ok()
 }
 
+/// Whether a time is further ahead than a clock that is a little off can explain. Unit: ms since 1970.
+#[doc(hidden)]
+#[must_use]
+pub fn is_future(time_ms: u64, now_ms: u64) -> bool {
+    const CLOCK_ERROR_MAX_MS: u64 = 300_000;
+    time_ms > now_ms.saturating_add(CLOCK_ERROR_MAX_MS)
+}
+
+/// Spells a date that has no zone with this machine's offset, for an example. In UTC it takes that of China.
+#[doc(hidden)]
+#[must_use]
+pub fn with_offset(date: &str) -> String {
+    let ms = parse_utc(date).or_else(|| parse_utc(&format!("{date} 00:00:00")));
+    let offset = chrono::Local::now().format("%:z").to_string();
+    let offset = offset.replace("+00:00", "+08:00");
+    utc(ms.unwrap_or(0)).replace(" UTC", &offset)
+}
+
 /// The clock of the machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;

@@ -19,11 +19,13 @@ pub enum Reason {
     NameTaken,
     VotersMissing,
     UnreadAtRisk,
+    ArchiveHasMore,
 }
 
 impl Reason {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::ArchiveDamaged,
+        Self::ArchiveHasMore,
         Self::ClockSkew,
         Self::DiskFull,
         Self::FilesRemoved,
@@ -41,6 +43,7 @@ impl Reason {
     pub fn name(self) -> &'static str {
         match self {
             Self::ArchiveDamaged => "ArchiveDamaged",
+            Self::ArchiveHasMore => "ArchiveHasMore",
             Self::ClockSkew => "ClockSkew",
             Self::DiskFull => "DiskFull",
             Self::FilesRemoved => "FilesRemoved",

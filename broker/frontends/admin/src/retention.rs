@@ -3,22 +3,28 @@
 use std::collections::BTreeMap;
 
 use raftmq_remoting::{ResponseCode, body};
-use raftmq_service::storage::{GetUsage, PurgeTopic};
+use raftmq_service::storage::{GetUsage, PurgeTopic, Removal};
 use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};
 
-/// A body has changes of attributes, whose effect is forecast.
+/// A body has changes of attributes, whose effect is forecast. The fields `deletion` and `readQueues` name other changes.
 pub(super) async fn usage(broker: &Broker, request: &Request) -> Handled {
-    let topic = request.command.ext_fields.required_str("topic")?;
+    let fields = &request.command.ext_fields;
     let changes = match request.command.body.is_empty() {
         true => BTreeMap::new(),
         false => request.body()?,
     };
+    let mut asked = GetUsage::new(fields.required_str("topic")?, changes);
+    let read_queues = fields.optional_i64("readQueues")?;
+    asked.removal = match fields.optional_bool("deletion")? {
+        Some(true) => Some(Removal::Deletion),
+        _ => read_queues.map(|count| Removal::ReadQueues(u32::try_from(count).unwrap_or(0))),
+    };
     let usage = broker
         .services
         .storage
-        .usage(request.authorize(GetUsage::new(topic, changes))?)
+        .usage(request.authorize(asked)?)
         .await?;
     Ok(success(request).with_body(body::encode(&usage)))
 }
@@ -44,5 +50,6 @@ pub(super) async fn purge(broker: &Broker, request: &Request) -> Handled {
     let purged = broker.services.storage.purge_topic(asked).await?;
     Ok(success(request)
         .with_ext("messages", purged.messages)
-        .with_ext("silentMembers", purged.silent_members))
+        .with_ext("silentMembers", purged.silent_members)
+        .with_body(body::encode(&purged.losses)))
 }

@@ -47,6 +47,20 @@ pub fn topic_usage(topic: &str, attribute_changes: &BTreeMap<String, String>) ->
     request.with_body(body::encode(attribute_changes))
 }
 
+/// Asks what consumer groups would lose with a topic.
+#[doc(hidden)]
+#[must_use]
+pub fn lost_with(topic: &str) -> RemotingCommand {
+    topic_usage(topic, &BTreeMap::new()).with_ext("deletion", true)
+}
+
+/// Asks what would be hidden from consumer groups if only this many queues of a topic were readable.
+#[doc(hidden)]
+#[must_use]
+pub fn hidden_by(topic: &str, read_queues: u32) -> RemotingCommand {
+    topic_usage(topic, &BTreeMap::new()).with_ext("readQueues", read_queues)
+}
+
 /// Deletes the messages of a topic, or only those that were stored before a time. Unit: ms since 1970.
 #[must_use]
 pub fn purge_topic(topic: &str, before_ms: Option<u64>, is_dry_run: bool) -> RemotingCommand {

@@ -152,6 +152,13 @@ impl Outline {
             .map_or((0, 0), |head| (head.at.physical, head.time_ms))
     }
 
+    /// Returns where the log in the bucket ends, with the checksum there.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_boundary(&self) -> Option<Boundary> {
+        self.head.map(|head| head.at)
+    }
+
     /// Returns the bases from which the log leads to an address without a gap, and has not been deleted.
     pub(crate) fn bases_before(&self, end: u64) -> impl DoubleEndedIterator<Item = &Base> {
         let start = self.after_gaps(end).max(self.floor());

@@ -19,8 +19,9 @@ use std::{io, path::PathBuf, sync::Arc};
 use bytes::Bytes;
 use raftmq_state::{Command, PayloadBuilder, decode_payload, store_timestamp_of, visit_records};
 use raftmq_store::{
-    CommitLog, Disk, EntryKind, Found, Identity, LogConfig, LogEnd, LogId, LogPosition, NewEntry,
-    Recovery, StoreError, StoredEntry, Survey, lock_folder, read_formation, write_formation,
+    Boundary, CommitLog, Disk, EntryKind, Found, Identity, LogConfig, LogEnd, LogId, LogPosition,
+    NewEntry, Recovery, StoreError, StoredEntry, Survey, lock_folder, read_formation,
+    write_formation,
 };
 use raftmq_telemetry::health::node_name;
 
@@ -173,6 +174,19 @@ impl Survivor {
         Ok(match self.survey.has_all_of(&other.end)? {
             true => Relation::Contained,
             false => Relation::Differs,
+        })
+    }
+
+    /// Whether the log has all entries of a copy that ends at this boundary.
+    ///
+    /// # Errors
+    /// When the log cannot be read.
+    #[doc(hidden)]
+    pub fn reaches(&self, end: Boundary) -> Result<bool, StoreError> {
+        self.survey.has_all_of(&LogEnd {
+            physical: end.physical,
+            crc: end.crc,
+            ..self.remains.end.clone()
         })
     }
 

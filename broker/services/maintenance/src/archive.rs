@@ -8,6 +8,7 @@ use std::{
 use futures::future::{BoxFuture, join};
 pub use raftmq_archive::Backup;
 use raftmq_archive::{ArchiveError, Archiver, Source};
+use raftmq_host::process::blocking;
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission, ViewCluster},
     error::{Cause, Error},
@@ -18,6 +19,8 @@ use tokio::time::sleep;
 
 /// Interval between updates of the metrics.
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);
+/// A node compares its log with the archive once it has had no leader at this many updates. An election is over sooner.
+const LEADERLESS_UPDATES: u32 = 5;
 
 /// Names the present end of the log, unless the name exists.
 #[derive(Debug)]
@@ -98,6 +101,7 @@ impl ArchiveService {
             return;
         };
         let show = async {
+            let mut leaderless = 0_u32;
             loop {
                 sleep(self.node.until_tick(METRICS_INTERVAL)).await;
                 let status = self.node.is_serving().then(|| archiver.status());
@@ -106,9 +110,41 @@ impl ArchiveService {
                     .archive_is_damaged
                     .store(is_damaged, Ordering::Relaxed);
                 self.node.metrics.archive.show(&status.unwrap_or_default());
+                let is_led = self.node.is_serving() || self.node.consensus.hears_leader();
+                leaderless = if is_led {
+                    0
+                } else {
+                    leaderless.saturating_add(1)
+                };
+                let beyond_log = match leaderless >= LEADERLESS_UPDATES {
+                    true => self.beyond_log(archiver).await,
+                    false => None,
+                };
+                self.node.archive_beyond_log.send_replace(beyond_log);
             }
         };
         join(archiver.run(), show).await;
+    }
+
+    /// Describes what the archive has that this log lacks, for whoever decides to continue with this node alone.
+    async fn beyond_log(&self, archiver: &Archiver) -> Option<String> {
+        let ((timeline, end), log) = (archiver.last_end()?, Arc::clone(self.node.machine.log()));
+        let amount = match end.physical.checked_sub(log.max_physical()) {
+            _ if end.physical <= log.min_physical() => return None,
+            Some(1..) => "more than this log",
+            _ => {
+                let own = blocking(move || log.boundary_before(end.next_index)).await;
+                if own.ok()?.is_ok_and(|own| own == end) {
+                    return None;
+                }
+                "entries that are not in this log"
+            }
+        };
+        Some(format!(
+            "this broker has no leader, and the archive has {amount}, up to physical offset {}; if the others are \
+             lost, `raftmq restore --timeline {timeline} --append --topic TOPIC` brings those messages back",
+            end.physical
+        ))
     }
 
     /// Uploads the end of the log at once, if the bucket works. For a broker that stops.

@@ -21,7 +21,7 @@ use raftmq_store::StoreError;
 
 use crate::{
     access::{Caller, Permission},
-    error::Error,
+    error::{Cause, Error},
     node::Node,
 };
 
@@ -218,4 +218,32 @@ pub fn poppers_of<'a>(state: &State, retry: &'a str) -> impl Iterator<Item = (&'
         .match_indices('_')
         .map(|(at, _)| (&both[..at], &both[at + 1..]));
     splits.filter(|(group, topic)| state.group(group).is_some() && state.topic(topic).is_some())
+}
+
+/// Fails while `%RETRY%a_b` has retries of topic `b` for group `a`. Rights on group `a_b` cover that topic, and tools
+/// delete it with that group. So every way to delete or hide its messages must pass this check.
+#[doc(hidden)]
+pub fn refuse_owed_retries(state: &State, retry: &str) -> Result<(), Error> {
+    let queues = || {
+        (0..).zip(
+            state
+                .topic(retry)
+                .into_iter()
+                .flat_map(|topic| &topic.queues),
+        )
+    };
+    let is_owed = |group: &str| {
+        queues().any(|(queue_id, queue)| {
+            let offset = state.consumer_offset(group, retry, queue_id);
+            offset.is_some_and(|offset| offset < queue.next_offset)
+                || state.pops.count_in(group, retry, queue_id) > 0
+        })
+    };
+    match poppers_of(state, retry).find(|(group, _)| is_owed(group)) {
+        None => Ok(()),
+        Some((group, topic)) => Err(Error::new(
+            Cause::Conflict,
+            format!("{retry} has retries of topic {topic} that group {group} has not consumed yet"),
+        )),
+    }
 }

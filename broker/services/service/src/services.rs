@@ -349,7 +349,7 @@ impl Services {
             ],
             self.archive.tasks(),
             self.membership.tasks(Arc::clone(disk)),
-            self.storage.tasks_on(Arc::clone(disk)),
+            self.storage.tasks(),
         ];
         tasks.into_iter().flatten().collect()
     }

@@ -322,6 +322,12 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
             deletion.dead_letters += messages_of(&mut context, broker, topic).await?;
         }
     }
+    let owed = lag_of(&mut context, &all, group, None).await?.lag;
+    if owed > 0 && !args.keep_offsets {
+        note(&format!(
+            "warning: unconsumed messages are given up: {owed} for group {group}"
+        ));
+    }
     if !args.yes {
         note("Nothing was deleted. Repeat the command with --yes to delete.");
         return context.print(&deletion);
@@ -346,21 +352,30 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
             .success()?;
     }
     for (topic, brokers) in &topics {
-        match remove_topic(&mut context, topic, brokers).await {
-            // `%RETRY%a_b` may also have the retries of group `a`. The group is gone all the same.
-            Err(error)
-                if name::is_retry_topic(topic)
-                    && error.to_string().contains(" has retries of ") =>
-            {
-                note(&format!("A topic was kept: {error}"));
-            }
-            removed => removed?,
-        }
+        remove_own_topic(&mut context, topic, brokers).await?;
     }
     deletion.deleted = true;
     context
         .print(&deletion)
         .and(context.check_whole(&BrokerArgs::all()))
+}
+
+/// Deletes the retries or the dead letters of a deleted group.
+async fn remove_own_topic(
+    context: &mut Context,
+    topic: &str,
+    brokers: &[String],
+) -> Result<(), CliError> {
+    match remove_topic(context, topic, brokers).await {
+        // `%RETRY%a_b` may also have the retries of group `a`. The group is gone all the same.
+        Err(error)
+            if name::is_retry_topic(topic) && error.to_string().contains(" has retries of ") =>
+        {
+            note(&format!("A topic was kept: {error}"));
+            Ok(())
+        }
+        removed => removed,
+    }
 }
 
 /// How a group gets the messages of a topic.

@@ -14,6 +14,7 @@ use super::show::{find, online};
 use crate::brokers::BrokerArgs;
 use crate::cluster::properties_of;
 use crate::completion;
+use crate::consume::tell_start;
 use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
 use crate::moment::{self, MOMENT, Moment};
@@ -57,7 +58,7 @@ struct TargetArgs {
     to: Option<Start>,
     /// To the first messages that were stored at this time or later: '2026-12-18 18:20:05' in UTC, or
     /// '2h' for two hours ago.
-    #[arg(long, value_name = MOMENT, value_parser = moment::parse)]
+    #[arg(long, value_name = MOMENT, value_parser = moment::parse_past)]
     to_time: Option<Moment>,
     /// To this queue offset.
     #[arg(long, value_name = "OFFSET", requires = "queue")]
@@ -148,6 +149,7 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
     find(&mut context, &args.group).await?;
     let start = args.to.start();
+    tell_start("The time", Some(start));
     let mut moves = Moves {
         group: args.group.clone(),
         ..Moves::default()
@@ -181,6 +183,7 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CliError> {
     moves
         .queues
         .sort_by_key(|row| (row.broker.clone(), row.queue));
+    warn_of_skipped(&mut context, &moves).await?;
     if !args.yes {
         note(ONLY_SHOWN);
         return context.print(&moves);
@@ -192,6 +195,32 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CliError> {
     context
         .print(&moves)
         .and(context.check_whole(&args.brokers))
+}
+
+/// Says how many of the messages that the group is owed lie before its new offsets.
+async fn warn_of_skipped(context: &mut Context, moves: &Moves) -> Result<(), CliError> {
+    let mut targets = BTreeMap::<(&str, &str), BTreeMap<i64, u64>>::new();
+    for row in &moves.queues {
+        let queues = targets.entry((&row.topic, &row.broker)).or_default();
+        queues.insert(row.queue.into(), row.to_offset);
+    }
+    let mut skipped = BTreeMap::<&str, u64>::new();
+    for ((topic, broker), queues) in targets {
+        let progress = ask_progress(context, broker, &moves.group, Some(topic)).await?;
+        let rows = progress.stats.offset_table.into_iter();
+        for (queue, offsets) in rows.filter(|(queue, _)| queue.topic == topic) {
+            let (from, to) = (offsets.consumer_offset, queues.get(&queue.queue_id.into()));
+            let passed = to.map_or(0, |to| to.saturating_sub(from.max(0).unsigned_abs()));
+            *skipped.entry(topic).or_default() += passed;
+        }
+    }
+    for (topic, messages) in skipped.into_iter().filter(|(_, messages)| *messages > 0) {
+        note(&format!(
+            "warning: unconsumed messages of {topic} are skipped: {messages} for group {}",
+            moves.group
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the group's current and new offset in a queue.
@@ -364,6 +393,7 @@ pub(super) async fn clone(args: &CloneArgs) -> Result<(), CliError> {
     }
     let order = |row: &Move| (row.topic.clone(), row.broker.clone(), row.queue);
     moves.queues.sort_by_key(order);
+    warn_of_skipped(&mut context, &moves).await?;
     if !args.yes {
         note(ONLY_SHOWN);
         return context.print(&moves);

@@ -30,7 +30,7 @@ pub struct FindArgs {
     queue: Option<u32>,
     /// Only messages that were stored at this time or later: '2026-12-18 18:20:05' in UTC, or '2h' for
     /// two hours ago.
-    #[arg(long, value_name = MOMENT, value_parser = moment::parse)]
+    #[arg(long, value_name = MOMENT, value_parser = moment::parse_past)]
     since: Option<Moment>,
     /// Only messages that were stored at this time or before.
     #[arg(long, value_name = MOMENT, value_parser = moment::parse)]
@@ -61,6 +61,8 @@ struct WantedArgs {
 
 pub(super) async fn run(args: &FindArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
+    Moment::tell("--since", args.since);
+    Moment::tell("--until", args.until);
     let mut found = Vec::new();
     for broker in context.brokers_of_topic(&args.topic, &args.brokers).await? {
         let messages = match (args.by.offset, args.queue) {

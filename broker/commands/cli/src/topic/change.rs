@@ -6,13 +6,15 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use raftmq_client::put_topic;
 use raftmq_remoting::body::{
-    ACCEPT_LOSS, CatalogRequest, PERM_INHERIT, PERM_READ, PERM_WRITE, Presence, TopicConfig,
-    TopicPatch, TopicStatsTable, is_ordered,
+    ACCEPT_LOSS, CatalogRequest, GroupLoss, PERM_INHERIT, PERM_READ, PERM_WRITE, Presence,
+    TopicConfig, TopicPatch, TopicStatsTable, is_ordered,
 };
 use raftmq_remoting::{RemotingCommand, RequestCode, name, request};
 use serde::Serialize;
 
+use super::fewer_queues::Shrink;
 use super::list::{MESSAGE_TYPE, config_of, groups_of, is_of_users, perm_text};
+use super::losses::Forecast;
 use super::retention::would_delete;
 use crate::brokers::BrokerArgs;
 use crate::catalog::{Carried, NO_CATALOG};
@@ -71,7 +73,8 @@ pub struct DeleteArgs {
 /// How a topic is set up.
 #[derive(Debug, Clone, Args)]
 struct SettingArgs {
-    /// Queues on each broker, for producers and consumers alike [default of a new topic: 8].
+    /// Queues on each broker, for producers and consumers alike. Surplus queues stay readable while they have
+    /// unconsumed messages [default of a new topic: 8].
     #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..=QUEUES_MAX))]
     queues: Option<u32>,
     /// Queues that consumers read; overrides --queues.
@@ -323,13 +326,19 @@ impl PutArgs {
         let Some(messages) = would_delete(context, &all, &self.topic, &changes).await? else {
             return Ok(settings);
         };
-        let unknown = context.down.names().first().filter(|_| is_for_all);
-        let loss = match unknown {
+        let unknown = context.down.names().first().filter(|_| is_for_all).cloned();
+        let loss = match &unknown {
             Some(name) => {
                 format!("about {messages} messages, and perhaps some at {name}, which is down")
             }
             None => format!("about {messages} messages"),
         };
+        if messages > 0 {
+            let request = request::topic_usage(&self.topic, &changes);
+            Forecast::ask(context, &all, &request)
+                .await?
+                .tell(&self.topic);
+        }
         match (messages > 0 || unknown.is_some(), self.yes) {
             (false, _) => {}
             (true, true) => note(&format!("This retention deletes {loss}.")),
@@ -469,7 +478,7 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
         return Err(CliError::Usage(text.to_owned()));
     }
     let mut context = args.connect.context()?;
-    let (topic, mut changes) = (&args.topic, Vec::new());
+    let topic = &args.topic;
     let brokers = context.brokers_of_topic(topic, &args.brokers).await?;
     let mut present = BTreeMap::new();
     for broker in &brokers {
@@ -480,29 +489,12 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
     }
     let before = present[&brokers[0]].clone();
     args.shared_with_others(&mut context, Some(&before)).await?;
-    let mut after = before.clone();
     let settings = args.with_consent(&mut context).await?;
+    let mut after = before.clone();
     settings.apply(&mut after);
-    let carried = args
-        .put_everywhere(
-            &mut context,
-            &brokers,
-            (&settings, &after, Presence::Existing),
-        )
+    let changes = args
+        .change_keeping_messages(&mut context, &present, settings)
         .await?;
-    for broker in brokers
-        .into_iter()
-        .filter(|name| !carried.missed.contains(name))
-    {
-        let mut config = config_of(&mut context, &broker, topic).await?;
-        if !carried.members.contains(&broker) {
-            settings.apply(&mut config);
-            put(&mut context, broker.clone(), &config).await?;
-            config = config_of(&mut context, &broker, topic).await?;
-        }
-        tell_changes(&broker, &present[&broker], &config);
-        changes.push(TopicChange::of(broker, &config));
-    }
     if before.is_ordered() && before.write_queue_nums != after.write_queue_nums {
         let has_catalog = |change: &TopicChange| context.down.catalogs.contains_key(&change.broker);
         note(
@@ -521,6 +513,77 @@ pub(super) async fn update(args: &PutArgs) -> Result<(), CliError> {
         .and(context.check_whole(&args.brokers))
 }
 
+impl PutArgs {
+    /// Makes the change. Unless `--read-queues` says otherwise, queues with unconsumed messages stay readable.
+    async fn change_keeping_messages(
+        &self,
+        context: &mut Context,
+        present: &BTreeMap<String, TopicConfig>,
+        mut settings: SettingArgs,
+    ) -> Result<Vec<TopicChange>, CliError> {
+        let wanted = settings.read_queues.or(settings.queues);
+        let shrink = wanted.and_then(|wanted| Shrink::of(&self.topic, wanted, present));
+        let mut configs;
+        match shrink {
+            Some(shrink) if settings.read_queues.is_none() => {
+                let mut down = Vec::from_iter(context.down.names().iter().cloned());
+                down.retain(|_| !self.brokers.names_brokers());
+                let (count, _) = shrink.keep(context, &down).await?;
+                settings.read_queues = Some(count);
+                configs = self.change(context, present, &settings).await?;
+                // Producers use their old route for a while, so a message may have come in between.
+                let (needed, why) = shrink.keep(context, &down).await?;
+                if needed != count {
+                    // Removing an attribute a second time would fail.
+                    settings.attribute.clear();
+                    settings.read_queues = Some(needed);
+                    configs = self.change(context, present, &settings).await?;
+                }
+                why.inspect(|why| note(why));
+            }
+            Some(shrink) => {
+                shrink.warn(context).await?;
+                configs = self.change(context, present, &settings).await?;
+            }
+            None => configs = self.change(context, present, &settings).await?,
+        }
+        let told = |(broker, config): (String, TopicConfig)| {
+            tell_changes(&broker, &present[&broker], &config);
+            TopicChange::of(broker, &config)
+        };
+        Ok(configs.into_iter().map(told).collect())
+    }
+
+    /// Changes the topic under the names that have it. Returns what each has then, unless it gets the change later.
+    async fn change(
+        &self,
+        context: &mut Context,
+        present: &BTreeMap<String, TopicConfig>,
+        settings: &SettingArgs,
+    ) -> Result<BTreeMap<String, TopicConfig>, CliError> {
+        let (topic, brokers) = (&self.topic, Vec::from_iter(present.keys().cloned()));
+        let mut after = present[&brokers[0]].clone();
+        settings.apply(&mut after);
+        let carried = self
+            .put_everywhere(context, &brokers, (settings, &after, Presence::Existing))
+            .await?;
+        let mut configs = BTreeMap::new();
+        for broker in brokers
+            .into_iter()
+            .filter(|name| !carried.missed.contains(name))
+        {
+            let mut config = config_of(context, &broker, topic).await?;
+            if !carried.members.contains(&broker) {
+                settings.apply(&mut config);
+                put(context, broker.clone(), &config).await?;
+                config = config_of(context, &broker, topic).await?;
+            }
+            configs.insert(broker, config);
+        }
+        Ok(configs)
+    }
+}
+
 fn tell_changes(broker: &str, before: &TopicConfig, after: &TopicConfig) {
     let values = |config: &TopicConfig| {
         let fields = [
@@ -536,11 +599,6 @@ fn tell_changes(broker: &str, before: &TopicConfig, after: &TopicConfig) {
             .collect()
     };
     note_changes(broker, &values(before), &values(after));
-    if after.read_queue_nums < before.read_queue_nums {
-        note(&format!(
-            "warning: consumers no longer see the messages in the other queues at {broker}, until the number is raised again"
-        ));
-    }
 }
 
 async fn put(
@@ -566,6 +624,8 @@ pub(crate) struct TopicDeletion {
     messages: i64,
     /// Groups that consume it.
     groups: Vec<String>,
+    /// What they have not consumed, with the retries of popped messages; null if a broker does not tell.
+    losses: Option<Vec<GroupLoss>>,
     /// False for a dry run, without `--yes`.
     deleted: bool,
 }
@@ -631,8 +691,11 @@ async fn look(context: &mut Context, topic: &str) -> Result<TopicDeletion, CliEr
                 .delayed_retries;
         }
     }
+    let forecast = Forecast::ask(context, &brokers, &request::lost_with(topic)).await?;
+    forecast.tell(topic);
     Ok(TopicDeletion {
         topic: topic.to_owned(),
+        losses: forecast.unknown.is_empty().then_some(forecast.losses),
         brokers,
         messages,
         groups: groups.into_iter().collect(),

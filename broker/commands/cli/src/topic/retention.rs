@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use raftmq_remoting::body::{Holder, TopicUsage};
+use raftmq_remoting::body::{GroupLoss, Holder, TopicUsage};
 use raftmq_remoting::{ResponseCode, request};
 use serde::Serialize;
 
+use super::losses::Forecast;
 use crate::brokers::BrokerArgs;
 use crate::completion;
 use crate::context::{ConnectArgs, Context};
@@ -34,7 +35,7 @@ pub struct PurgeArgs {
     #[arg(add = completion::topics())]
     topic: String,
     /// Only the messages that were stored before this time, such as '2026-12-18 18:20:05' (UTC) or 2h (ago).
-    #[arg(long, value_name = MOMENT, value_parser = moment::parse)]
+    #[arg(long, value_name = MOMENT, value_parser = moment::parse_past)]
     before: Option<Moment>,
     /// Do it; without this option, the command only shows what it would delete.
     #[arg(long)]
@@ -88,6 +89,8 @@ pub(crate) struct Purge {
     deleted: bool,
     /// Members that did not answer, and may have messages that the count leaves out.
     silent_members: u64,
+    /// What consumer groups have not consumed of them; null if the broker does not tell.
+    losses: Option<Vec<GroupLoss>>,
 }
 
 impl Report for Vec<Purge> {
@@ -154,6 +157,7 @@ pub(super) async fn would_delete(
 
 pub(super) async fn purge(args: &PurgeArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
+    Moment::tell("--before", args.before);
     let mut purges = Vec::new();
     // Every broker name must be able to do it before the first one does.
     for broker in context.brokers_of_topic(&args.topic, &args.brokers).await? {
@@ -170,6 +174,11 @@ pub(super) async fn purge(args: &PurgeArgs) -> Result<(), CliError> {
         );
         return Err(CliError::Failed(text));
     }
+    let mut forecast = Forecast::default();
+    for purge in &purges {
+        forecast.add(&purge.broker, purge.losses.clone());
+    }
+    forecast.tell(&args.topic);
     if !args.yes {
         note("Nothing was deleted. Repeat the command with --yes to delete.");
     } else {
@@ -210,6 +219,7 @@ impl PurgeArgs {
             messages: answered.number("messages")?,
             deleted,
             silent_members: answered.number("silentMembers")?,
+            losses: answered.body().ok(),
         })
     }
 }
@@ -224,5 +234,9 @@ mod tests {
         assert_documented("`topic usage`", &UsageRow::default());
         assert_documented("`topic usage`, each of `holders`", &Holder::default());
         assert_documented("`topic purge`", &Purge::default());
+        assert_documented(
+            "`topic purge`, `topic delete`, each of `losses`",
+            &GroupLoss::default(),
+        );
     }
 }

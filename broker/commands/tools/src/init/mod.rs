@@ -136,14 +136,7 @@ fn is_loopback(host: &str) -> bool {
 
 /// Quotes a word for a shell.
 fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    match text
-        .chars()
-        .all(|char| char.is_alphanumeric() || "/._-".contains(char))
-    {
-        true => text,
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    crate::terminal::shell_word(&path.display().to_string())
 }
 
 impl InitArgs {

@@ -396,8 +396,10 @@ impl Description {
             ("httpPort", port_of(&node.http_address).to_owned()),
             // The port is reachable only from this machine.
             ("consoleWriteEnable", "true".to_owned()),
-            // A developer's disk is often fuller than 75 %, where a server would begin to delete.
+            // A developer's disk is often fuller than 85 %, where a server would delete messages.
             ("diskMaxUsedSpaceRatio", "95".to_owned()),
+            ("diskSpaceCleanForciblyRatio", "97".to_owned()),
+            ("diskSpaceWarningLevelRatio", "98".to_owned()),
         ];
         let line = |(key, value): &(&str, String)| format!("{key}={value}\n");
         let mut text: String = settings.iter().map(line).collect();

@@ -8,7 +8,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::{Args, ValueEnum};
-use raftmq_cli::{Moment, parse_moment};
+use raftmq_cli::{Moment, parse_moment, parse_past_moment};
 use raftmq_remoting::{
     compression::plain_body,
     message::{MessageView, patch_physical_offset, patch_queue_offset},
@@ -38,7 +38,7 @@ pub struct ExportArgs {
     #[arg(long)]
     topic: Option<String>,
     /// Only messages stored at this time or later: '2026-12-18 18:20:05' in UTC, or '2h' for two hours ago.
-    #[arg(long, value_name = "TIME", value_parser = parse_moment, default_value = "0")]
+    #[arg(long, value_name = "TIME", value_parser = parse_past_moment, default_value = "0")]
     from: Moment,
     /// Only messages stored before this time.
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
@@ -64,6 +64,8 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), LogError> {
     if args.output == ExportForm::Rocketmq && io::stdout().is_terminal() {
         return Err(LogError::Terminal);
     }
+    Moment::tell("--from", Some(args.from).filter(|from| from.0 > 0));
+    Moment::tell("--to", args.to);
     if args.to.is_some_and(|to| to < args.from) {
         return Err(LogError::EmptyRange);
     }

@@ -16,7 +16,7 @@ use std::{
 
 use clap::Args;
 use raftmq_archive::{ArchiveError, Goal, Source};
-use raftmq_cli::{CliError, ConnectArgs, Moment, parse_moment};
+use raftmq_cli::{CliError, ConnectArgs, Moment, parse_past_moment};
 use raftmq_client::ClientError;
 use raftmq_config::BrokerConfig;
 use raftmq_store::StoreError;
@@ -104,7 +104,7 @@ struct TypedTime {
 }
 
 fn typed_time(text: &str) -> Result<TypedTime, String> {
-    let (ms, text) = (parse_moment(text)?.0, text.to_owned());
+    let (ms, text) = (parse_past_moment(text)?.0, text.to_owned());
     Ok(TypedTime { ms, text })
 }
 
@@ -116,6 +116,9 @@ fn say(line: impl Display) {
 pub(crate) async fn run(args: &RestoreArgs) -> Result<(), RestoreError> {
     let config = args.archive.to_restore()?;
     let mut source = Source::of(&config)?;
+    for (option, time) in [("--from", &args.from), ("--to", &args.to)] {
+        Moment::tell(option, time.as_ref().map(|time| Moment(time.ms)));
+    }
     let goal = (args.to.as_ref().map(|time| Goal::Time(time.ms)))
         .or(args.backup.clone().map(Goal::Backup))
         .or(args.to_offset.map(Goal::Offset));

@@ -187,11 +187,8 @@ pub(super) async fn run(
     mut source: Source,
 ) -> Result<(), RestoreError> {
     let into = args.topic.target(topic)?;
-    let own = config
-        .restore
-        .broker_name
-        .as_ref()
-        .unwrap_or(&config.broker_name);
+    let restored = config.restore.broker_name.as_ref();
+    let own = restored.unwrap_or(&config.broker_name);
     let broker = args.topic.into_broker.as_ref().unwrap_or(own);
     let file = format!("raftmq-restore-{broker}-{into}.json").replace('/', "_");
     let path = args.topic.progress_file.clone().unwrap_or(file.into());
@@ -252,7 +249,35 @@ pub(super) async fn run(
         already_there: work.found.already_there,
         not_due: work.found.delayed.count(topic, replay.state()),
     };
+    if done.messages == 0 {
+        name_other_timelines(&source, &plan, from_ms).await;
+    }
     work.finish(&done, args)
+}
+
+/// Names the timelines that have a part of the log since a time which this one lacks, as after a recovery or a restore.
+async fn name_other_timelines(source: &Source, plan: &Plan, from_ms: u64) {
+    let own = &plan.outline;
+    let outlines = match source.archive.outlines().await {
+        Ok(outlines) => outlines,
+        Err(error) => {
+            return say(format_args!(
+                "warning: other timelines may have more: {error}"
+            ));
+        }
+    };
+    for other in outlines
+        .iter()
+        .filter(|other| other.timeline.id != own.timeline.id)
+    {
+        let (id, (end, until_ms)) = (&other.timeline.id, other.end());
+        if end > 0 && until_ms >= from_ms {
+            say(format_args!(
+                "timeline {id} reaches to {}, and may have other messages of the topic; --timeline {id} reads it",
+                Moment(until_ms)
+            ));
+        }
+    }
 }
 
 pub(super) fn cluster_of(
@@ -519,8 +544,7 @@ impl Work<'_> {
         if messages + already_there == 0 {
             let topic = self.topic.escape_debug();
             return Err(RestoreError::NoMessages(format!(
-                "the archive has no message of topic {topic} from {} to {time} in timeline {timeline}; `raftmq backup \
-                 list` shows whether it has others",
+                "the archive has no message of topic {topic} from {} to {time} in timeline {timeline}",
                 Moment(self.note.from_ms)
             )));
         }

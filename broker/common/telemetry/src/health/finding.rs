@@ -77,6 +77,7 @@ pub enum Cause {
     UnderReplicated,
     Unreachable,
     UsersDiffer,
+    MessagesHidden,
 }
 
 impl Cause {

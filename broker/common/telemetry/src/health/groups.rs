@@ -95,6 +95,17 @@ fn finding(reason: &str, group: &str, parts: &[&GroupTrouble]) -> Finding {
              archive. Delete the group if it is no longer used"
                 .to_owned(),
         )
+    } else if is(Cause::MessagesHidden) {
+        (
+            format!(
+                "{who} cannot get {}{of}, in queues that are no longer readable",
+                counted(count, "unread message")
+            ),
+            format!(
+                "`raftmq group lag {word}` shows the queues; make them readable with `raftmq topic update TOPIC \
+                 --read-queues NUMBER` until they are consumed"
+            ),
+        )
     } else if is(Cause::ConsumerLagGrowing) {
         let (waiting, age) = (counted(count, "message"), seconds().max());
         (

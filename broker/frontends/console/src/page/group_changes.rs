@@ -113,6 +113,13 @@ pub(super) async fn question(
             (members > 0)
                 .then_some(warning)
                 .into_iter()
+                .chain((sum.lag > 0).then(|| {
+                    format!(
+                        "It gives up {} unconsumed {}.",
+                        Count(sum.lag),
+                        plural(sum.lag, "message")
+                    )
+                }))
                 .chain(totals.notes),
         ),
         refusal: None,

@@ -20,6 +20,7 @@ mod messages;
 mod metrics;
 mod name_servers;
 mod names;
+mod past;
 mod purge;
 mod redrive;
 mod requests;
@@ -443,6 +444,10 @@ fn source(overview: &Overview) -> String {
 fn notice(done: &str) -> Option<&'static str> {
     Some(match done {
         "topic-put" => "The topic is saved.",
+        "topic-put-readable" => {
+            "The topic is saved, but more queues stay readable than you have asked for: the others may have unconsumed \
+             messages. Lower the number again when they are consumed."
+        }
         "topic-put-later" => {
             "The topic is saved. A broker name that has not answered gets the change by itself."
         }

@@ -6,7 +6,11 @@ use axum::{
     response::Response,
 };
 use raftmq_auth::{Action, Permission};
-use raftmq_remoting::{RemotingCommand, request};
+use raftmq_remoting::{
+    RemotingCommand,
+    body::{self, GroupLoss},
+    request,
+};
 use serde::Deserialize;
 
 use super::{
@@ -14,11 +18,11 @@ use super::{
     confirm::Confirmation,
     done,
     names::{Gathered, Names},
-    requests,
+    past, requests,
 };
 use crate::{
     guard::Change,
-    text::{Count, Time, encoded, parse_time, plural, shell_word},
+    text::{Count, Time, encoded, plural, shell_word},
 };
 
 #[derive(Debug, Deserialize)]
@@ -29,26 +33,31 @@ pub(super) struct Purge {
     before: String,
 }
 
+/// What a purge deletes under one broker name.
+struct Counts {
+    messages: u64,
+    silent_members: u64,
+    /// `None` if the broker does not tell.
+    losses: Option<Vec<GroupLoss>>,
+}
+
 impl Purge {
     fn before_ms(&self) -> Result<Option<u64>, Problem> {
-        let wrong = || Problem::bad("A time looks like 2026-12-18 00:04:16, in UTC.");
         let before = Some(self.before.trim()).filter(|time| !time.is_empty());
-        before
-            .map(|time| parse_time(time).ok_or_else(wrong))
-            .transpose()
+        before.map(past::parse).transpose()
     }
 
     /// Counts the messages under each name that has the topic, and the members that have not told theirs.
-    async fn count(
-        &self,
-        console: &Console,
-        names: &Names,
-    ) -> Result<Gathered<(u64, u64)>, Problem> {
+    async fn count(&self, console: &Console, names: &Names) -> Result<Gathered<Counts>, Problem> {
         console.require(Permission::topic(Action::Delete, &self.name))?;
         let request = request::purge_topic(&self.name, self.before_ms()?, true);
         let counts = |answer: RemotingCommand| {
             let number = |field| u64::try_from(answer.ext_fields.lenient_i64(field)?).ok();
-            number("messages").zip(number("silentMembers"))
+            Some(Counts {
+                messages: number("messages")?,
+                silent_members: number("silentMembers")?,
+                losses: body::decode(&answer.body).ok(),
+            })
         };
         let counted = names
             .gather(console, |_| Some(request.clone()), counts)
@@ -64,6 +73,26 @@ fn refusal(notes: &[String]) -> Option<String> {
     (!notes.is_empty()).then(|| format!("A purge needs all broker names. {}", notes.join(" ")))
 }
 
+/// Says what consumer groups lose, if anything.
+fn unconsumed(counted: &Gathered<Counts>) -> Option<String> {
+    let each = counted
+        .answers
+        .iter()
+        .map(|(_, counts)| counts.losses.clone());
+    let Some(each) = each.collect::<Option<Vec<_>>>() else {
+        return Some(
+            "Groups that have not read them lose them, and that is reported as a loss.".to_owned(),
+        );
+    };
+    let losses = GroupLoss::summed(each.into_iter().flatten());
+    (!losses.is_empty()).then(|| {
+        format!(
+            "Unconsumed messages are lost: {}.",
+            GroupLoss::list(&losses)
+        )
+    })
+}
+
 pub(super) async fn question(
     Extension(console): Extension<Console>,
     Query(purge): Query<Purge>,
@@ -74,20 +103,22 @@ pub(super) async fn question(
         purge.count(&console, &names).await?,
         purge.before_ms()?.map(Time),
     );
-    let each = counted.answers.iter().map(|(name, (messages, _))| {
-        format!(
-            "{name} deletes {} {}.",
-            Count(*messages),
-            plural(messages, "message")
-        )
-    });
+    let each = counted
+        .answers
+        .iter()
+        .map(|(name, Counts { messages, .. })| {
+            format!(
+                "{name} deletes {} {}.",
+                Count(*messages),
+                plural(messages, "message")
+            )
+        });
     let unheard = counted
         .answers
         .iter()
-        .filter(|(_, (_, silent))| *silent > 0);
+        .filter(|(_, counts)| counts.silent_members > 0);
     let unheard = unheard.map(|(name, _)| format!("Not every member of {name} has answered. Older messages that only such a member has are deleted too."));
-    let unread =
-        "Groups that have not read them lose them, and that is reported as a loss.".to_owned();
+    let unread = unconsumed(&counted);
     let kept =
         "The topic and its settings stay. Delayed messages and open transactions still arrive."
             .to_owned();
@@ -104,8 +135,14 @@ pub(super) async fn question(
     let page = Confirmation {
         frame: Frame::new(&console, &headers, &overview, ("/topics", title.clone())),
         question: title,
-        effects: each.chain([kept]).collect(),
-        warnings: unheard.chain([unread]).collect(),
+        effects: purge
+            .before_ms()?
+            .map(past::describe)
+            .into_iter()
+            .chain(each)
+            .chain([kept])
+            .collect(),
+        warnings: unheard.chain(unread).collect(),
         refusal: refusal(&counted.notes),
         command: format!(
             "raftmq topic purge {}{option} --yes",

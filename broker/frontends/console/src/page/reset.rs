@@ -23,14 +23,13 @@ use raftmq_remoting::{
 };
 use serde::Deserialize;
 
-use super::{Console, Frame, Problem, done, names::Names, render, requests};
+use super::{Console, Frame, Problem, done, names::Names, past, render, requests};
 use crate::{
     guard::Change,
     read::{
         groups::{self, Move, Progress, Target},
         largest,
     },
-    text::parse_time,
 };
 
 /// Form for a reset, both for the preview and for the reset itself.
@@ -50,11 +49,10 @@ impl Reset {
         match self.to.as_str() {
             "earliest" => Ok(Target::Earliest),
             "latest" => Ok(Target::Latest),
-            _ => parse_time(&self.time).map(Target::Time).ok_or_else(|| {
-                let text =
-                    "Choose where the group continues: a time looks like 2026-12-18 00:04, in UTC.";
-                Problem::bad(text)
-            }),
+            _ if self.time.trim().is_empty() => Err(Problem::bad(
+                "Choose where the group continues: a time looks like 2026-12-18 00:04, in UTC.",
+            )),
+            _ => past::parse(&self.time).map(Target::Time),
         }
     }
 
@@ -109,6 +107,8 @@ impl Reset {
 struct ResetPage {
     frame: Frame,
     reset: Reset,
+    /// How its time was understood, if it has one.
+    moment: Option<String>,
     /// Each with its broker name. If there are many, only those that move furthest.
     moves: Vec<(String, Move)>,
     queues_total: usize,
@@ -149,6 +149,10 @@ pub(super) async fn preview(
     let title = format!("Reset {}", reset.group);
     let page = ResetPage {
         frame: Frame::new(&console, &headers, &overview, ("/groups", title)),
+        moment: match target {
+            Target::Time(time_ms) => Some(past::describe(time_ms)),
+            Target::Earliest | Target::Latest => None,
+        },
         queues_total: moves.len(),
         again: moves.iter().map(|(_, one)| one.again()).sum(),
         skipped: moves.iter().map(|(_, one)| one.skipped()).sum(),

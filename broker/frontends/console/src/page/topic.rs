@@ -10,7 +10,7 @@ use axum::{
 };
 use raftmq_auth::{Action, Permission};
 use raftmq_remoting::{
-    body::{PERM_READ, PERM_WRITE, QueueTotals, TopicConfig, TopicTotals, TopicUsage},
+    body::{GroupLoss, PERM_READ, PERM_WRITE, QueueTotals, TopicConfig, TopicTotals, TopicUsage},
     request,
 };
 use raftmq_state::{limits::QUEUES_PER_TOPIC_MAX, retention};
@@ -106,6 +106,12 @@ impl TopicPage {
         Vec::from_iter(own.map(|(key, value)| format!("{key}={value}"))).join(", ")
     }
 
+    /// Says what the groups lose with the topic, if anything.
+    fn unconsumed(&self) -> Option<String> {
+        let losses = self.usage.as_ref()?.losses.as_ref()?;
+        (!losses.is_empty()).then(|| GroupLoss::list(losses))
+    }
+
     fn has_perm(&self, perm: &i32) -> bool {
         self.wanted.perm & (PERM_READ | PERM_WRITE) == *perm
     }
@@ -178,10 +184,7 @@ async fn usage(
         let (_, totals) = by_name
             .iter()
             .find(|(holder, _)| holder == name && (is_led || name != names.own))?;
-        Some(request::topic_usage(
-            &totals.config.topic_name,
-            &BTreeMap::new(),
-        ))
+        Some(request::lost_with(&totals.config.topic_name))
     };
     let told = names
         .gather(console, request_for, json::<TopicUsage>)
@@ -189,6 +192,10 @@ async fn usage(
         .ok()?
         .answers;
     let (mut sum, is_whole) = (TopicUsage::default(), told.len() == by_name.len());
+    let losses = told
+        .iter()
+        .flat_map(|(_, usage)| usage.losses.iter().flatten().cloned());
+    sum.losses = Some(GroupLoss::summed(losses));
     for (_, usage) in told {
         sum.bytes = sum.bytes.saturating_add(usage.bytes);
         for holder in usage.holders {

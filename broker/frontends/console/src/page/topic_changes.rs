@@ -6,13 +6,19 @@ use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{
         ACCEPT_LOSS, CatalogRequest, PERM_INHERIT, Presence, TopicConfig, TopicPatch, TopicTotals,
+        TopicUsage,
     },
     name, request,
 };
 use raftmq_state::retention;
 use serde::Deserialize;
 
-use super::{Console, Problem, done, names::Names, requests, topic::wanted};
+use super::{
+    Console, Problem, done,
+    names::{Names, json},
+    requests,
+    topic::wanted,
+};
 use crate::{guard::Change, read::topics};
 
 /// Form for a topic's configuration. The broker validates it.
@@ -74,7 +80,7 @@ pub(super) async fn put(
     if !form.is_new && shown.is_none() && !missing.is_empty() {
         return Err(Problem::not_found_among("topic", topic, &missing));
     }
-    let patch = form.patch(shown);
+    let mut patch = form.patch(shown);
     if shown.is_some() && patch.read_queues.is_some() && !missing.is_empty() {
         return Err(Problem::bad(format!(
             "Nothing was changed, because a broker name with more queues would have its messages hidden. {} To change the \
@@ -84,6 +90,8 @@ pub(super) async fn put(
         )));
     }
     check_nothing_shrinks_unseen(&patch, shown, &by_name)?;
+    let asked = patch.read_queues;
+    patch.read_queues = readable(&console, &names, asked, &by_name).await?;
     let is_late = apply(&console, &names, &patch, shown.is_none()).await?;
     let moves_keys = by_name
         .iter()
@@ -91,10 +99,40 @@ pub(super) async fn put(
     let notice = match (patch.in_order && moves_keys, names.shares(&names.own)) {
         (true, true) => "topic-resizing",
         (true, false) => "topic-resized",
+        _ if patch.read_queues != asked => "topic-put-readable",
         _ if is_late => "topic-put-later",
         _ => "topic-put",
     };
     Ok(done("/topic", &[("name", topic), ("done", notice)]))
+}
+
+/// Returns how many queues stay readable if a number is asked for: also those in which a group may be owed messages.
+async fn readable(
+    console: &Console,
+    names: &Names,
+    asked: Option<u32>,
+    by_name: &[(String, TopicTotals)],
+) -> Result<Option<u32>, Problem> {
+    let Some(asked) = asked else { return Ok(None) };
+    let larger = || {
+        by_name
+            .iter()
+            .filter(|(_, one)| one.config.read_queue_nums > asked)
+    };
+    let request_for = |name: &str| {
+        let (_, totals) = larger().find(|(holder, _)| holder == name)?;
+        Some(request::hidden_by(&totals.config.topic_name, asked))
+    };
+    let told = names
+        .gather(console, request_for, json::<TopicUsage>)
+        .await?
+        .answers;
+    let needed = larger().map(|(name, one)| {
+        let usage = told.iter().find(|(holder, _)| holder == name);
+        let needed = usage.and_then(|(_, usage)| usage.read_queues_needed);
+        needed.unwrap_or(u32::MAX).min(one.config.read_queue_nums)
+    });
+    Ok(Some(needed.fold(asked, u32::max)))
 }
 
 /// Returns the topic under each name that has it, and why other names are missing. A visitor who may create a topic need not

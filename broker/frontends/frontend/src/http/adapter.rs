@@ -1,5 +1,6 @@
 //! Connects the broker to the admin service and the probes of the HTTP port.
 
+use std::collections::BTreeMap;
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::extract::Request;
@@ -13,6 +14,7 @@ use raftmq_remoting::{
 };
 use raftmq_replica::raft::Consensus;
 use raftmq_server::server;
+use raftmq_service::storage::GetUsage;
 use raftmq_service::{
     access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission},
     archive::{CreateBackup, CreatedBackup, DeleteBackup, PlanRestore, RestorePlan},
@@ -407,6 +409,17 @@ impl AdminOps for Admin {
     fn wanted_topic(&self, topic: &str) -> Option<TopicConfig> {
         let get = self.authorize(GetTopic { topic }).ok()?;
         self.broker.services.metadata.wanted_topic(get)
+    }
+
+    fn read_queues_needed<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> BoxFuture<'a, Result<Option<u32>, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(GetUsage::new(topic, BTreeMap::new()))?;
+            let needed = self.broker.services.storage.read_queues_needed(asked).await;
+            needed.map(Some).map_err(|error| self.change_error(error))
+        })
     }
 
     fn forget_name<'a>(

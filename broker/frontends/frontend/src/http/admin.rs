@@ -203,6 +203,15 @@ pub trait AdminOps: Send + Sync {
         None
     }
 
+    /// Returns how many queues of a topic must be readable for the consumer groups to get all that they are owed.
+    #[doc(hidden)]
+    fn read_queues_needed<'a>(
+        &'a self,
+        _topic: &'a str,
+    ) -> BoxFuture<'a, Result<Option<u32>, AdminError>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// Gives up a broker name that no name server lists, if this node leads. Idempotent.
     fn forget_name<'a>(
         &'a self,

@@ -41,7 +41,9 @@ pub(super) async fn get_topic(
         .find(|resize| resize.phase != ResizeStatus::DONE);
     let waits =
         resize.map(|resize| Some(resize.waits_for.join("; ")).filter(|waits| !waits.is_empty()));
+    let needed = ops.read_queues_needed(&request.topic).await;
     Ok(admin::GetTopicResponse {
+        read_queues_needed: needed.map_err(|error| to_grpc_status(&error))?,
         resizing: waits.map_or_else(String::new, |waits| {
             waits.unwrap_or_else(|| "its next step".to_owned())
         }),

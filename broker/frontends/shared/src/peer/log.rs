@@ -34,7 +34,9 @@ impl LogPeers for PeerClient {
     fn disk(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<DiskReport>> {
         Box::pin(async move {
             let report = self.brief_report(member, deadline).await?;
-            Some(DiskReport::new(report.is_disk_full, report.disk_free_bytes))
+            let mut disk = DiskReport::new(report.is_disk_full, report.disk_free_bytes);
+            disk.volume_bytes = report.disk_bytes;
+            Some(disk)
         })
     }
 

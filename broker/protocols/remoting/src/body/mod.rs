@@ -39,7 +39,7 @@ pub use pop::{
     BatchAck, BatchAckRequest, MessageQueueAssignment, MessageRequestMode, MessageRequestModes,
     QueryAssignmentRequest, QueryAssignmentResponse,
 };
-pub use retention::{ACCEPT_LOSS, Holder, TopicUsage};
+pub use retention::{ACCEPT_LOSS, GroupLoss, Holder, TopicUsage};
 pub use route::{
     BrokerData, ClusterInfo, LAYOUT_ATTRIBUTE, LAYOUT_FIELD, QueueData, RegisterBrokerBody,
     SEND_ONLY_SUFFIX, TopicRouteData,

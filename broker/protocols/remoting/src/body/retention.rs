@@ -1,5 +1,7 @@
 //! What RaftMQ's tools learn of the space that a topic takes. RocketMQ has none of this.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// Given as `true` with attributes of a topic, it allows a retention that deletes messages. It is not stored.
@@ -16,6 +18,62 @@ pub struct TopicUsage {
     pub holders: Vec<Holder>,
     /// How many messages would go if the attributes of the request were set.
     pub would_delete: u64,
+    /// What consumer groups would lose by the change that the request describes; `None` from releases before 0.5.0.
+    #[doc(hidden)]
+    pub losses: Option<Vec<GroupLoss>>,
+    /// How many queues must be readable for the groups to get all that they are owed.
+    #[doc(hidden)]
+    pub read_queues_needed: Option<u32>,
+}
+
+/// Messages that a consumer group has not consumed, and that a change deletes or hides.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct GroupLoss {
+    /// Empty for all the groups that the caller may not see.
+    pub group: String,
+    pub messages: u64,
+}
+
+#[doc(hidden)]
+impl GroupLoss {
+    /// Most groups that [`Self::list`] names.
+    const LISTED_MAX: usize = 10;
+
+    #[must_use]
+    pub fn new(group: String, messages: u64) -> Self {
+        Self { group, messages }
+    }
+
+    /// Adds up the parts of each group. The largest loss comes first.
+    pub fn summed(parts: impl Iterator<Item = Self>) -> Vec<Self> {
+        let mut sums = BTreeMap::<String, u64>::new();
+        for Self { group, messages } in parts {
+            let sum = sums.entry(group).or_default();
+            *sum = sum.saturating_add(messages);
+        }
+        let each = sums.into_iter();
+        let mut all = Vec::from_iter(each.map(|(group, messages)| Self { group, messages }));
+        all.sort_by_key(|loss| std::cmp::Reverse(loss.messages));
+        all
+    }
+
+    /// Returns words such as `6 for group billing, 2 for group audit`.
+    #[must_use]
+    pub fn list(losses: &[Self]) -> String {
+        let (named, others) = losses.split_at(losses.len().min(Self::LISTED_MAX));
+        let mut parts = Vec::from_iter(named.iter().map(|loss| match loss.group.as_str() {
+            "" => format!("{} for groups that you may not see", loss.messages),
+            group => format!("{} for group {group}", loss.messages),
+        }));
+        if !others.is_empty() {
+            let each = others.iter().map(|loss| loss.messages);
+            let messages = each.fold(0, u64::saturating_add);
+            parts.push(format!("{messages} for {} more groups", others.len()));
+        }
+        parts.join(", ")
+    }
 }
 
 /// Somebody who needs the newest messages of a topic.

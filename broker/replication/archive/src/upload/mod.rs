@@ -19,6 +19,7 @@ use futures::future::join;
 use raftmq_config::BrokerConfig;
 use raftmq_host::clock::Clock;
 use raftmq_replica::{machine::Machine, raft::Consensus};
+use raftmq_store::Boundary;
 use raftmq_telemetry::{metrics::Metrics, status::ArchiveStatus};
 use tokio::{
     sync::watch,
@@ -145,6 +146,14 @@ impl Archiver {
                 () = Box::pin(work) => {}
             }
         }
+    }
+
+    /// Returns this group's timeline and its end, as this node has last seen them.
+    #[doc(hidden)]
+    pub fn last_end(&self) -> Option<(String, Boundary)> {
+        let known = self.known.borrow();
+        let outline = known.outline.as_ref()?;
+        Some((outline.timeline.id.clone(), outline.last_boundary()?))
     }
 
     async fn upload(&self, term: u64) {

@@ -6,11 +6,11 @@ use raftmq_groups::clients::subscriptions;
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
-    lookup::poppers_of,
+    lookup::refuse_owed_retries,
     node::Node,
 };
 use raftmq_remoting::name;
-use raftmq_state::{Command, State, catalog::Kind};
+use raftmq_state::{Command, catalog::Kind};
 
 use super::{MetadataService, system::refuse_system_topic};
 use crate::catalog::{Reach, is_shared_topic};
@@ -131,30 +131,4 @@ fn check_topic(node: &Node, topic: &str) -> Result<(), Error> {
         ));
     }
     refuse_system_topic(node, topic)
-}
-
-/// Refuses to delete `%RETRY%a_b`, as tools do with group `a_b`, while it has retries of topic `b` for group `a`.
-fn refuse_owed_retries(state: &State, retry: &str) -> Result<(), Error> {
-    let queues = || {
-        (0..).zip(
-            state
-                .topic(retry)
-                .into_iter()
-                .flat_map(|topic| &topic.queues),
-        )
-    };
-    let is_owed = |group: &str| {
-        queues().any(|(queue_id, queue)| {
-            let offset = state.consumer_offset(group, retry, queue_id);
-            offset.is_some_and(|offset| offset < queue.next_offset)
-                || state.pops.count_in(group, retry, queue_id) > 0
-        })
-    };
-    match poppers_of(state, retry).find(|(group, _)| is_owed(group)) {
-        None => Ok(()),
-        Some((group, topic)) => Err(Error::new(
-            Cause::Conflict,
-            format!("{retry} has retries of topic {topic} that group {group} has not consumed yet"),
-        )),
-    }
 }

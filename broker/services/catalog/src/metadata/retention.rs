@@ -1,14 +1,16 @@
-//! Checks a change of a topic's retention against its other attributes, and against its messages.
+//! Checks a change of a topic's retention against its other attributes and its messages, and protects the retries of
+//! other groups.
 
 use std::collections::BTreeMap;
 
-use raftmq_maintenance::retention::{is_stricter, would_delete};
+use raftmq_maintenance::retention::{is_stricter, losses_by, would_delete};
 use raftmq_node::{
     access::{Action, Caller, Permission},
     error::{Cause, Error},
+    lookup::{poppers_of, refuse_owed_retries},
 };
 use raftmq_produce::dedup;
-use raftmq_remoting::body::ACCEPT_LOSS;
+use raftmq_remoting::body::{ACCEPT_LOSS, GroupLoss, PERM_READ, TopicConfig};
 use raftmq_state::{
     changed_attributes,
     retention::{RESERVE_TIME, Retention, TIME},
@@ -18,6 +20,31 @@ use super::MetadataService;
 use crate::catalog::is_shared_topic;
 
 impl MetadataService {
+    /// Refuses a change that would take retries from a group that pops. The attributes are marked as changes.
+    pub(super) fn check_retries(&self, caller: &Caller, wanted: &TopicConfig) -> Result<(), Error> {
+        let (node, topic) = (&self.node, wanted.topic_name.as_str());
+        let poppers = Vec::from_iter(poppers_of(&node.machine.state(), topic));
+        if poppers.is_empty() {
+            return Ok(());
+        }
+        let present = node.topic(topic, TopicConfig::clone);
+        let present = present.unwrap_or_else(|| TopicConfig::new(topic, 1, PERM_READ));
+        let mut changes = wanted.attributes.clone();
+        changes.remove(&format!("+{ACCEPT_LOSS}"));
+        let old = Retention::of(topic, &present.attributes);
+        let new = changed_attributes(Some(&present.attributes), changes);
+        let deletes = new.is_ok_and(|new| is_stricter(node, Retention::of(topic, &new), old));
+        let hides = wanted.read_queue_nums < present.read_queue_nums
+            || present.perm & !wanted.perm & PERM_READ != 0;
+        if !deletes && !hides {
+            return Ok(());
+        }
+        refuse_owed_retries(&node.machine.state(), topic)?;
+        // The setting also applies to the retries that are still to come.
+        let mut groups = poppers.into_iter();
+        groups.try_for_each(|(group, _)| caller.require(Permission::group(Action::Delete, group)))
+    }
+
     /// Takes the consent to a loss out of the changes, which are marked with their signs.
     pub(super) async fn check_retention(
         &self,
@@ -70,8 +97,15 @@ impl MetadataService {
         } else {
             ""
         };
+        let unconsumed = match losses_by(node, caller, topic, changes.clone())
+            .await?
+            .as_slice()
+        {
+            [] => String::new(),
+            losses => format!(" (unconsumed: {})", GroupLoss::list(losses)),
+        };
         refuse(format!(
-            "this retention would delete about {messages} messages of {topic} at {name}{others}; to accept that, also give the \
+            "this retention would delete about {messages} messages of {topic} at {name}{unconsumed}{others}; to accept that, also give the \
              attribute {ACCEPT_LOSS}=true"
         ))
     }

@@ -102,6 +102,7 @@ impl MetadataService {
         let mut configs = configs.collect::<Result<Vec<_>, _>>()?;
         for config in &mut configs {
             self.check_other_levels(&config.attributes).await?;
+            self.check_retries(caller, config)?;
             self.check_retention(caller, &config.topic_name, &mut config.attributes)
                 .await?;
         }

@@ -5,9 +5,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
+    lookup::refuse_owed_retries,
     node::{Node, members::ask_each, purged},
 };
-use raftmq_remoting::name;
+use raftmq_remoting::{body::GroupLoss, name};
 use raftmq_replica::lag;
 use raftmq_state::{
     Command,
@@ -23,6 +24,7 @@ use super::{
     expiry::Expiry,
     needs::{GroupCursors, TopicQueues},
     off_thread,
+    owed::{self, Readers},
 };
 
 /// Interval between two checks of ages and sizes.
@@ -31,7 +33,7 @@ const FLOORS_PER_COMMAND: usize = 1_024;
 /// Longest wait for a member to tell where its log begins.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-type Floors = Vec<(QueueName, u64)>;
+pub(super) type Floors = Vec<(QueueName, u64)>;
 
 /// Deletes the messages of a topic under this broker name.
 #[derive(Debug)]
@@ -66,6 +68,9 @@ pub struct Purged {
     pub messages: u64,
     /// Members that did not answer. Messages that only they have are deleted too, but not counted.
     pub silent_members: usize,
+    /// What consumer groups have not consumed of them.
+    #[doc(hidden)]
+    pub losses: Vec<GroupLoss>,
 }
 
 impl StorageService {
@@ -74,6 +79,7 @@ impl StorageService {
         &self,
         request: Authorized<'_, PurgeTopic<'_>>,
     ) -> Result<Purged, Error> {
+        let caller = request.caller();
         let (
             node,
             PurgeTopic {
@@ -89,6 +95,7 @@ impl StorageService {
             ));
         }
         node.require_level(LEVEL_RETENTION, "purging a topic needs")?;
+        refuse_owed_retries(&node.machine.state(), topic)?;
         let topic_queues = TopicQueues::of(&node.machine.state(), topic);
         let topic_queues = topic_queues.ok_or_else(|| {
             Error::new(
@@ -112,9 +119,12 @@ impl StorageService {
                     untouched.push((queue.clone(), floor));
                 }
             }
-            Ok::<_, StoreError>((topic_queues, floors, firsts, untouched))
+            let by_number = floors.iter().map(|(queue, floor)| (queue.number, *floor));
+            let losses =
+                Readers::of(&node.machine, &topic_queues.topic).below(&by_number.collect());
+            Ok::<_, StoreError>((topic_queues, floors, firsts, untouched, losses))
         };
-        let (topic_queues, floors, mut firsts, untouched) =
+        let (topic_queues, floors, mut firsts, untouched, losses) =
             self.node.cold_reads.run(find).await??;
         for (queue, found) in untouched {
             purged::check_complete(&self.node, &queue.topic, queue.queue_id, found).await?;
@@ -131,6 +141,7 @@ impl StorageService {
         Ok(Purged {
             messages,
             silent_members,
+            losses: owed::shown(caller, losses),
         })
     }
 }
@@ -155,7 +166,7 @@ async fn lower_firsts(node: &Node, floors: &Floors, firsts: &mut [u64]) -> usize
     silent
 }
 
-async fn raise(node: &Node, floors: Floors) -> Result<(), Error> {
+pub(super) async fn raise(node: &Node, floors: Floors) -> Result<(), Error> {
     let commands = floors
         .chunks(FLOORS_PER_COMMAND)
         .map(|some| Command::Keep(Keep::RaiseFloors(some.to_vec())));
@@ -208,7 +219,7 @@ async fn expire(node: &Arc<Node>) -> Result<(), Error> {
 }
 
 /// Returns the floors that the ages and sizes of these topics call for.
-fn due(expiry: &Expiry, limited: &[TopicQueues]) -> Result<Floors, StoreError> {
+pub(super) fn due(expiry: &Expiry, limited: &[TopicQueues]) -> Result<Floors, StoreError> {
     let (machine, mut floors) = (&expiry.node.machine, Floors::new());
     let topics = BTreeSet::from_iter(
         limited

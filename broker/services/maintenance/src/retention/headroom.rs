@@ -2,8 +2,8 @@
 //!
 //! The backlog of a segment is copied before the segment is purged, so the log must grow before it can shrink. Starting
 //! at `diskSpaceCleanForciblyRatio` is too late if a segment is larger than the space above that watermark, or if the
-//! backlog consists of tiny messages, whose copies are much larger than the originals. The copy would run out of space,
-//! and `relocation.rs` would delete the backlog as its last resort.
+//! backlog consists of tiny messages, whose copies are much larger than the originals. The copy could not start, and
+//! sends would be refused until the consumers have caught up.
 //!
 //! The headroom is the most by which the copies get ahead of the purges, sampled at about 16 coming purges (`SAMPLES`),
 //! plus the working room of `packing.rs`. Sends and merges of the consume queue must leave the headroom free. An early
@@ -11,12 +11,10 @@
 //! `diskSpaceCleanForciblyRatio` and `diskSpaceWarningLevelRatio`, from 1 % to 5 % (`MARGIN_PERCENT_MAX`) of the
 //! volume, and at least the size of the largest message or of a segment, whichever is smaller.
 //!
-//! Reserving space for a copy that cannot succeed would refuse sends for ever. So the headroom is 0 if:
-//!
-//! - `cleanFileForciblyEnable` is false, or the feature level is below 12 (`LEVEL_RETENTION`);
-//! - the copy would free too little, or `triage.rs` would trim the backlog anyway (`is_worth_copying`);
-//! - the copy does not fit any more and was not due before;
-//! - copying keeps failing for another reason than a full disk.
+//! No early copy is made if it would free too little, if `trim.rs` would cut the backlog anyway (`is_worth_copying`), or
+//! if it does not fit any more. Sends must then reach `diskSpaceCleanForciblyRatio`, where the backlog is cut, so they
+//! leave only as much of the headroom as lies above it. The headroom is 0 if `cleanFileForciblyEnable` is false, or
+//! below feature level 12 (`LEVEL_RETENTION`).
 //!
 //! A task of its own recomputes the headroom every 10 s (`INTERVAL`), every 1 s while a copy is due
 //! (`INTERVAL_WHILE_DUE`), and when the free space has changed by 1/4 of the margin (`MARGIN_PART`). The task also sets
@@ -34,19 +32,19 @@ use raftmq_node::{error::Error, node::Node};
 use raftmq_produce::timers::Upcoming;
 use raftmq_replica::{checkpoint::RollPoint, disk_guard::room};
 use raftmq_state::{kept::PackedMessage, level::LEVEL_RETENTION};
-use raftmq_store::{CommitLog, HEADER_BYTES, PAYLOAD_BYTES_MAX, StoreError};
+use raftmq_store::{CommitLog, DiskSpace, HEADER_BYTES, PAYLOAD_BYTES_MAX, StoreError};
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep},
 };
 
 use super::{
+    backlog::{Backlogs, COPIED_PERCENT_MAX, is_within},
     disk_space,
     expiry::Expiry,
     off_thread,
     packing::working_room,
     plan::{Planner, Protection},
-    triage::{PRESSED_MOVED_PERCENT_MAX, TopicBytes, is_at_risk, is_within, topics_to_trim},
 };
 
 /// What a message takes in the consume queue, and what a packed one takes. Unit: bytes.
@@ -69,8 +67,7 @@ pub(super) struct Headroom {
     timers: Arc<Upcoming>,
     is_due: AtomicBool,
     is_purging: AtomicBool,
-    is_failing: AtomicBool,
-    /// Held during an update and during an early purge, so that the two never overlap.
+    /// Held during an update and during a purge that makes room, so that the two never overlap.
     turn: Mutex<()>,
 }
 
@@ -78,8 +75,7 @@ pub(super) struct Headroom {
 #[derive(Clone, Copy, Debug, Default)]
 struct Outlook {
     is_at_risk: bool,
-    /// The space that copying the backlog takes; 0 if the copy would free too little, or does not fit any more. Unit:
-    /// bytes.
+    /// The space that sends must leave for copying the backlog. Unit: bytes.
     headroom: u64,
     is_due: bool,
     /// How much sends may still write when copying begins. Unit: bytes.
@@ -93,7 +89,6 @@ impl Headroom {
             timers,
             is_due: AtomicBool::default(),
             is_purging: AtomicBool::default(),
-            is_failing: AtomicBool::default(),
             turn: Mutex::default(),
         }
     }
@@ -106,11 +101,6 @@ impl Headroom {
     /// Records whether a purge is running. During a purge, the log is already shorter while its space is not yet free.
     pub(super) fn note_purging(&self, is_purging: bool) {
         self.is_purging.store(is_purging, Ordering::SeqCst);
-    }
-
-    /// Records whether copying keeps failing. The headroom is then 0, because it would refuse sends for ever.
-    pub(super) fn note_failing(&self, is_failing: bool) {
-        self.is_failing.store(is_failing, Ordering::Relaxed);
     }
 
     /// Follows the disk for as long as the process runs.
@@ -137,7 +127,7 @@ impl Headroom {
         }
     }
 
-    /// Runs the purge that follows an early copy. Sends get none of the freed space until the headroom for the next
+    /// Runs a purge on a disk that is short of space. Sends get none of the freed space until the headroom for the next
     /// copy is known, which cannot be computed while the log is shorter than its files.
     pub(super) async fn hold_during(
         self: &Arc<Self>,
@@ -167,9 +157,7 @@ impl Headroom {
                 outlook.margin = u64::MAX;
             }
         }
-        let is_failing = self.is_failing.load(Ordering::Relaxed);
-        log.space()
-            .set_headroom(if is_failing { 0 } else { outlook.headroom });
+        log.space().set_headroom(outlook.headroom);
         node.unread_at_risk
             .store(outlook.is_at_risk, Ordering::Relaxed);
         self.is_due.store(outlook.is_due, Ordering::Relaxed);
@@ -198,26 +186,35 @@ impl Headroom {
             node.disk.used_percent() > retention.max_used_ratio.min(retention.clean_forcibly_ratio);
         let is_near = |headroom| node.disk.room_for_messages(log, headroom) < margin;
         // Sends go on until the next computation, so this test looks one more margin ahead.
-        let may_matter = is_near(headroom_upper_bound(node, &rolls) + margin);
+        let most = headroom_upper_bound(node, &rolls);
+        let may_matter = is_near(most + margin);
+        let above_watermark = room_above_watermark(node)?;
+        // A fast producer may get further, and then stops at this bound.
+        outlook.headroom = most.min(above_watermark);
         if !is_short && !may_matter {
             return Ok(outlook);
         }
         let planner = Planner::new(expiry, &self.timers, true)?;
-        let (by_topic, log_bytes) = (
-            planner.bytes_by_topic(Protection::Promised)?,
-            planner.log_bytes(u64::MAX),
-        );
+        let backlogs = planner.backlogs(Protection::Promised)?;
         let peak = if may_matter {
             peak(&planner, &rolls)?
         } else {
             0
         };
         let needed = peak + working_room(log);
+        if may_matter {
+            outlook.headroom = if peak > 0 {
+                needed.min(above_watermark)
+            } else {
+                0
+            };
+        }
         let is_crowded = peak > 0 && is_near(needed);
-        outlook.is_at_risk = (is_short || is_crowded) && is_at_risk(&by_topic, log_bytes);
-        let can_lose = by_topic.iter().any(|one| one.backlog > 0);
-        if peak == 0 || !is_worth_copying(&planner, &by_topic, margin)? {
-            outlook.is_at_risk |= is_crowded && can_lose;
+        outlook.is_at_risk =
+            (is_short || is_crowded) && backlogs.is_at_risk(planner.log_bytes(u64::MAX));
+        let has_backlog = backlogs.backlog > 0;
+        if peak == 0 || !is_worth_copying(&planner, &backlogs, margin)? {
+            outlook.is_at_risk |= is_crowded && has_backlog;
             return Ok(outlook);
         }
         let is_purging = self.is_purging.load(Ordering::SeqCst);
@@ -228,7 +225,7 @@ impl Headroom {
             (outlook.headroom, outlook.is_due) = (needed, fits && is_near(needed));
         }
         let is_stalled = room(log) < working_room(log);
-        outlook.is_at_risk |= can_lose && !is_purging && (!fits || is_stalled);
+        outlook.is_at_risk |= has_backlog && !is_purging && (!fits || is_stalled);
         Ok(outlook)
     }
 }
@@ -241,31 +238,46 @@ fn margin(node: &Node) -> Result<u64, StoreError> {
         .saturating_sub(retention.clean_forcibly_ratio)
         .clamp(1, MARGIN_PERCENT_MAX);
     let share = volume.total_bytes() / 100 * u64::from(percent);
-    // A send that is refused for the headroom must make the copy due, so the margin covers the largest message. In
-    // practice, no message is larger than a segment.
+    // A send that is refused for the headroom must make the copy due.
+    Ok(share.max(largest_message(node)))
+}
+
+/// In practice, no message is larger than a segment. Unit: bytes.
+fn largest_message(node: &Node) -> u64 {
     let segment_bytes = node.machine.log().config().segment_bytes;
-    Ok(share.max(segment_bytes.min(config.max_message_size.into())))
+    segment_bytes.min(node.config().max_message_size.into())
+}
+
+fn watermark(node: &Node, volume: DiskSpace) -> u64 {
+    volume.total_bytes() / 100 * u64::from(node.config().retention.clean_forcibly_ratio)
+}
+
+/// Returns the largest headroom with which sends still pass `diskSpaceCleanForciblyRatio`.
+fn room_above_watermark(node: &Node) -> Result<u64, StoreError> {
+    let log = node.machine.log();
+    let volume = log.look_at_space()?;
+    let reach = volume.used_bytes + node.disk.room_for_messages(log, 0);
+    Ok(reach.saturating_sub(watermark(node, volume) + largest_message(node)))
 }
 
 /// Whether an early copy frees enough, and the backlog can stay afterwards. Copies are larger than their originals, so
-/// copying a backlog that will be trimmed anyway would only get it trimmed sooner.
+/// copying a backlog that will be cut anyway would only get it cut sooner.
 fn is_worth_copying(
     planner: &Planner,
-    by_topic: &[TopicBytes],
+    backlogs: &Backlogs,
     margin: u64,
 ) -> Result<bool, StoreError> {
     let (node, log) = (planner.node, planner.node.machine.log());
-    let backlog: u64 = by_topic.iter().map(|one| one.promised + one.backlog).sum();
+    let backlog = backlogs.promised + backlogs.backlog;
     let (log_bytes, messages) = (planner.log_bytes(u64::MAX), planner.backlog_messages());
-    let pays_in = |log_bytes| is_within(backlog, PRESSED_MOVED_PERCENT_MAX, log_bytes);
+    let pays_in = |log_bytes| is_within(backlog, COPIED_PERCENT_MAX, log_bytes);
     // The old consume queue entries of copied messages stay for a while.
     let index_growth = (messages * (UNIT_BYTES + INDEX_BYTES))
         .saturating_sub(node.machine.index().total_units() * UNIT_BYTES);
 
     let volume = log.look_at_space()?;
-    let percent = node.config().retention.clean_forcibly_ratio;
-    let watermark = volume.total_bytes() / 100 * u64::from(percent);
-    let log_at_watermark = (log_bytes + watermark).saturating_sub(volume.used_bytes + index_growth);
+    let log_at_watermark =
+        (log_bytes + watermark(node, volume)).saturating_sub(volume.used_bytes + index_growth);
 
     let next_headroom =
         backlog.min(log.config().segment_bytes) + working_room(log) + messages * UNIT_BYTES;
@@ -274,7 +286,7 @@ fn is_worth_copying(
     let hardly_grows = messages * INDEX_BYTES <= margin;
 
     Ok((pays_in(log_bytes) || has_oversized_segment(log))
-        && topics_to_trim(by_topic, log_at_watermark).is_empty()
+        && backlogs.excess(log_at_watermark) == 0
         && (hardly_grows || pays_in(log_at_next_turn)))
 }
 

@@ -10,12 +10,10 @@
 //! 2. Above `diskSpaceCleanForciblyRatio` (85 %), consumed messages of any age, oldest segment first. The backlog is
 //!    copied first: unconsumed and unacknowledged messages, pending timers and delays, open transactions, and messages
 //!    with a longer retention. This step begins below 85 % if the copies would not fit later (`headroom.rs`).
-//! 3. Above 85 %, if the backlog takes more than 80 % of the log, not counting messages within `retention.time`: the
-//!    oldest backlog of the topics with the largest backlogs (`triage.rs`). If other programs have filled the disk, the
-//!    backlog stays while another voter is unreachable or has more room (`last_copy.rs`).
-//! 4. Above 85 %, if this broker's disk takes no more messages and copying has failed for 20 s for a local cause, such
-//!    as lack of space: the oldest segment with its uncopied backlog, unless another voter is unreachable or can save
-//!    it (`relocation.rs`).
+//! 3. Above 85 % at a quorum, if the backlog takes more than 80 % of the room, not counting messages within
+//!    `retention.time`: the oldest messages of the largest backlogs. Only the leader deletes these (`trim.rs`).
+//!
+//! Nothing else is deleted early. If that frees too little, or a copy does not fit, sends are refused.
 //!
 //! A full disk never deletes a message within its topic's `retention.time`, and with `cleanFileForciblyEnable=false`
 //! no unexpired message at all. If such messages fill the log, sends stay refused until they expire or an administrator
@@ -35,15 +33,14 @@
 //! `scrub.rs` looks for damage, `disk_watch.rs` detects a stalled disk, and `usage.rs` reports a topic's size.
 
 mod ages;
+mod backlog;
 pub mod disk_space;
 mod disk_watch;
-mod early_copy;
 mod expiry;
 mod floors;
 mod headroom;
-mod last_copy;
 mod needs;
-mod obstacle;
+mod owed;
 mod pack_room;
 mod packing;
 mod plan;
@@ -52,9 +49,9 @@ mod quorum_space;
 mod relocation;
 mod scatter;
 mod scrub;
-mod triage;
+mod trim;
 mod usage;
-mod volume;
+mod voter_disks;
 
 use std::sync::Arc;
 
@@ -66,16 +63,16 @@ use raftmq_node::{
     node::{Node, purged::StorePack},
 };
 use raftmq_produce::timers::Upcoming;
-use raftmq_store::{Disk, RealDisk, StoreError};
+use raftmq_store::StoreError;
 use tokio::sync::Notify;
 
 #[doc(hidden)]
-pub use self::usage::{is_stricter, would_delete};
-use self::{early_copy::EarlyCopy, headroom::Headroom, packing::Packer, relocation::Relocator};
+pub use self::usage::{Removal, is_stricter, losses_by, would_delete};
 pub use self::{
     floors::{PurgeTopic, Purged},
     usage::GetUsage,
 };
+use self::{headroom::Headroom, packing::Packer, relocation::Relocator};
 use crate::{archive::ArchiveService, membership::MembershipService};
 
 /// Purges old segments after copying the messages that must stay, looks for damage, and watches the space and the speed
@@ -118,35 +115,19 @@ impl StorageService {
 
     /// Returns the background tasks. Each is spawned by itself, so that none delays the watch for a stalled disk.
     pub fn tasks(&self) -> Vec<BoxFuture<'static, ()>> {
-        self.tasks_on(Arc::new(RealDisk))
-    }
-
-    /// Like [`Self::tasks`], for a data folder on `disk`.
-    #[doc(hidden)]
-    pub fn tasks_on(&self, disk: Arc<dyn Disk>) -> Vec<BoxFuture<'static, ()>> {
         let node = || Arc::clone(&self.node);
         let (membership, timers) = (Arc::clone(&self.membership), Arc::clone(&self.timers));
         let (archive, asked) = (Arc::clone(&self.archive), Arc::clone(&self.clean_asked));
         let headroom = Arc::new(Headroom::new(node(), Arc::clone(&timers)));
-        let retention = {
-            let (node, packer, headroom) =
-                (node(), Arc::clone(&self.packer), Arc::clone(&headroom));
-            let root = node.config().store_root.clone();
-            async move {
-                let early_copy = EarlyCopy::recall(Arc::clone(&disk), &root).await;
-                let relocator = Relocator::new(
-                    Arc::clone(&node),
-                    Arc::clone(&timers),
-                    packer,
-                    headroom,
-                    early_copy,
-                    disk,
-                );
-                purge::run(node, archive, membership, (timers, relocator), asked).await;
-            }
+        let relocator = Relocator {
+            node: node(),
+            timers: Arc::clone(&timers),
+            packer: Arc::clone(&self.packer),
+            headroom: Arc::clone(&headroom),
         };
         vec![
-            Box::pin(retention),
+            Box::pin(purge::run(node(), archive, membership, relocator, asked)),
+            Box::pin(trim::run(node(), timers)),
             Box::pin(headroom.run()),
             Box::pin(floors::run(node())),
             Box::pin(disk_space::run(node())),

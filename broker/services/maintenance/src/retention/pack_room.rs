@@ -33,6 +33,36 @@ pub(super) async fn check(node: &Node, pack_bytes: u64, spare_bytes: u64) -> Res
     judge(own, &others, voters, bytes, spare_bytes)
 }
 
+/// As a follower, checks the same for the packs that it is about to send for the log before `location`.
+///
+/// A follower that is behind may not know that they are stored already, or no longer needed. The leader then needs no
+/// room for them, so the check is left to it.
+pub(super) async fn check_at(
+    node: &Node,
+    (leader, location): (u64, u64),
+    bytes: u64,
+    spare_bytes: u64,
+) -> Result<(), Shortage> {
+    let voters = Vec::from_iter(node.consensus.members().0.iter().map(|voter| voter.id));
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
+    let ask = async |id: u64| match id == node.config().raft.self_id {
+        true => Some(RoomReport::of(node)),
+        false => node.log_peers.room(id, deadline).await,
+    };
+    let mut others = ask_each(&voters, &ask).await;
+    let is_behind = RoomReport::of(node).room_bytes < spare_bytes
+        || others
+            .heard
+            .iter()
+            .any(|(_, one)| one.log_start >= location);
+    let at = others.heard.iter().position(|(id, _)| *id == leader);
+    let Some(at) = at.filter(|_| !is_behind) else {
+        return Ok(());
+    };
+    let (_, of_leader) = others.heard.remove(at);
+    judge(of_leader, &others, voters.len(), bytes, spare_bytes)
+}
+
 /// `others` are the voters that Raft hears. One that is late with its answer may have room.
 fn judge(
     own: RoomReport,
@@ -43,7 +73,7 @@ fn judge(
 ) -> Result<(), Shortage> {
     let heard = || others.heard.iter().map(|(_, other)| other);
     let full = heard().chain([&own]).filter(|one| one.is_full).count();
-    // Unless all are full, nobody gives up messages, and the spare must last until the consumers have caught up.
+    // A full member may stay so until the consumers have caught up, and the spare must last for their offsets.
     let may_stay_full = voters > 1 && full < voters;
     let wanted = bytes + if may_stay_full { 2 } else { 1 } * spare_bytes;
     let tight = heard().filter(|one| one.room_bytes < wanted).count();

@@ -138,15 +138,36 @@ impl Packer {
         self.node.disk.used_percent() <= limit
     }
 
+    /// Returns the leader, unless that is this node or unknown.
+    fn other_leader(&self) -> Option<u64> {
+        let role = self.node.consensus.role_now();
+        role.leader.as_ref().map(|(id, _)| *id)
+    }
+
+    /// Checks that the leader and a quorum have room for packs of this size, from the log before `location`.
+    pub(super) async fn check_room(&self, bytes: u64, location: u64) -> Result<(), Error> {
+        let (node, leader) = (&*self.node, self.other_leader());
+        let spare = full_pack_bytes(node.machine.log()) * FULL_PACKS_AT_A_TIME;
+        let checked = match leader {
+            Some(leader) => pack_room::check_at(node, (leader, location), bytes, spare).await,
+            None => pack_room::check(node, bytes, spare).await,
+        };
+        checked.map_err(|shortage| match shortage {
+            Shortage::Leader => {
+                self.has_refused
+                    .fetch_or(node.is_serving(), Ordering::Relaxed);
+                let text = "the leader has no room for the copies; free some space, or let the consumers catch up";
+                Error::new(Cause::DiskFull, text)
+            }
+            Shortage::Quorum => {
+                let text = "too few voters have room for their copies";
+                Error::new(Cause::NoRoomForMessages, text)
+            }
+        })
+    }
+
     async fn store_at_leader(&self, pack: &StorePack) -> Result<u64, Error> {
-        let leader = self
-            .node
-            .consensus
-            .role_now()
-            .leader
-            .as_ref()
-            .map(|(id, _)| *id);
-        match leader {
+        match self.other_leader() {
             Some(leader) => {
                 self.node
                     .log_peers
@@ -171,28 +192,17 @@ impl Packer {
         }
         let (unpacked, applied) = {
             let state = node.machine.state();
-            (
-                state
-                    .kept
-                    .unpacked(queue.number, *first..pack.needed_end, pack.location),
-                state.applied_index(),
-            )
+            // A member whose disk is full may not have received the floor.
+            let floor = state.kept.get(queue.number).map_or(0, |kept| kept.floor);
+            let needed = floor.max(*first)..pack.needed_end;
+            let unpacked = state.kept.unpacked(queue.number, needed, pack.location);
+            (unpacked, state.applied_index())
         };
         if unpacked.is_empty() {
             return Ok(applied);
         }
-        let spare = full_pack_bytes(node.machine.log()) * FULL_PACKS_AT_A_TIME;
-        match pack_room::check(node, pack.command.len() as u64, spare).await {
-            Ok(()) => {}
-            Err(Shortage::Leader) => {
-                self.has_refused.store(true, Ordering::Relaxed);
-                return Err(Error::disk_full());
-            }
-            Err(Shortage::Quorum) => {
-                let text = "too few voters have room for their copies";
-                return Err(Error::new(Cause::NoRoomForMessages, text));
-            }
-        }
+        self.check_room(pack.command.len() as u64, pack.location)
+            .await?;
         let stored = node.proposer.propose_entry(command.encode()).await?;
         match stored.reply {
             // The messages of a deleted topic are not needed.

@@ -4,19 +4,19 @@
 //! when it is copied. So the disk's `Pressure` selects both the messages to copy (`needs.rs`) and a limit:
 //!
 //! - `None` and `AboveMaxUsed` copy the retained messages, if the copies take at most 50 % (`MOVED_PERCENT_MAX`) or
-//!   90 % (`PRESSED_MOVED_PERCENT_MAX`), respectively, of either the oldest purge or all candidate purges together.
+//!   90 % (`COPIED_PERCENT_MAX`), respectively, of either the oldest purge or all candidate purges together.
 //! - `Early` copies the whole backlog without a limit, because `headroom.rs` has already checked the cost.
-//! - `Forced` copies the backlog, but only the promised messages of the topics that `triage.rs` trims.
-//! - `Lossless` copies every unexpired message and the whole backlog.
-//!
-//! Under `Forced` and `Lossless`, the purge goes ahead if the messages that may not be deleted take at most 90 % of the
-//! whole log, or if the copies take at most 50 % of this purge. Topics with promised messages are copied first, and
-//! then the smallest backlogs, so that a copy that runs out of space has saved as many topics as possible.
+//! - `Forced` copies the whole backlog too, and `Lossless` also every unexpired message. They do so if that lets the
+//!   log shrink (`backlog.rs`), or if the copies take at most 50 % of this purge. A larger backlog waits for `trim.rs`.
+//! - `SmallerVolume` leaves the backlogs uncopied that a log of this size would lose.
 //!
 //! If nothing has to be copied, a plan covers all candidate roll points. Otherwise it covers only the oldest, so that
 //! few messages are on the disk twice. Without a plan, the log stays as it is. Planning may block on the disk.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use raftmq_node::node::Node;
 use raftmq_produce::timers::Upcoming;
@@ -25,12 +25,15 @@ use raftmq_state::kept::PackedMessage;
 use raftmq_store::StoreError;
 
 use super::{
+    backlog::{Backlogs, COPIED_PERCENT_MAX, TopicBytes, is_within},
     expiry::Expiry,
     needs::{Need, survey},
     packing::Move,
-    triage::{self, MOVED_PERCENT_MAX, PRESSED_MOVED_PERCENT_MAX, TopicBytes, is_within},
 };
 
+/// Expired segments are purged if at most this share of them has to be copied. So retained messages hold at most twice
+/// their size on the disk.
+const MOVED_PERCENT_MAX: u64 = 50;
 /// What a pack takes in the log besides its messages and the name of their topic. Unit: bytes.
 const PACK_HEAD_BYTES: u64 = 128;
 
@@ -44,10 +47,13 @@ pub(super) enum Pressure {
     /// floor: unexpired segments are purged too, after all their unexpired messages have been copied.
     Lossless,
     /// Consumed messages are purged before the usage reaches `diskSpaceCleanForciblyRatio`, because the copies of the
-    /// backlog would not fit later. No backlog is deleted.
+    /// backlog would not fit later.
     Early,
-    /// The usage is above `diskSpaceCleanForciblyRatio`: consumed messages are purged, and backlog if necessary.
+    /// The usage is above `diskSpaceCleanForciblyRatio`: consumed messages are purged.
     Forced,
+    /// The same at a member whose volume is smaller than those of a majority. It could not follow the leader for long
+    /// if it had to hold all that they can.
+    SmallerVolume,
 }
 
 /// Which messages of a queue are copied before a purge. Each variant names an offset of `Need`.
@@ -64,10 +70,10 @@ pub(super) enum Protection {
 pub(super) struct Plan {
     pub(super) until: RollPoint,
     pub(super) moves: Vec<Move>,
-    /// Whether `moves` includes messages that must not be deleted at this pressure, even if copying them fails.
-    pub(super) has_promised: bool,
-    /// The topics and lite topics that lose backlog in this purge.
-    pub(super) trimmed_topics: Vec<String>,
+    /// What `moves` take in packs. Unit: bytes.
+    pub(super) bytes: u64,
+    /// Whether backlog in this purge stays only at other members.
+    pub(super) leaves_backlog: bool,
 }
 
 pub(super) struct Planner<'a> {
@@ -77,7 +83,7 @@ pub(super) struct Planner<'a> {
 
 impl Protection {
     /// Returns the protected offset ranges of a queue, each with its size in bytes if that is known.
-    fn on(self, need: &Need) -> impl Iterator<Item = (Range<u64>, Option<u64>)> {
+    pub(super) fn on(self, need: &Need) -> impl Iterator<Item = (Range<u64>, Option<u64>)> {
         let (first, scattered) = match self {
             Self::Promised => (need.promised, &[][..]),
             Self::Retained => (need.retained, &[][..]),
@@ -110,6 +116,10 @@ impl<'a> Planner<'a> {
     ) -> Result<Self, StoreError> {
         let (node, needs) = (&*expiry.node, survey(expiry, timers, with_backlog)?);
         Ok(Self { node, needs })
+    }
+
+    pub(super) fn needs(&self) -> &[Need] {
+        &self.needs
     }
 
     pub(super) fn log_bytes(&self, until: u64) -> u64 {
@@ -145,12 +155,8 @@ impl<'a> Planner<'a> {
         runs.map(|(offsets, _)| offsets.end - offsets.start).sum()
     }
 
-    /// Adds up the protected bytes of each topic; a lite topic counts as a topic of its own. `promised` selects the
-    /// messages that count as undeletable.
-    pub(super) fn bytes_by_topic(
-        &self,
-        promised: Protection,
-    ) -> Result<Vec<TopicBytes>, StoreError> {
+    /// Adds up the protected bytes of each topic. `promised` selects the messages that count as undeletable.
+    pub(super) fn backlogs(&self, promised: Protection) -> Result<Backlogs, StoreError> {
         let mut by_topic = BTreeMap::<&str, TopicBytes>::new();
         for need in &self.needs {
             let topic = &need.queue.topic;
@@ -164,7 +170,7 @@ impl<'a> Planner<'a> {
                 .protected_bytes(need, Protection::Backlog)?
                 .saturating_sub(promised);
         }
-        Ok(by_topic.into_values().collect())
+        Ok(Backlogs::new(by_topic.into_values().collect()))
     }
 
     /// Returns the protected messages that lie before `roll` and have no copy after it.
@@ -232,44 +238,24 @@ impl<'a> Planner<'a> {
         moves.iter().map(size).sum()
     }
 
-    /// Whether these messages take at most a share of the log before a roll point.
-    fn is_cheap(&self, moves: &[Move], roll: RollPoint, percent: u64) -> Result<bool, StoreError> {
-        Ok(is_within(
-            self.packed_bytes(moves)?,
-            percent,
-            self.log_bytes(roll.physical_offset),
-        ))
+    /// Whether `bytes` are at most a share of the log before a roll point.
+    fn is_cheap(&self, bytes: u64, roll: RollPoint, percent: u64) -> bool {
+        is_within(bytes, percent, self.log_bytes(roll.physical_offset))
     }
 
-    /// Removes the backlogs of trimmed topics from a plan, and orders the rest smallest first, because the disk may not
-    /// take all copies. Returns whether the undeletable messages are few enough for the whole log to shrink.
-    fn triage(&self, plan: &mut Plan, promised: Protection) -> Result<bool, StoreError> {
-        let (by_topic, log_bytes) = (self.bytes_by_topic(promised)?, self.log_bytes(u64::MAX));
-        let trimmed_topics = triage::topics_to_trim(&by_topic, log_bytes);
-        if promised == Protection::Promised && !trimmed_topics.is_empty() {
-            let is_trimmed = |topic: &str| trimmed_topics.contains(topic);
-            let spared = self.moves(plan.until, |need| {
-                if is_trimmed(&need.queue.topic) {
-                    promised
-                } else {
-                    Protection::Backlog
-                }
-            })?;
-            let lost = plan
-                .moves
-                .iter()
-                .filter(|one| is_trimmed(&one.queue.topic) && !spared.contains(one));
-            plan.trimmed_topics = lost.map(|one| one.queue.topic.clone()).collect();
-            plan.moves = spared;
-        }
-        let ranks = BTreeMap::from_iter(by_topic.iter().map(|entry| (&entry.topic, entry.rank())));
-        plan.moves
-            .sort_by_cached_key(|one| ranks.get(&one.queue.topic).copied());
-        Ok(is_within(
-            by_topic.iter().map(|entry| entry.promised).sum(),
-            PRESSED_MOVED_PERCENT_MAX,
-            log_bytes,
-        ))
+    /// Takes the backlogs out of a plan that a log of the present size would lose.
+    fn leave_to_others(&self, plan: &mut Plan, backlogs: &Backlogs) -> Result<(), StoreError> {
+        let cuts = backlogs.cuts(backlogs.excess(self.log_bytes(u64::MAX)));
+        let left = BTreeSet::from_iter(cuts.iter().map(|(topic, _)| *topic));
+        let moves = self.moves(plan.until, |need| {
+            match left.contains(need.queue.topic.as_str()) {
+                true => Protection::Promised,
+                false => Protection::Backlog,
+            }
+        })?;
+        plan.leaves_backlog = moves != plan.moves;
+        (plan.bytes, plan.moves) = (self.packed_bytes(&moves)?, moves);
+        Ok(())
     }
 }
 
@@ -284,41 +270,55 @@ pub(super) fn plan(
     let (Some(&first), Some(&last)) = (rolls.first(), rolls.last()) else {
         return Ok(None);
     };
-    let (protection, promised) = match pressure {
-        Pressure::None | Pressure::AboveMaxUsed => (Protection::Retained, Protection::Retained),
-        Pressure::Lossless => (Protection::Unexpired, Protection::Unexpired),
-        Pressure::Early => (Protection::Backlog, Protection::Backlog),
-        Pressure::Forced => (Protection::Backlog, Protection::Promised),
+    let protection = match pressure {
+        Pressure::None | Pressure::AboveMaxUsed => Protection::Retained,
+        Pressure::Lossless => Protection::Unexpired,
+        Pressure::Early | Pressure::Forced | Pressure::SmallerVolume => Protection::Backlog,
     };
     let planner = Planner::new(expiry, timers, protection != Protection::Retained)?;
     let all = planner.moves(last, |_| protection)?;
-    let mut plan = Plan {
-        until: last,
-        moves: Vec::new(),
-        has_promised: false,
-        trimmed_topics: Vec::new(),
+    let (until, moves) = match all.is_empty() {
+        true => (last, Vec::new()),
+        false => (first, planner.moves(first, |_| protection)?),
     };
-    if all.is_empty() {
-        return Ok(Some(plan));
-    }
-    (plan.until, plan.moves) = (first, planner.moves(first, |_| protection)?);
-    plan.has_promised = !planner.moves(first, |_| promised)?.is_empty();
+    let mut plan = Plan {
+        until,
+        bytes: planner.packed_bytes(&moves)?,
+        moves,
+        leaves_backlog: false,
+    };
+    let log_bytes = planner.log_bytes(u64::MAX);
+    let is_cheap = |bytes, percent| planner.is_cheap(bytes, first, percent);
     let pays = match pressure {
         _ if plan.moves.is_empty() => true,
         // `Headroom` asks for an early copy only if the copy is worth making.
         Pressure::Early => true,
-        Pressure::Lossless | Pressure::Forced => {
-            planner.triage(&mut plan, promised)?
-                || planner.is_cheap(&plan.moves, first, MOVED_PERCENT_MAX)?
+        Pressure::Lossless => {
+            is_cheap(plan.bytes, MOVED_PERCENT_MAX)
+                || is_within(
+                    planner.backlogs(protection)?.promised,
+                    COPIED_PERCENT_MAX,
+                    log_bytes,
+                )
+        }
+        Pressure::Forced | Pressure::SmallerVolume => {
+            let backlogs = planner.backlogs(Protection::Promised)?;
+            if pressure == Pressure::SmallerVolume {
+                planner.leave_to_others(&mut plan, &backlogs)?;
+            }
+            // The largest backlog may lie behind the ones that are copied now.
+            let will_shrink = pressure == Pressure::SmallerVolume && backlogs.excess(log_bytes) > 0;
+            will_shrink
+                || backlogs.is_worth_copying(log_bytes)
+                || is_cheap(plan.bytes, MOVED_PERCENT_MAX)
         }
         Pressure::None | Pressure::AboveMaxUsed => {
-            let percent = if pressure == Pressure::AboveMaxUsed {
-                PRESSED_MOVED_PERCENT_MAX
-            } else {
-                MOVED_PERCENT_MAX
+            let percent = match pressure {
+                Pressure::AboveMaxUsed => COPIED_PERCENT_MAX,
+                _ => MOVED_PERCENT_MAX,
             };
-            planner.is_cheap(&all, last, percent)?
-                || planner.is_cheap(&plan.moves, first, percent)?
+            is_cheap(plan.bytes, percent)
+                || planner.is_cheap(planner.packed_bytes(&all)?, last, percent)
         }
     };
     Ok(pays.then_some(plan))

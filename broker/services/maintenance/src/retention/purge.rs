@@ -154,7 +154,7 @@ pub(super) async fn run(
     node: Arc<Node>,
     archive: Arc<ArchiveService>,
     membership: Arc<MembershipService>,
-    (timers, mut relocator): (Arc<Upcoming>, Relocator),
+    relocator: Relocator,
     asked: Arc<Notify>,
 ) {
     let mut cleaned = Instant::now();
@@ -168,14 +168,14 @@ pub(super) async fn run(
         };
         let situation = observe(&node, asked);
         let is_forced = matches!(
-            pressure(&node, &situation, &mut relocator),
+            pressure(&node, &situation, &relocator),
             Pressure::Lossless | Pressure::Early | Pressure::Forced
         );
         let is_damaged = situation.gone_until.is_some();
         if asked || is_forced || is_damaged || cleaned.elapsed() >= CLEAN_INTERVAL {
             clean(
                 &node,
-                (&timers, &mut relocator),
+                &relocator,
                 &mut ages,
                 situation,
                 archive.needed_from(),
@@ -189,7 +189,7 @@ pub(super) async fn run(
 
 async fn clean(
     node: &Arc<Node>,
-    (timers, relocator): (&Arc<Upcoming>, &mut Relocator),
+    relocator: &Relocator,
     ages: &mut Ages,
     mut situation: Situation,
     archived: Option<u64>,
@@ -219,7 +219,7 @@ async fn clean(
             situation.popped_from = popped_from(node).await;
         }
         if situation.keeps_waiting() {
-            situation.waiting_from = waiting_from(node, timers).await;
+            situation.waiting_from = waiting_from(node, &relocator.timers).await;
         }
         decided = decide(situation, &rolls, purged);
     }
@@ -238,7 +238,7 @@ async fn clean(
         };
         let Some(evacuated) = evacuated else { break };
         let purging = purge(node, evacuated, situation.disk_used);
-        let is_purged = if pressure == Pressure::Early {
+        let is_purged = if matches!(pressure, Pressure::Early | Pressure::Forced) {
             relocator.headroom.hold_during(evacuated, purging).await
         } else {
             relocator.headroom.note_purging(true);
@@ -260,7 +260,7 @@ async fn clean(
     }
 }
 
-fn pressure(node: &Node, situation: &Situation, relocator: &mut Relocator) -> Pressure {
+fn pressure(node: &Node, situation: &Situation, relocator: &Relocator) -> Pressure {
     let is_full = situation.disk_used > node.config().retention.clean_forcibly_ratio;
     // Without floors, nothing in an unexpired segment has been deleted.
     let has_floors = || {
@@ -271,7 +271,7 @@ fn pressure(node: &Node, situation: &Situation, relocator: &mut Relocator) -> Pr
             .any(|(_, queue)| queue.floor > 0)
     };
     match situation.clean_forcibly {
-        Some(_) if relocator.is_early(is_full) => Pressure::Early,
+        Some(_) if relocator.headroom.is_due() => Pressure::Early,
         Some(limit) if situation.disk_used > limit => Pressure::Forced,
         None if is_full && has_floors() => Pressure::Lossless,
         _ if situation.disk_used > situation.max_used => Pressure::AboveMaxUsed,

@@ -14,9 +14,7 @@ use raftmq_telemetry::status::RaftStatus;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    disk_space,
-    last_copy::has_whole_log,
-    off_thread,
+    disk_space, off_thread,
     packing::{Packer, working_room},
 };
 
@@ -120,11 +118,16 @@ async fn make_way(node: &Node) {
     let free = disks
         .iter()
         .filter_map(|(id, disk)| Some((disk.as_ref()?.free_bytes, *id)));
-    let roomier = Vec::from_iter(free.filter(|(bytes, _)| *bytes >= least));
+    // A hand-over to a voter that is far behind would hold up the commits of offsets until it fails.
+    let keeps_up = |id: u64| {
+        let peer = status.peers.iter().find(|peer| peer.id == id);
+        peer.is_some_and(|peer| peer.matched_index >= status.applied_index)
+    };
+    let roomier = Vec::from_iter(free.filter(|(bytes, id)| *bytes >= least && keeps_up(*id)));
     let Some(&(_, voter)) = roomier.iter().max() else {
         return;
     };
-    // As a follower that the quorum needs, this node could make room only by giving up its copies.
+    // A leader with a shorter log would hand back to this node when consumers ask for the older messages.
     if 2 * roomier.len() <= status.voters.len() && !has_whole_log(node, voter).await {
         return;
     }
@@ -132,6 +135,13 @@ async fn make_way(node: &Node) {
         Ok(leader) => tracing::warn!(leader, "no room for packs; another node leads now"),
         Err(error) => tracing::warn!(%error, "no room for packs; failed to hand over"),
     }
+}
+
+/// Whether a member is known to have purged no more than this one.
+async fn has_whole_log(node: &Node, member: u64) -> bool {
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
+    let start = node.log_peers.log_start(member, deadline).await;
+    start.is_some_and(|start| start <= node.machine.log().min_physical())
 }
 
 #[cfg(test)]

@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use raftmq_node::{
-    access::{Action, Authorized, Operation, Permission},
+    access::{Action, Authorized, Caller, Operation, Permission},
     error::{Cause, Error},
     node::Node,
 };
-use raftmq_remoting::body::{Holder, TopicUsage};
+use raftmq_remoting::body::{GroupLoss, Holder, TopicUsage};
 use raftmq_state::{
     changed_attributes,
     retention::{RESERVE_TIME, Retention, TIME},
@@ -17,7 +17,9 @@ use raftmq_store::StoreError;
 use super::{
     StorageService,
     expiry::Expiry,
+    floors,
     needs::{GroupCursors, TopicQueues},
+    owed::{self, Readers},
 };
 
 /// Blocks of the consume queue that one request reads for their sizes, about 30 MB. The next one goes on from there.
@@ -32,11 +34,27 @@ pub struct GetUsage<'a> {
     pub topic: &'a str,
     /// Changes of its attributes to forecast: a key `-name` removes one.
     pub changes: BTreeMap<String, String>,
+    /// Another change to forecast instead.
+    #[doc(hidden)]
+    pub removal: Option<Removal>,
+}
+
+/// A change that takes messages from consumers, other than a retention.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub enum Removal {
+    Deletion,
+    /// Only this many queues stay readable.
+    ReadQueues(u32),
 }
 
 impl<'a> GetUsage<'a> {
     pub fn new(topic: &'a str, changes: BTreeMap<String, String>) -> Self {
-        Self { topic, changes }
+        Self {
+            topic,
+            changes,
+            removal: None,
+        }
     }
 }
 
@@ -78,7 +96,34 @@ impl StorageService {
             .sort_by_key(|holder| std::cmp::Reverse(holder.bytes));
         usage.holders.truncate(HOLDERS_MAX);
         usage.would_delete = would_delete(&self.node, topic, request.changes.clone()).await?;
+        let (node, name, removal) = (Arc::clone(&self.node), topic.to_owned(), request.removal);
+        let count = move || {
+            let readers = Readers::of(&node.machine, &name);
+            let losses = removal.map(|removal| match removal {
+                Removal::Deletion => readers.all(),
+                Removal::ReadQueues(count) => readers.beyond(count),
+            });
+            (readers.queues_needed(), losses)
+        };
+        let (needed, losses) = self.node.cold_reads.run(count).await?;
+        usage.read_queues_needed = Some(needed);
+        usage.losses = Some(match losses {
+            Some(losses) => owed::shown(request.caller(), losses),
+            None if usage.would_delete == 0 => Vec::new(),
+            None => losses_by(&self.node, request.caller(), topic, request.changes.clone()).await?,
+        });
         Ok(usage)
+    }
+
+    /// Returns how many queues of a topic must be readable for the consumer groups to get all that they are owed.
+    #[doc(hidden)]
+    pub async fn read_queues_needed(
+        &self,
+        request: Authorized<'_, GetUsage<'_>>,
+    ) -> Result<u32, Error> {
+        let (node, topic) = (Arc::clone(&self.node), request.topic.to_owned());
+        let count = move || Readers::of(&node.machine, &topic).queues_needed();
+        Ok(self.node.cold_reads.run(count).await?)
     }
 }
 
@@ -145,6 +190,50 @@ fn measure(
     Ok((usage, holders.into_values().collect()))
 }
 
+/// Returns a topic with its present retention and with the changed one, if they differ.
+fn before_and_after(
+    node: &Node,
+    topic: &str,
+    changes: BTreeMap<String, String>,
+) -> Option<(TopicQueues, TopicQueues)> {
+    let state = node.machine.state();
+    let now = TopicQueues::of(&state, topic)?;
+    let present = state.topic(topic).map(|one| &one.config.attributes);
+    let then = TopicQueues {
+        retention: Retention::of(topic, &changed_attributes(present, changes).ok()?),
+        ..now.clone()
+    };
+    (then.retention != now.retention).then_some((now, then))
+}
+
+/// Returns what consumer groups would lose if the attributes of a topic were changed.
+#[doc(hidden)]
+pub async fn losses_by(
+    node: &Arc<Node>,
+    caller: &Caller,
+    topic: &str,
+    changes: BTreeMap<String, String>,
+) -> Result<Vec<GroupLoss>, Error> {
+    let Some((_, then)) = before_and_after(node, topic, changes) else {
+        return Ok(Vec::new());
+    };
+    let forecast = Expiry::forecast(node);
+    let count = move || {
+        let machine = &forecast.node.machine;
+        let cursors = GroupCursors::of_topics(machine, |topic| topic == then.topic);
+        // Without a `retention.time`, expired messages go with their segments.
+        let expired = then.needs(&forecast, &cursors)?.into_iter();
+        let mut firsts =
+            BTreeMap::from_iter(expired.map(|need| (need.queue.number, need.unexpired)));
+        for (queue, floor) in floors::due(&forecast, std::slice::from_ref(&then))? {
+            let first = firsts.entry(queue.number).or_default();
+            *first = floor.max(*first);
+        }
+        Ok::<_, StoreError>(Readers::of(machine, &then.topic).below(&firsts))
+    };
+    Ok(owed::shown(caller, node.cold_reads.run(count).await??))
+}
+
 /// Returns about how many messages would go that stay now, if the attributes of a topic were changed.
 #[doc(hidden)]
 pub async fn would_delete(
@@ -152,24 +241,9 @@ pub async fn would_delete(
     topic: &str,
     changes: BTreeMap<String, String>,
 ) -> Result<u64, Error> {
-    let found = {
-        let state = node.machine.state();
-        let changed = changed_attributes(
-            state.topic(topic).map(|one| &one.config.attributes),
-            changes,
-        );
-        TopicQueues::of(&state, topic).zip(changed.ok())
-    };
-    let Some((now, attributes)) = found else {
+    let Some((now, then)) = before_and_after(node, topic, changes) else {
         return Ok(0);
     };
-    let then = TopicQueues {
-        retention: Retention::of(topic, &attributes),
-        ..now.clone()
-    };
-    if then.retention == now.retention {
-        return Ok(0);
-    }
     // What has expired by the group's time is lost anyway. What will have by this clock is at stake.
     let (believed, forecast) = (Expiry::of(node).await?, Expiry::forecast(node));
     let count = move || {

@@ -1,4 +1,4 @@
-//! The leader's look at all consumer groups: which have lost messages, fall behind, or give messages up.
+//! The leader's look at all consumer groups: which have lost messages, cannot get some, fall behind, or give messages up.
 
 use std::{
     cmp::Reverse,
@@ -135,6 +135,12 @@ fn read(node: &Node, firsts: &Firsts) -> Found {
                     messages,
                     age_ms / 1_000,
                 );
+                found.troubles.push(trouble);
+            }
+            let hidden = queues.iter().filter(|queue| !queue.is_readable);
+            let hidden: u64 = hidden.map(|queue| queue.messages(machine)).sum();
+            if hidden > 0 {
+                let trouble = GroupTrouble::new(Cause::MessagesHidden, (&group, &topic), hidden, 0);
                 found.troubles.push(trouble);
             }
             let reader = (group.clone(), topic);

@@ -43,7 +43,10 @@ use raftmq_replica::{
 };
 use raftmq_state::{Command, Reject, Reply};
 use raftmq_telemetry::{metrics::Metrics, status::RaftRole};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 
 use crate::{
     arrivals::Arrivals,
@@ -100,6 +103,9 @@ pub struct Node {
     /// Whether this node leads, and has no quorum without voters whose disks take no messages.
     #[doc(hidden)]
     pub quorum_is_full: AtomicBool,
+    /// Describes what the archive has beyond this log, while no leader is there to provide it.
+    #[doc(hidden)]
+    pub archive_beyond_log: watch::Sender<Option<String>>,
     peak_capacity: capacity::PeakCapacity,
     pub(crate) losses: losses::Losses,
     #[doc(hidden)]
@@ -150,6 +156,7 @@ impl Node {
             name_is_taken: AtomicBool::default(),
             unread_at_risk: AtomicBool::default(),
             quorum_is_full: AtomicBool::default(),
+            archive_beyond_log: watch::Sender::new(None),
             peak_capacity: capacity::PeakCapacity::default(),
             losses: losses::Losses::default(),
             sizes: sizes::Sizes::default(),

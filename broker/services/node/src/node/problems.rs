@@ -66,6 +66,8 @@ impl Node {
         let present = all.filter(|(is_present, ..)| *is_present);
         let mut problems =
             Vec::from_iter(present.map(|(_, reason, message)| Problem::new(reason, message)));
+        let beyond_log = self.archive_beyond_log.borrow().clone();
+        problems.extend(beyond_log.map(|text| Problem::new(Reason::ArchiveHasMore, &text)));
         problems.sort_by(|one, other| one.reason.cmp(&other.reason));
         problems
     }

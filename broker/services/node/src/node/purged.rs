@@ -71,6 +71,9 @@ pub struct DiskReport {
     /// Whether it would refuse messages as the leader.
     pub is_full: bool,
     pub free_bytes: u64,
+    /// The size of the volume; 0 if it is unknown.
+    #[doc(hidden)]
+    pub volume_bytes: u64,
 }
 
 impl DiskReport {
@@ -78,6 +81,7 @@ impl DiskReport {
         Self {
             is_full,
             free_bytes,
+            volume_bytes: 0,
         }
     }
 }

@@ -1,0 +1,117 @@
+//! Counts what each consumer group loses if messages of a topic are deleted or hidden. Every preview gets its numbers
+//! here, and they are those of the lag.
+//!
+//! The functions may wait for the disk.
+
+use std::collections::BTreeMap;
+
+use raftmq_node::access::{Action, Caller, Permission};
+use raftmq_remoting::{body::GroupLoss, name};
+use raftmq_replica::{
+    lag::{self, QueueLag},
+    machine::Machine,
+};
+
+/// Unconsumed messages by the name of their group. Groups without any are left out.
+pub(super) type Losses = BTreeMap<String, u64>;
+
+/// The groups that consume a topic, each with its position in the queues.
+#[derive(Debug)]
+pub(super) struct Readers<'a> {
+    machine: &'a Machine,
+    topic: &'a str,
+    groups: Vec<(String, Vec<QueueLag>)>,
+}
+
+impl<'a> Readers<'a> {
+    pub(super) fn of(machine: &'a Machine, topic: &'a str) -> Self {
+        let mut groups = lag::groups(&machine.state());
+        groups.retain(|group| {
+            lag::topics_of(machine, group)
+                .iter()
+                .any(|one| one == topic)
+        });
+        let with_queues = |group: String| {
+            let queues = lag::queues_of(machine, &group, topic);
+            (group, queues)
+        };
+        Self {
+            machine,
+            topic,
+            groups: groups.into_iter().map(with_queues).collect(),
+        }
+    }
+
+    fn count(&self, lost: impl Fn(&str, &[QueueLag]) -> u64) -> Losses {
+        let each = self.groups.iter();
+        let each = each.map(|(group, queues)| (group.clone(), lost(group, queues)));
+        each.filter(|(_, messages)| *messages > 0).collect()
+    }
+
+    /// Returns what goes with the messages below these offsets, which are listed by the number of their queue.
+    pub(super) fn below(&self, floors: &BTreeMap<u32, u64>) -> Losses {
+        let in_queue = |queue: &QueueLag| {
+            let end = floors
+                .get(&queue.number)
+                .map_or(0, |floor| queue.end.min(*floor));
+            QueueLag { end, ..*queue }.messages(self.machine)
+        };
+        self.count(|_, queues| queues.iter().map(in_queue).sum())
+    }
+
+    /// Returns what goes with the whole topic, including the retries of its popped messages.
+    pub(super) fn all(&self) -> Losses {
+        let (machine, topic) = (self.machine, self.topic);
+        self.count(|group, queues| {
+            let retries =
+                [name::pop_retry_topic_v1, name::pop_retry_topic_v2].map(|of| of(topic, group));
+            let retries = retries
+                .iter()
+                .filter(|retry| machine.state().offsets.in_topic(group, retry).is_some());
+            let retries =
+                Vec::from_iter(retries.flat_map(|retry| lag::queues_of(machine, group, retry)));
+            let waiting = queues
+                .iter()
+                .chain(&retries)
+                .map(|queue| queue.messages(machine));
+            waiting.sum::<u64>() + lag::delayed_in(machine, group, topic)
+        })
+    }
+
+    /// Whether a group reads the lite topics, and so none of the topic's own queues.
+    fn reads_lite_topics(&self, group: &str) -> bool {
+        lag::parent_of(&self.machine.state(), group) == Some(self.topic)
+    }
+
+    /// Returns what is hidden if only this many queues are readable.
+    pub(super) fn beyond(&self, read_queues: u32) -> Losses {
+        self.count(|group, queues| {
+            let hidden = queues.iter().skip(read_queues as usize);
+            match self.reads_lite_topics(group) {
+                true => 0,
+                false => hidden.map(|queue| queue.messages(self.machine)).sum(),
+            }
+        })
+    }
+
+    /// Returns how many queues must be readable for nothing to be hidden.
+    pub(super) fn queues_needed(&self) -> u32 {
+        let of_group = |(group, queues): &(String, Vec<QueueLag>)| {
+            let is_owed = |queue: &QueueLag| queue.messages(self.machine) > 0;
+            let last = queues.iter().rposition(is_owed);
+            last.filter(|_| !self.reads_lite_topics(group))
+        };
+        let last = self.groups.iter().filter_map(of_group).max();
+        last.map_or(0, |last| last as u32 + 1)
+    }
+}
+
+/// Returns the losses for an answer. Those of the groups that the caller may not see are added up under an empty name.
+pub(super) fn shown(caller: &Caller, losses: Losses) -> Vec<GroupLoss> {
+    GroupLoss::summed(losses.into_iter().map(|(group, messages)| {
+        match caller.may(Permission::group(Action::Get, &group)) {
+            true => GroupLoss::new(group, messages),
+            false => GroupLoss::new(String::new(), messages),
+        }
+    }))
+}

@@ -1,0 +1,173 @@
+//! Asks the voters about their disks, and works out the room that a quorum has for the log.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use raftmq_node::{
+    error::Error,
+    node::{Node, purged::RoomReport},
+};
+use raftmq_store::DiskSpace;
+use tokio::time::Instant;
+
+use super::off_thread;
+
+/// Longest wait for a voter. A healthy one answers within milliseconds.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The disk of one member.
+#[derive(Clone, Copy, Debug)]
+struct MemberDisk {
+    id: u64,
+    volume_bytes: u64,
+    log_start: u64,
+    /// What the log occupies, including purged segments whose files are still being deleted.
+    log_bytes: u64,
+    /// Whether the usage is above `diskSpaceCleanForciblyRatio`.
+    is_short: bool,
+}
+
+impl MemberDisk {
+    /// `space` must not be older than `log`, or a log that has just been purged would seem to be short of space.
+    fn new(node: &Node, id: u64, log: RoomReport, space: DiskSpace) -> Self {
+        Self {
+            id,
+            volume_bytes: space.total_bytes(),
+            log_start: log.log_start,
+            log_bytes: log.capacity_bytes.saturating_sub(log.room_bytes),
+            is_short: space.used_percent() > node.config().retention.clean_forcibly_ratio,
+        }
+    }
+
+    async fn ask(node: &Node, id: u64) -> Option<Self> {
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        let log = node.log_peers.room(id, deadline).await?;
+        let disk = node.log_peers.disk(id, deadline).await;
+        let disk = disk.filter(|disk| disk.volume_bytes > 0)?;
+        let space = DiskSpace {
+            used_bytes: disk.volume_bytes.saturating_sub(disk.free_bytes),
+            available_bytes: disk.free_bytes,
+        };
+        Some(Self::new(node, id, log, space))
+    }
+}
+
+/// This member's disk, and those of the voters.
+#[derive(Debug)]
+pub(super) struct VoterDisks {
+    own: MemberDisk,
+    /// This member is among them if it votes. A silent voter is `None`.
+    voters: Vec<Option<MemberDisk>>,
+    segment_bytes: u64,
+}
+
+impl VoterDisks {
+    pub(super) async fn ask(node: &Node) -> Result<Self, Error> {
+        let (report, log) = (RoomReport::of(node), Arc::clone(node.machine.log()));
+        let space = off_thread(move || log.look_at_space()).await?;
+        let own = MemberDisk::new(node, node.config().raft.self_id, report, space);
+        let ask = async |id: u64| match id == own.id {
+            true => Some(own),
+            false => MemberDisk::ask(node, id).await,
+        };
+        let (voters, _) = node.consensus.members();
+        Ok(Self {
+            own,
+            voters: join_all(voters.iter().map(|voter| ask(voter.id))).await,
+            segment_bytes: node.machine.log().config().segment_bytes,
+        })
+    }
+
+    /// Returns the size of the log that a quorum can hold; `None` while a quorum is below the watermark or silent.
+    ///
+    /// A log that is above the watermark has all its room, and loses consumed messages until it is below again. It
+    /// counts as at least one segment, because the open segment cannot be purged.
+    pub(super) fn quorum_room(&self) -> Option<u64> {
+        let room = |disk: &Option<MemberDisk>| match disk {
+            Some(disk) if disk.is_short => disk.log_bytes.max(self.segment_bytes),
+            _ => u64::MAX,
+        };
+        let mut rooms = Vec::from_iter(self.voters.iter().map(room));
+        rooms.sort_unstable_by(|one, other| other.cmp(one));
+        let room = rooms.get(rooms.len() / 2).copied();
+        room.filter(|room| *room < u64::MAX)
+    }
+
+    /// Returns the voters whose volumes are at least a segment larger than this member's, if they are a majority.
+    fn larger_majority(&self) -> Vec<MemberDisk> {
+        let least = self.own.volume_bytes.saturating_add(self.segment_bytes);
+        let heard = self.voters.iter().flatten().copied();
+        let larger = Vec::from_iter(heard.filter(|disk| disk.volume_bytes >= least));
+        match 2 * larger.len() > self.voters.len() {
+            true => larger,
+            false => Vec::new(),
+        }
+    }
+
+    /// Returns a voter with a longer log, if a majority has larger volumes than this member. This member may then leave
+    /// a backlog to them. They never do the same, because no majority has larger volumes than theirs.
+    pub(super) fn larger_holder(&self) -> Option<u64> {
+        let larger = self.larger_majority().into_iter();
+        let longest = larger.min_by_key(|disk| disk.log_start)?;
+        (longest.log_start <= self.own.log_start).then_some(longest.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first is this member's. Each has the size of its volume, the start of its log, and its size if the disk is
+    /// short of space. A volume of 0 is a silent voter.
+    fn disks(rows: &[(u64, u64, Option<u64>)]) -> VoterDisks {
+        let disk = |(id, &(volume_bytes, log_start, short)): (u64, &(u64, u64, Option<u64>))| {
+            (volume_bytes > 0).then_some(MemberDisk {
+                id,
+                volume_bytes,
+                log_start,
+                log_bytes: short.unwrap_or(1),
+                is_short: short.is_some(),
+            })
+        };
+        let voters = Vec::from_iter((1..).zip(rows).map(disk));
+        VoterDisks {
+            own: voters[0].unwrap(),
+            voters,
+            segment_bytes: 10,
+        }
+    }
+
+    #[test]
+    fn the_room_is_that_of_the_best_quorum() {
+        let short = |bytes| (100, 0, Some(bytes));
+        let (roomy, silent) = ((100, 0, None), (0, 0, None));
+        let rows: [(&[_], _); 8] = [
+            (&[roomy], None),
+            (&[short(3)], Some(10)),
+            (&[roomy, short(70)], Some(70)),
+            (&[short(20), roomy, roomy], None),
+            (&[short(20), roomy, silent], None),
+            (&[short(20), short(70), silent], Some(70)),
+            (&[roomy, short(20), short(70)], Some(70)),
+            (&[short(80), short(20), short(70)], Some(70)),
+        ];
+        for (voters, expected) in rows {
+            assert_eq!(disks(voters).quorum_room(), expected, "{voters:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_member_with_a_smaller_volume_than_a_majority_relies_on_the_others() {
+        let rows: [(&[_], _); 6] = [
+            (&[(100, 5, None), (110, 5, None), (200, 4, None)], Some(3)),
+            (&[(100, 5, None), (109, 5, None), (200, 4, None)], None),
+            (&[(100, 5, None), (0, 0, None), (200, 4, None)], None),
+            (&[(100, 5, None), (200, 6, None), (200, 6, None)], None),
+            (&[(100, 5, None), (200, 0, None)], None),
+            (&[(100, 5, None)], None),
+        ];
+        for (voters, expected) in rows {
+            assert_eq!(disks(voters).larger_holder(), expected, "{voters:?}");
+        }
+    }
+}
