@@ -452,7 +452,7 @@ fn a_window_that_began_while_the_clock_was_behind_is_restored_beside_an_older_ba
                 .cluster
                 .nodes
                 .iter()
-                .for_each(|node| node.set_clock(-1_500));
+                .for_each(|node| node.set_clock(-3_000));
         }
         group.purge();
     }

@@ -253,17 +253,21 @@ fn crowded_group(count: usize) -> (Cluster, usize, Vec<usize>) {
 }
 
 #[test]
-fn a_backlog_stays_at_followers_whose_logs_another_program_has_crowded_out() {
-    for (count, sent) in [(1, Outcome::Done(())), (2, Outcome::Refused)] {
-        let (mut cluster, leads, crowded) = crowded_group(count);
-        assert_eq!(send(&mut cluster, BUSY), sent);
-        assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
-        cluster.nodes[leads].kill(End::Killed);
-        cluster.step_until(PATIENCE_MS, |_| false);
-        for at in crowded {
-            assert_eq!(beginning(&mut cluster, at, UNREAD), 0);
-        }
-    }
+fn a_backlog_stays_at_a_follower_whose_log_another_program_has_crowded_out() {
+    let (mut cluster, leads, crowded) = crowded_group(1);
+    assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+    cluster.nodes[leads].kill(End::Killed);
+    cluster.step_until(PATIENCE_MS, |_| false);
+    assert_eq!(beginning(&mut cluster, crowded[0], UNREAD), 0);
+}
+
+#[test]
+fn a_backlog_without_room_at_a_quorum_is_cut_alike_at_all_members() {
+    let (mut cluster, ..) = crowded_group(2);
+    let unread = beginnings(&mut cluster, UNREAD);
+    assert!(unread[0] > 0 && unread == [unread[0]; 3], "{unread:?}");
+    assert!(unread[0] < 114, "what fits into the open segment stays");
 }
 
 #[test]

@@ -1,13 +1,16 @@
-"""A recovery does not give up what the archive has without saying so."""
+"""What only the archive has can be brought back, and a recovery does not give it up without saying so."""
 
 import shlex
 import shutil
 import signal
+import time
 
 import pytest
 
+import archived
 import cluster as e2e
 import configured
+import pages
 from archived import must, refusal, result
 from delivery import SOON, Client
 
@@ -75,3 +78,20 @@ def test_a_bucket_that_cannot_be_read_does_not_hold_up_a_recovery(group, tmp_pat
     (tmp_path / "bucket").touch()
     done = must("recover", "--only-survivor", "--accept-loss", "-c", file_of(group, "n1"))
     assert "cannot be compared" in done.stderr
+
+
+def test_the_commands_for_old_messages_restore_a_span_of_time(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with archived.in_folder(tmp_path) as site:
+        broker, times = site.original(), []
+        for count in (3, 5, 7):
+            broker.send(count, topic="Orders", queueId=0)
+            time.sleep(0.1)
+            times.append(str(int(time.time() * 1000)))
+            time.sleep(0.1)
+        broker.backup("all")
+        must("group", "create", "billing", "-n", broker.name_server())
+        own = {"broker.conf": broker.conf, "32d": times[0], "30d": times[1]}
+        for line in pages.commands(pages.section("broker/docs/sizing.md", "## Keep months of messages cheaply")):
+            must(*[own.get(word, word) for word in line.split()[1:]], "-n", broker.name_server())
+        assert len(must("consume", "LastMonth", "-n", broker.name_server()).stdout.splitlines()) == 5

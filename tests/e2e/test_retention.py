@@ -179,11 +179,15 @@ def test_a_purge_empties_a_topic_only_with_consent_and_consumers_go_on(broker, c
     time_ms = int(time.time() * 1000)
     client.send("Orders", *ORDERS[8:])
     turn_over(broker)
-    whole = {"broker": "E2eBroker", "silentMembers": 0}
-    assert result(broker, "topic purge Orders")[0] == whole | {"messages": 20, "deleted": False}
+
+    def whole(messages):
+        losses = [{"group": "stopped", "messages": messages}]
+        return {"broker": "E2eBroker", "silentMembers": 0, "messages": messages, "losses": losses}
+
+    assert result(broker, "topic purge Orders")[0] == whole(20) | {"deleted": False}
     assert result(broker, f"topic purge Orders --before {time_ms} --yes")[0]["messages"] == 8
     assert bounds(client, "Orders") == (8, 20)
-    assert result(broker, "topic purge Orders --yes")[0] == whole | {"messages": 12, "deleted": True}
+    assert result(broker, "topic purge Orders --yes")[0] == whole(12) | {"deleted": True}
     client.send("Orders", b"later")
     assert result(broker, "group lag stopped")["lag"] == 1
     client.group("G")

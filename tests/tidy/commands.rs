@@ -12,6 +12,12 @@ type Run = (&'static str, &'static str, &'static str, &'static str);
 
 const RUN: &[Run] = &[
     (
+        "broker/docs/sizing.md",
+        "## Keep months of messages cheaply",
+        "tests/deletions/test_recovery.py",
+        "## Keep months of messages cheaply",
+    ),
+    (
         "broker/docs/security.md",
         "## 1. Prepare the brokers",
         "tests/e2e/test_truthful_security.py",
