@@ -527,7 +527,9 @@ impl PutArgs {
         match shrink {
             Some(shrink) if settings.read_queues.is_none() => {
                 let mut down = Vec::from_iter(context.down.names().iter().cloned());
-                down.retain(|_| !self.brokers.names_brokers());
+                let is_carried =
+                    |name: &String| context.down.catalogs.values().any(|all| all.contains(name));
+                down.retain(|name| !self.brokers.names_brokers() && is_carried(name));
                 let (count, _) = shrink.keep(context, &down).await?;
                 settings.read_queues = Some(count);
                 configs = self.change(context, present, &settings).await?;
