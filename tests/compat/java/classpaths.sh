@@ -42,7 +42,7 @@ compile() { # NAME SOURCE-FOLDER...
   if [ "$(cat "$dst/.sum" 2>/dev/null)" = "$want" ]; then return; fi
   rm -rf "$dst.new"
   mkdir -p "$dst.new"
-  javac -nowarn -Xlint:none --release "${release:-8}" -cp "$(cat "$out/$name.cp")" -d "$dst.new" "${files[@]}" 2> >(grep -v '^Note:\|^warning: \[options\]' >&2)
+  javac -encoding UTF-8 -nowarn -Xlint:none --release "${release:-8}" -cp "$(cat "$out/$name.cp")" -d "$dst.new" "${files[@]}" 2> >(grep -v '^Note:\|^warning: \[options\]' >&2)
   echo "$want" >"$dst.new/.sum"
   rm -rf "$dst"
   mv "$dst.new" "$dst"
