@@ -65,6 +65,8 @@ def test_each_preview_names_the_groups(cluster, topic):
     assert "skipped: 6 for group billing" in cluster.run(f"group reset billing {topic} --to latest").stderr
     assert "skipped" not in cluster.run(f"group reset billing {topic} --to earliest").stderr
     assert "skipped: 2 for group audit" in cluster.run(f"group clone-offsets billing audit -t {topic}").stderr
+    assert "warning" not in cluster.run("group update billing --attribute retention.unread=7d").stderr
+    assert "has 3 unconsumed messages at a" in cluster.run("group update billing --attribute retention.unread=7m").stderr
     assert "given up: 6 for group billing" in cluster.run("group delete billing").stderr
     visitor = visit(cluster)
     for path in (f"/topic/purge?name={topic}", f"/topic?name={topic}"):
@@ -112,12 +114,24 @@ def test_times_are_understood_as_people_type_them(cluster, topic):
     for line in (f"topic purge {topic} --before", f"group reset billing {topic} --to"):
         assert "add your zone" in cluster.run(f"{line} {in_china} --yes", 2).stderr
     assert purged(f"{in_china}+08:00") == 0
+    by_the_hour = time.strftime("%Y%m%d%H", time.gmtime(now))
+    assert "still to come" in cluster.run(f"topic purge {topic} --before {by_the_hour} --yes", 2).stderr
     visitor = visit(cluster)
     assert visitor.send("/topic/purge", {"name": topic, "before": in_china})[0] == 400
     reset = {"group": "billing", "topic": topic, "to": "time", "time": in_china}
     assert visitor.send("/group/reset", reset)[0] == 400
     assert " days ago." in words(visitor.get(f"/topic/purge?name={topic}&before=2020-01-01+00:00"))
     assert len(cluster.run(f"consume {topic}").stdout.split()) == 8
+
+
+def test_a_deletion_says_that_it_reaches_a_name_that_is_down(cluster, topic):
+    cluster.await_current()
+    cluster.kill("b")
+    done = cluster.run(f"topic delete {topic} -o json")
+    cluster.start("b")
+    e2e.await_that("its route", SOON, lambda: "b:" in cluster.queues(topic))
+    assert "are deleted too when it returns" in done.stderr
+    assert json.loads(done.stdout)[0]["losses"] is None
 
 
 def test_no_way_takes_the_retries_of_another_group(cluster):

@@ -73,9 +73,9 @@ def test_after_an_accepted_loss_the_former_timeline_is_named(group):
     assert result(*of_topic[:-1], "T", *names)["messages"] == 50
 
 
-def test_a_bucket_that_cannot_be_read_does_not_hold_up_a_recovery(group, tmp_path):
+def test_an_archive_that_is_not_mounted_proves_nothing_and_holds_up_no_recovery(group, tmp_path):
     shutil.rmtree(tmp_path / "bucket")
-    (tmp_path / "bucket").touch()
+    (tmp_path / "bucket").mkdir()
     done = must("recover", "--only-survivor", "--accept-loss", "-c", file_of(group, "n1"))
     assert "cannot be compared" in done.stderr
 

@@ -57,6 +57,14 @@ def far_timer(checks, broker, client):
         checks.check(bodies(again.pull("G", "Far")) == [b"far"], "a far timer among delivered ones comes once")
 
 
+def quiet_delay_level(checks, _, client):
+    send(client, "Busy", b"quiet", {"DELAY": 17})
+    for _ in range(MESSAGES):
+        send(client, "Busy", LARGE, {"DELAY": 18})
+    quiet, busy = (remoting.queue_bounds(client.node["address"], "SCHEDULE_TOPIC_XXXX", queue)[0] for queue in (16, 17))
+    checks.check(quiet == 0 < busy, "a delay level keeps its message beside one that fills the disk", (quiet, busy))
+
+
 def open_transaction(checks, _, client):
     def prepare(topic, body):
         half = send(client, topic, body, {"TRAN_MSG": "true", "PGROUP": "P"}, sysFlag=4)
@@ -150,6 +158,7 @@ def try_case(checks, case, broker):
 
 def run(checks):
     cases = (far_timer, open_transaction, popped_message, quiet_lite_topic, brief_topic, full_of_promises, many_queues)
+    cases += (quiet_delay_level,)
     with e2e.temporary_folder() as folder, contextlib.ExitStack() as stack:
         brokers = []
         for case in cases:

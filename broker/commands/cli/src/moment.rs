@@ -76,6 +76,11 @@ fn parse_past_at(text: &str, now_ms: u64) -> Result<Moment, String> {
     if !clock::is_future(time.0, now_ms) {
         return Ok(time);
     }
+    if is_mistyped_number(text) {
+        return Err(format!(
+            "that number means {time}, which is still to come; write a date as 20261218182005 or '2026-12-18 18:20:05', or `now`"
+        ));
+    }
     let has_zone = typed.ends_with('Z') || typed.ends_with(" UTC");
     let zone = match compact_date(text) {
         Some(_) => "local time",
@@ -89,6 +94,13 @@ fn parse_past_at(text: &str, now_ms: u64) -> Result<Moment, String> {
     Err(format!(
         "a date without a zone is in {zone}, so this one is still to come ({ahead}); add your zone, as in '{example}'"
     ))
+}
+
+/// Whether a number for a time in the future looks like a date of another form, or like microseconds. Scripts that mean
+/// "all" write milliseconds, or the largest number that they have.
+fn is_mistyped_number(text: &str) -> bool {
+    let is_number = text.parse::<u64>().is_ok() && compact_date(text).is_none();
+    is_number && matches!(text.len(), 10 | 14..=17) && text.starts_with(['1', '2'])
 }
 
 fn utc_date(text: &str) -> Option<u64> {
@@ -191,6 +203,14 @@ mod tests {
             let refusal = at(text).unwrap_err();
             let example = refusal.split('\'').nth(1).unwrap();
             assert!(at(example).is_ok(), "{refusal}");
+        }
+        for text in [
+            "2026121710",
+            "20261131120000",
+            "20261217181134000",
+            "1797552256000000",
+        ] {
+            assert!(at(text).is_err(), "{text}");
         }
         assert_eq!(distance(0, 7_200_000), "2 h ago");
         assert_eq!(distance(30_000, 0), "in 30 s");

@@ -110,8 +110,10 @@ pub(crate) async fn run(
     } else {
         compare(args, &config, &survivor, survivors).await?
     };
-    let archive_has_more =
-        !survivor.is_interrupted() && compare_archive(args, &config, &survivor).await?;
+    // The folder with the most complete log is the one to compare.
+    let archive_has_more = !survivor.is_interrupted()
+        && best.is_none()
+        && compare_archive(args, &config, &survivor).await?;
     if !args.only_survivor {
         return Ok(());
     }

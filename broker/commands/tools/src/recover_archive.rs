@@ -2,7 +2,7 @@
 
 use std::{error::Error, time::Duration};
 
-use raftmq_archive::{ArchiveError, Source};
+use raftmq_archive::Source;
 use raftmq_cli::Moment;
 use raftmq_config::{BrokerConfig, RestoreConfig};
 use raftmq_replica::survivor::Survivor;
@@ -51,13 +51,13 @@ async fn surplus(
     // The `restore` keys may name the archive of another group.
     let mut own = config.clone();
     own.restore = RestoreConfig::default();
-    let mut outlines = match Source::of(&own)?.archive.outlines().await {
-        Err(ArchiveError::Empty(_)) => return Ok(None),
-        outlines => outlines?,
-    };
+    let mut outlines = Source::of(&own)?.archive.outlines().await?;
     let log = survivor.remains();
     let formation = log.formation.as_ref();
     outlines.retain(|one| formation.is_none_or(|own| *own == one.timeline.formation));
+    if outlines.is_empty() {
+        return Err("it has no timeline of this log".into());
+    }
     outlines.sort_by_key(|outline| std::cmp::Reverse(outline.end()));
     for outline in outlines {
         if let Some(end) = outline.last_boundary()

@@ -198,12 +198,7 @@ fn harm(
     if present.consume_message_orderly && !config.consume_message_orderly {
         return Some("would end the orderly consumption of the group");
     }
-    let ages = shared::before_and_after(&present.attributes, &config.attributes, UNREAD);
-    let [before, after] = ages.map(|age| match age? {
-        "forever" => Some(Duration::MAX),
-        age => humantime::parse_duration(age).ok(),
-    });
-    (after < before).then_some("may delete unconsumed messages of the group")
+    keeps_less(present, config).then_some("may delete unconsumed messages of the group")
 }
 
 pub(super) async fn update(args: &UpdateArgs) -> Result<(), CliError> {
@@ -217,6 +212,17 @@ pub(super) async fn update(args: &UpdateArgs) -> Result<(), CliError> {
     for (broker, before) in found {
         let mut config = before.clone();
         args.settings.apply(&mut config);
+        if keeps_less(&before, &config) {
+            let at = std::slice::from_ref(&broker);
+            let lag = lag_of(&mut context, at, &args.group, None).await?.lag;
+            if lag > 0 {
+                note(&format!(
+                    "warning: group {} has {lag} unconsumed messages at {broker}. Those that only its former {UNREAD} has \
+                     kept are deleted from now on",
+                    args.group
+                ));
+            }
+        }
         put(&mut context, &broker, &config).await?;
         for (_, after) in find_at(&mut context, std::slice::from_ref(&broker), &args.group).await? {
             note_changes(&broker, &values(&before), &values(&after));
@@ -227,6 +233,16 @@ pub(super) async fn update(args: &UpdateArgs) -> Result<(), CliError> {
     context
         .print(&rows)
         .and(context.check_whole(&BrokerArgs::all()))
+}
+
+/// Whether a request, whose attributes are changes, shortens the time for which unconsumed messages stay.
+fn keeps_less(present: &SubscriptionGroupConfig, request: &SubscriptionGroupConfig) -> bool {
+    let ages = shared::before_and_after(&present.attributes, &request.attributes, UNREAD);
+    let [before, after] = ages.map(|age| match age? {
+        "forever" => Some(Duration::MAX),
+        age => humantime::parse_duration(age).ok(),
+    });
+    after < before
 }
 
 /// Returns the settings of a group by the names of their options.

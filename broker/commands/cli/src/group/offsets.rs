@@ -199,18 +199,26 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CliError> {
 
 /// Says how many of the messages that the group is owed lie before its new offsets.
 async fn warn_of_skipped(context: &mut Context, moves: &Moves) -> Result<(), CliError> {
-    let mut targets = BTreeMap::<(&str, &str), BTreeMap<i64, u64>>::new();
+    let mut targets = BTreeMap::<(&str, &str), BTreeMap<i64, &Move>>::new();
     for row in &moves.queues {
         let queues = targets.entry((&row.topic, &row.broker)).or_default();
-        queues.insert(row.queue.into(), row.to_offset);
+        queues.insert(row.queue.into(), row);
     }
+    // A group that has not begun with a topic is owed nothing there.
+    let begun = moves.queues.iter().filter(|row| row.from_offset.is_some());
+    let begun = BTreeSet::from_iter(begun.map(|row| row.topic.as_str()));
+    targets.retain(|(topic, _), _| begun.contains(topic));
     let mut skipped = BTreeMap::<&str, u64>::new();
     for ((topic, broker), queues) in targets {
         let progress = ask_progress(context, broker, &moves.group, Some(topic)).await?;
         let rows = progress.stats.offset_table.into_iter();
         for (queue, offsets) in rows.filter(|(queue, _)| queue.topic == topic) {
-            let (from, to) = (offsets.consumer_offset, queues.get(&queue.queue_id.into()));
-            let passed = to.map_or(0, |to| to.saturating_sub(from.max(0).unsigned_abs()));
+            // Popped messages lie before the stored offset, and come again.
+            let first = offsets.consumer_offset.max(0).unsigned_abs();
+            let passed = queues.get(&queue.queue_id.into()).map_or(0, |row| {
+                row.to_offset
+                    .saturating_sub(first.max(row.from_offset.unwrap_or(0)))
+            });
             *skipped.entry(topic).or_default() += passed;
         }
     }
@@ -458,7 +466,7 @@ async fn cloned(
     topic: &str,
 ) -> Result<Vec<Move>, CliError> {
     let progress = ask_progress(context, broker, &args.from, Some(topic)).await?;
-    let (mut moves, mut popped) = (Vec::new(), 0);
+    let (mut moves, mut popped, mut earlier) = (Vec::new(), 0, 0);
     let rows = progress.stats.offset_table.into_iter();
     // Retry topics belong to one group.
     for (row, offsets) in rows.filter(|(row, _)| !name::is_retry_topic(&row.topic)) {
@@ -475,12 +483,22 @@ async fn cloned(
             own => own,
         };
         if let Some(to_offset) = to_offset {
+            if own.is_none() {
+                earlier += (to_offset.cast_signed() - offsets.consumer_offset).max(0);
+            }
             moves.push(Move {
                 from_offset: committed(context, broker, &queue(&args.to, topic, queue_id)).await?,
                 to_offset,
                 ..of_queue(row, broker, queue_id)
             });
         }
+    }
+    if earlier > 0 {
+        let (from, to) = (&args.from, &args.to);
+        note(&format!(
+            "warning: {earlier} messages of {topic} at {broker} are older than the start of group {from}, and count in its \
+             lag; {to} begins after them"
+        ));
     }
     if popped > 0 {
         let (from, to) = (&args.from, &args.to);

@@ -601,6 +601,11 @@ fn tell_changes(broker: &str, before: &TopicConfig, after: &TopicConfig) {
             .collect()
     };
     note_changes(broker, &values(before), &values(after));
+    if after.read_queue_nums < before.read_queue_nums {
+        note(&format!(
+            "warning: consumers no longer see the messages in the other queues at {broker}, until the number is raised again"
+        ));
+    }
 }
 
 async fn put(
@@ -681,25 +686,44 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
 /// Returns what deleting a topic would remove.
 async fn look(context: &mut Context, topic: &str) -> Result<TopicDeletion, CliError> {
     let brokers = context.brokers_of_topic(topic, &BrokerArgs::all()).await?;
-    let mut messages = 0;
+    let (mut messages, mut on_their_way) = (0, 0);
     let mut groups = BTreeSet::new();
     for broker in &brokers {
         messages += messages_of(context, broker, topic).await?;
         groups.extend(groups_of(context, broker, topic).await?);
         if let Some(group) = name::group_of_retry_topic(topic) {
             // They are on their way to this topic, and are lost with it.
-            messages += ask_progress(context, broker, group, None)
+            on_their_way += ask_progress(context, broker, group, None)
                 .await?
                 .delayed_retries;
         }
     }
     let forecast = Forecast::ask(context, &brokers, &request::lost_with(topic)).await?;
     forecast.tell(topic);
+    let is_carried = |name: &&String| {
+        context
+            .down
+            .catalogs
+            .values()
+            .any(|all| all.contains(*name))
+    };
+    for name in context
+        .down
+        .names()
+        .iter()
+        .filter(is_carried)
+        .filter(|_| is_of_users(topic))
+    {
+        note(&format!(
+            "warning: {name} is down. Its messages of {topic} are not counted here, and are deleted too when it returns."
+        ));
+    }
+    let is_counted = forecast.unknown.is_empty() && context.down.names().is_empty();
     Ok(TopicDeletion {
         topic: topic.to_owned(),
-        losses: forecast.unknown.is_empty().then_some(forecast.losses),
+        losses: is_counted.then_some(forecast.losses),
         brokers,
-        messages,
+        messages: messages.max(forecast.messages.cast_signed()) + on_their_way,
         groups: groups.into_iter().collect(),
         deleted: false,
     })

@@ -73,13 +73,8 @@ impl<'a> Shrink<'a> {
         let forecast = self.forecast(context).await?;
         if !forecast.losses.is_empty() {
             note(&format!(
-                "warning: --read-queues hides unconsumed messages until the number is raised again: {}",
+                "warning: --read-queues hides unconsumed messages: {}",
                 GroupLoss::list(&forecast.losses)
-            ));
-        }
-        for broker in &forecast.unknown {
-            note(&format!(
-                "warning: consumers no longer see the messages in the other queues at {broker}, until the number is raised again"
             ));
         }
         Ok(())

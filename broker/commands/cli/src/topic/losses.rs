@@ -11,6 +11,8 @@ use crate::output::note;
 #[derive(Debug, Default)]
 pub(super) struct Forecast {
     pub(super) losses: Vec<GroupLoss>,
+    /// All messages of the topic, also those in queues that are not readable.
+    pub(super) messages: u64,
     /// How many queues must be readable for the groups to get all that they are owed.
     pub(super) read_queues_needed: u32,
     /// The broker names that do not count by group: RocketMQ, and RaftMQ before 0.5.0.
@@ -35,6 +37,7 @@ impl Forecast {
             };
             let needed = usage.read_queues_needed.unwrap_or(0);
             all.read_queues_needed = all.read_queues_needed.max(needed);
+            all.messages += usage.messages;
             all.add(broker, usage.losses);
         }
         Ok(all)

@@ -34,7 +34,7 @@ pub(super) struct TopicBytes {
 /// How much of its backlog each topic loses, the largest backlog first. Unit: bytes.
 pub(super) type Cuts<'a> = Vec<(&'a str, u64)>;
 
-/// The protected messages of all topics. A lite topic counts as a topic of its own. Each `log_bytes` is the size of a
+/// The protected messages of all topics. A lite topic or a delay level counts as a topic. Each `log_bytes` is the size of a
 /// log that they are compared with.
 #[derive(Debug)]
 pub(super) struct Backlogs {

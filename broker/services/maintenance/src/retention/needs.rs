@@ -18,6 +18,7 @@
 //! The functions here read the consume queue and may block on the disk.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::Arc,
@@ -372,6 +373,14 @@ impl TopicQueues {
 }
 
 impl Need {
+    /// Returns the name of the backlog that it belongs to on a full disk: its topic, or its delay level.
+    pub(super) fn backlog_name(&self) -> Cow<'_, str> {
+        match self.queue.topic.as_str() {
+            SCHEDULE_TOPIC => format!("{SCHEDULE_TOPIC}/{}", self.queue.queue_id).into(),
+            topic => topic.into(),
+        }
+    }
+
     pub(super) fn from(&self, first: u64) -> Range<u64> {
         first..self.end
     }

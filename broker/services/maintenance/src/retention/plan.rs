@@ -157,11 +157,11 @@ impl<'a> Planner<'a> {
 
     /// Adds up the protected bytes of each topic. `promised` selects the messages that count as undeletable.
     pub(super) fn backlogs(&self, promised: Protection) -> Result<Backlogs, StoreError> {
-        let mut by_topic = BTreeMap::<&str, TopicBytes>::new();
+        let mut by_topic = BTreeMap::new();
         for need in &self.needs {
-            let topic = &need.queue.topic;
-            let entry = by_topic.entry(topic).or_insert_with(|| TopicBytes {
-                topic: topic.clone(),
+            let topic = need.backlog_name();
+            let entry = by_topic.entry(topic.clone()).or_insert_with(|| TopicBytes {
+                topic: topic.into_owned(),
                 ..TopicBytes::default()
             });
             let promised = self.protected_bytes(need, promised)?;
@@ -248,7 +248,7 @@ impl<'a> Planner<'a> {
         let cuts = backlogs.cuts(backlogs.excess(self.log_bytes(u64::MAX)));
         let left = BTreeSet::from_iter(cuts.iter().map(|(topic, _)| *topic));
         let moves = self.moves(plan.until, |need| {
-            match left.contains(need.queue.topic.as_str()) {
+            match left.contains(&*need.backlog_name()) {
                 true => Protection::Promised,
                 false => Protection::Backlog,
             }

@@ -103,7 +103,7 @@ fn choose(expiry: &Expiry, timers: &Upcoming, room: u64) -> Result<Floors, Store
     let cuts = backlogs.cuts(left);
     let mut queues = BTreeMap::from_iter(cuts.iter().map(|(topic, _)| (*topic, Vec::new())));
     for need in planner.needs() {
-        if let Some(of_topic) = queues.get_mut(need.queue.topic.as_str()) {
+        if let Some(of_topic) = queues.get_mut(&*need.backlog_name()) {
             let runs = Protection::Backlog.on(need);
             let runs = runs.map(|(offsets, _)| offsets.start..offsets.end.min(need.promised));
             of_topic.push(Cursor::new(&need.queue, runs));
