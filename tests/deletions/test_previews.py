@@ -65,8 +65,9 @@ def test_each_preview_names_the_groups(cluster, topic):
     assert "skipped: 6 for group billing" in cluster.run(f"group reset billing {topic} --to latest").stderr
     assert "skipped" not in cluster.run(f"group reset billing {topic} --to earliest").stderr
     assert "skipped: 2 for group audit" in cluster.run(f"group clone-offsets billing audit -t {topic}").stderr
-    assert "warning" not in cluster.run("group update billing --attribute retention.unread=7d").stderr
-    assert "has 3 unconsumed messages at a" in cluster.run("group update billing --attribute retention.unread=7m").stderr
+    unread = "group update billing --attribute retention.unread"
+    assert "warning" not in cluster.run(f"{unread}=7d").stderr
+    assert "has 3 unconsumed messages at a" in cluster.run(f"{unread}=7m").stderr
     assert "given up: 6 for group billing" in cluster.run("group delete billing").stderr
     visitor = visit(cluster)
     for path in (f"/topic/purge?name={topic}", f"/topic?name={topic}"):
