@@ -100,20 +100,21 @@ def test_a_dropped_poll_gives_back_what_it_was_taking(trio, stack, kind, disconn
         return case.metric(f'raftmq_memory_held_bytes{{holder="{holder}"}}')
 
     e2e.await_that("earlier calls to end", 30, lambda: held("received") == held("answers") == 0)
-    popped = case.metric("raftmq_pops_total")
+    popped, entries = case.metric("raftmq_pops_total"), case.metric("raftmq_raft_last_index")
     with case.paused(*case.followers):
         poll = case.poll(client, invisible_duration=seconds(3600))
         e2e.await_that("the messages to be read", 30, lambda: held("answers") > 0)
+        e2e.await_that("their take to be logged", 30, lambda: case.metric("raftmq_raft_last_index") > entries)
         if disconnects:
             client.close()
         else:
             poll.cancel()
         e2e.await_that("the call to be dropped", 30, lambda: held("received") == 0)
-    e2e.await_that("them to be taken", 30, lambda: case.metric("raftmq_pops_total") == popped + 2)
     for body in (b"second", b"third"):
         received = case.take(other)
         assert delivery(received) == (body, 1)
         ok(other.ack(case.name, received))
+    assert case.metric("raftmq_pops_total") == popped + 2, "what no consumer got is not counted"
 
 
 def test_a_receive_quota_delays_and_then_refuses_at_every_member(trio, stack):
