@@ -7,6 +7,7 @@ use raftmq_store::Disk as _;
 use raftmq_tests::sim::client::{Client, group_name};
 use raftmq_tests::sim::cluster::Cluster;
 use raftmq_tests::sim::history::Outcome;
+use raftmq_tests::sim::image::Crash;
 use raftmq_tests::sim::net::Way;
 use raftmq_tests::sim::node::{End, NodeSettings};
 use raftmq_tests::sim::scenario::mishaps::purge_alone;
@@ -77,6 +78,17 @@ fn beginnings(cluster: &mut Cluster, queue: u32) -> [u64; 3] {
     std::array::from_fn(|at| beginning(cluster, at, queue))
 }
 
+fn cut_off(cluster: &Cluster, at: usize) {
+    let cut = Way {
+        cut: true,
+        ..Way::default()
+    };
+    for other in [1, 2].map(|step| cluster.nodes[(at + step) % 3].id) {
+        cluster.network.set_way(cluster.nodes[at].id, other, cut);
+        cluster.network.set_way(other, cluster.nodes[at].id, cut);
+    }
+}
+
 #[test]
 fn sends_wait_for_two_followers_with_small_disks() {
     let (mut cluster, leads, followers) = group(1);
@@ -112,14 +124,7 @@ fn a_full_member_that_is_cut_off_gives_up_nothing() {
     for is_leader in [false, true] {
         let (mut cluster, leads, [follower, _]) = group(3);
         let at = if is_leader { leads } else { follower };
-        let cut = Way {
-            cut: true,
-            ..Way::default()
-        };
-        for other in [1, 2].map(|step| cluster.nodes[(at + step) % 3].id) {
-            cluster.network.set_way(cluster.nodes[at].id, other, cut);
-            cluster.network.set_way(other, cluster.nodes[at].id, cut);
-        }
+        cut_off(&cluster, at);
         fill_to(&cluster, at, 95);
         cluster.step_until(PATIENCE_MS, |_| false);
         cluster.free_ways();
@@ -283,6 +288,52 @@ fn a_backlog_stays_whenever_the_other_program_frees_the_space() {
         add_filler(&cluster, crowded[0], 59);
         cluster.step_until(2_025, |_| false);
     }
+    assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
+}
+
+/// Until the member hears of a leader, it cannot apply its newest copies. So the queue has a hole there.
+#[test]
+fn a_power_cut_after_a_purge_does_not_cost_the_older_copies() {
+    let (mut cluster, _, [at, _]) = group(12);
+    for node in &cluster.nodes {
+        node.disk().set_quota(Some(64 << 20));
+    }
+    assert_eq!(send(&mut cluster, UNREAD), Outcome::Done(()));
+    let status = |cluster: &Cluster| cluster.nodes[at].status().unwrap();
+    let newest = status(&cluster).applied_index;
+    for _ in 0..20 {
+        assert_eq!(send(&mut cluster, BUSY), Outcome::Done(()));
+    }
+    add_filler(&cluster, at, 59);
+    assert!(
+        cluster.step_until(2 * PATIENCE_MS, |cluster| status(cluster).purged_index
+            >= newest)
+    );
+    cut_off(&cluster, at);
+    cluster.nodes[at].kill(End::PowerCut(Crash::Lost));
+    let crowd = |cluster: &Cluster, mebibytes| {
+        cluster.nodes[at].disk().remove(Path::new(FILLER)).unwrap();
+        add_filler(cluster, at, mebibytes);
+    };
+    crowd(&cluster, 56);
+    cluster.restart_later(at);
+    assert!(cluster.step_until(PATIENCE_MS, |cluster| cluster.nodes[at].status().is_some()));
+    let busy = beginning(&mut cluster, at, BUSY);
+    cluster.step_until(PATIENCE_MS, |_| false);
+    assert_eq!(beginning(&mut cluster, at, UNREAD), 15, "there is no hole");
+    assert_eq!(
+        beginning(&mut cluster, at, BUSY),
+        busy,
+        "it could have waited"
+    );
+    crowd(&cluster, 60);
+    cluster.step_until(PATIENCE_MS, |_| false);
+    assert!(
+        beginning(&mut cluster, at, BUSY) > busy,
+        "a full disk cannot wait"
+    );
+    cluster.free_ways();
+    cluster.step_until(PATIENCE_MS, |_| false);
     assert_eq!(beginnings(&mut cluster, UNREAD), [0; 3]);
 }
 

@@ -9,8 +9,16 @@ use raftmq_state::lite;
 /// How many are looked at while the state is locked.
 const LITE_TOPICS_AT_A_TIME: usize = 1024;
 
-/// Returns the queue and the first offset of each, if the topic is the parent of this group's lite topics.
+/// Returns the queue and the first offset of each that has messages, if the topic is the parent of this group's lite topics.
 pub fn unread_lite_topics(machine: &Machine, group: &str, parent: &str) -> Vec<(u32, u64)> {
+    let numbers = unbegun_lite_topics(machine, group, parent).into_iter();
+    let bounds = numbers.map(|number| (number, machine.index().bounds(number)));
+    let unread = bounds.filter(|(_, (first, end))| first < end);
+    unread.map(|(number, (first, _))| (number, first)).collect()
+}
+
+/// Returns their queues, also those that are empty at this member.
+pub fn unbegun_lite_topics(machine: &Machine, group: &str, parent: &str) -> Vec<u32> {
     if lag::parent_of(&machine.state(), group) != Some(parent) {
         return Vec::new();
     }
@@ -32,9 +40,5 @@ pub fn unread_lite_topics(machine: &Machine, group: &str, parent: &str) -> Vec<(
             next = Some(Arc::clone(name));
         }
     }
-    let bounds = numbers
-        .into_iter()
-        .map(|number| (number, machine.index().bounds(number)));
-    let unread = bounds.filter(|(_, (first, end))| first < end);
-    unread.map(|(number, (first, _))| (number, first)).collect()
+    numbers
 }

@@ -1,6 +1,6 @@
 //! Finds the first message of a queue that has not reached an age.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use raftmq_node::{error::Error, node::Node};
 use raftmq_replica::{
@@ -57,6 +57,28 @@ impl Expiry {
             return Ok(first);
         }
         self.node.offset_since(queue, expired_ms + 1)
+    }
+
+    /// The same with these islands of the queue, which lie before its first offset. Each expires as a whole.
+    pub(super) fn first_younger_with(
+        &self,
+        (queue, islands): (u32, &[Range<u64>]),
+        age_ms: u64,
+    ) -> Result<u64, StoreError> {
+        let node = &self.node;
+        let stamp_ms =
+            || (node.time).earliest_stamp(self.expired_ms(age_ms) + 1, node.message_life_ms());
+        for island in islands {
+            let last = node
+                .machine
+                .index()
+                .read_anywhere(queue, island.end - 1, 1)?
+                .pop();
+            if last.is_some_and(|unit| unit.store_timestamp_ms >= stamp_ms()) {
+                return Ok(island.start);
+            }
+        }
+        self.first_younger(queue, age_ms)
     }
 
     fn expired_ms(&self, age_ms: u64) -> u64 {

@@ -256,9 +256,7 @@ pub(super) fn due(expiry: &Expiry, limited: &[TopicQueues]) -> Result<Floors, St
             let by_size = within
                 .map(|address| lag::first_from(machine, need.queue.number, address))
                 .transpose()?;
-            let floor = by_age
-                .max(by_size)
-                .filter(|floor| *floor > machine.index().bounds(need.queue.number).0);
+            let floor = by_age.max(by_size).filter(|floor| *floor > need.first);
             floors.extend(floor.map(|floor| (need.queue, floor)));
         }
     }

@@ -42,9 +42,10 @@ use super::{
     backlog::{Backlogs, COPIED_PERCENT_MAX, is_within},
     disk_space,
     expiry::Expiry,
+    needs::Protection,
     off_thread,
     packing::working_room,
-    plan::{Planner, Protection},
+    plan::Planner,
 };
 
 /// What a message takes in the consume queue, and what a packed one takes. Unit: bytes.

@@ -119,19 +119,16 @@ impl StorageService {
         let (membership, timers) = (Arc::clone(&self.membership), Arc::clone(&self.timers));
         let (archive, asked) = (Arc::clone(&self.archive), Arc::clone(&self.clean_asked));
         let headroom = Arc::new(Headroom::new(node(), Arc::clone(&timers)));
-        let relocator = Relocator {
-            node: node(),
-            timers: Arc::clone(&timers),
-            packer: Arc::clone(&self.packer),
-            headroom: Arc::clone(&headroom),
-        };
+        let packer = || Arc::clone(&self.packer);
+        let relocator =
+            Relocator::new(node(), Arc::clone(&timers), packer(), Arc::clone(&headroom));
         vec![
             Box::pin(purge::run(node(), archive, membership, relocator, asked)),
             Box::pin(trim::run(node(), timers)),
             Box::pin(headroom.run()),
             Box::pin(floors::run(node())),
             Box::pin(disk_space::run(node())),
-            Box::pin(quorum_space::run(node(), Arc::clone(&self.packer))),
+            Box::pin(quorum_space::run(node(), packer())),
             Box::pin(scrub::run(node())),
             Box::pin(disk_watch::run(node())),
         ]

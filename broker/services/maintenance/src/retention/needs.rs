@@ -15,6 +15,10 @@
 //! would protect everything after the oldest of them, so `Need::scattered` lists them as separate runs. They count as
 //! backlog, and so do undelivered delayed messages. `plan.rs` chooses which offset applies at the present disk usage.
 //!
+//! A queue can have a hole at this member: it has purged a segment whose copies it has yet to apply, after a restart or on
+//! a full disk. Older messages in packs then lie before the queue's first offset. `Need::islands` protects them by the
+//! same rules.
+//!
 //! The functions here read the consume queue and may block on the disk.
 
 use std::{
@@ -24,7 +28,7 @@ use std::{
     sync::Arc,
 };
 
-use raftmq_node::unread_lite::unread_lite_topics;
+use raftmq_node::unread_lite::unbegun_lite_topics;
 use raftmq_produce::timers::Upcoming;
 use raftmq_remoting::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC, is_retry_topic};
 use raftmq_replica::{lag, machine::Machine};
@@ -33,7 +37,10 @@ use raftmq_state::{
     kept::QueueName,
     retention::{Retention, unread_ms},
 };
-use raftmq_store::{StoreError, index::IndexUnit};
+use raftmq_store::{
+    StoreError,
+    index::{IndexUnit, QueueIndex},
+};
 
 use super::{
     expiry::Expiry,
@@ -43,11 +50,54 @@ use super::{
 /// Topics examined under one lock of the state.
 const TOPICS_AT_A_TIME: usize = 256;
 
+/// Which messages of a queue are copied before a purge. Each variant names an offset of `Need`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protection {
+    Promised,
+    Retained,
+    Backlog,
+    Unexpired,
+}
+
+impl Protection {
+    /// Returns the protected offset ranges of a queue, each with its size in bytes if that is known.
+    pub(super) fn on(self, need: &Need) -> impl Iterator<Item = (Range<u64>, Option<u64>)> {
+        let (first, scattered) = match self {
+            Self::Promised => (need.promised, &[][..]),
+            Self::Retained => (need.retained, &[][..]),
+            Self::Backlog => (need.backlog, &need.scattered[..]),
+            Self::Unexpired => (need.unexpired, &need.scattered[..]),
+        };
+        let scattered = scattered
+            .iter()
+            .filter(move |run| run.offsets.start < first);
+        let islands = (need.islands.iter()).filter(move |run| run.offsets.start >= first);
+        let all = scattered
+            .chain(islands)
+            .map(|run| (run.offsets.clone(), Some(run.bytes)))
+            .chain([(need.from(first), None)]);
+        all.filter(|(offsets, _)| !offsets.is_empty())
+    }
+}
+
+/// Returns the messages between these ascending offsets that this member has, in runs that cross none of the offsets.
+fn runs_between(index: &QueueIndex, queue: u32, offsets: &[u64]) -> Result<Vec<Run>, StoreError> {
+    let mut runs = Vec::new();
+    for pair in offsets.windows(2).filter(|pair| pair[0] < pair[1]) {
+        runs.extend(scatter::needed(index, queue, pair[0]..pair[1], |_, _| {
+            true
+        })?);
+    }
+    Ok(runs)
+}
+
 /// The protected messages of a queue. Each offset protects the messages from there to `end`, and `end >= promised >=
 /// retained >= backlog >= unexpired`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Need {
     pub(super) queue: QueueName,
+    /// The queue has no hole from here to `end`. The offsets below lie before it only if it has islands.
+    pub(super) first: u64,
     pub(super) end: u64,
     /// First offset within the topic's `retention.time`, or `end`. A full disk never deletes these messages.
     pub(super) promised: u64,
@@ -59,6 +109,8 @@ pub(super) struct Need {
     pub(super) unexpired: u64,
     /// Runs of messages before `backlog` that count as backlog too: popped messages, timers and open transactions.
     pub(super) scattered: Vec<Run>,
+    /// The messages from `unexpired` to `first` that are still in packs.
+    islands: Vec<Run>,
 }
 
 /// Where a consumer group continues in a queue.
@@ -129,7 +181,7 @@ impl GroupCursors {
                 if must_keep && unread_ms.is_none() {
                     continue;
                 }
-                for (queue, next, popped) in group_offsets(machine, &group, &topic) {
+                for (queue, (next, popped)) in group_offsets(machine, &group, &topic) {
                     let cursor = GroupCursor {
                         group: Arc::clone(&group),
                         next,
@@ -149,35 +201,43 @@ impl GroupCursors {
     }
 }
 
-/// Returns, for each queue of `topic` that `group` has to consume, the queue number, the next offset, and the popped
-/// offsets before the next offset.
-fn group_offsets(machine: &Machine, group: &str, topic: &str) -> Vec<(u32, u64, Vec<u64>)> {
-    let (queues, unread) = (
-        lag::queues_of(machine, group, topic),
-        unread_lite_topics(machine, group, topic),
-    );
-    let mut listed = Vec::from_iter(queues.iter().map(|queue| queue.number));
-    listed.sort_unstable();
+/// Returns, by the number of each queue of `topic` that `group` has to consume, the next offset, and the popped offsets
+/// before that.
+fn group_offsets(machine: &Machine, group: &str, topic: &str) -> BTreeMap<u32, (u64, Vec<u64>)> {
+    let queues = lag::queues_of(machine, group, topic);
+    let unbegun = unbegun_lite_topics(machine, group, topic);
     let state = machine.state();
-    let is_unlisted = |(number, _): &(u32, u64)| listed.binary_search(number).is_err();
-    let begun = (0..).zip(queues).map(|(queue_id, queue)| {
-        let (next, popped) = (
-            queue.committed.unwrap_or(0),
-            state.pops.offsets_in(group, topic, queue_id),
-        );
-        (
-            queue.number,
-            next,
-            popped.filter(|offset| *offset < next).collect(),
-        )
-    });
-    begun
-        .chain(
-            unread
-                .into_iter()
-                .filter(is_unlisted)
-                .map(|(queue, first)| (queue, first, Vec::new())),
-        )
+    let mut cursors =
+        BTreeMap::from_iter(unbegun.into_iter().map(|queue| (queue, (0, Vec::new()))));
+    for (queue_id, queue) in (0..).zip(queues) {
+        let next = queue.committed.unwrap_or(0);
+        let popped = state.pops.offsets_in(group, topic, queue_id);
+        let popped = popped.filter(|offset| *offset < next).collect();
+        cursors.insert(queue.number, (next, popped));
+    }
+    let hidden = hidden_queues(&state, group, topic);
+    drop(state);
+    // The lag of a hidden queue goes by the messages that can be read here, and so misses islands.
+    for (queue, committed) in hidden {
+        let (first, end) = machine.index().bounds(queue);
+        let (next, _) = (cursors.entry(queue)).or_insert((committed.unwrap_or(end), Vec::new()));
+        if committed.is_none() && *next <= first {
+            *next = 0;
+        }
+    }
+    cursors
+}
+
+/// Returns the number of each queue that consumers are not told of, with the group's committed offset.
+fn hidden_queues(state: &State, group: &str, topic: &str) -> Vec<(u32, Option<u64>)> {
+    let Some(found) = state.topic(topic) else {
+        return Vec::new();
+    };
+    let hidden = (0..)
+        .zip(&found.queues)
+        .filter(|(id, _)| *id >= found.config.read_queue_nums);
+    hidden
+        .map(|(id, queue)| (queue.number, state.consumer_offset(group, topic, id)))
         .collect()
 }
 
@@ -267,12 +327,14 @@ impl TopicQueues {
         let life_ms = time_ms.unwrap_or(expiry.node.config().retention.reserved_ms());
         for queue in &self.queues {
             let ((first, end), own) = (index.bounds(queue.number), cursors.of(queue.number));
-            if first >= end && own.iter().all(|cursor| cursor.popped.is_empty()) {
+            let islands = index.islands(queue.number, first);
+            let has_popped = own.iter().any(|cursor| !cursor.popped.is_empty());
+            if first >= end && islands.is_empty() && !has_popped {
                 continue;
             }
             let younger = |age_ms| {
                 expiry
-                    .first_younger(queue.number, age_ms)
+                    .first_younger_with((queue.number, &islands), age_ms)
                     .map(|offset| offset.min(end))
             };
             let unexpired = younger(life_ms)?;
@@ -295,15 +357,18 @@ impl TopicQueues {
             let scattered = scatter::needed(index, queue.number, oldest..backlog, |offset, _| {
                 popped.contains(&offset)
             })?;
-            let (queue, unexpired) = (queue.clone(), unexpired.min(retained));
+            let unexpired = unexpired.min(retained);
+            let limits = [unexpired, backlog, retained, promised, first].map(|one| one.min(first));
             needs.push(Need {
-                queue,
+                queue: queue.clone(),
+                first,
                 end,
                 promised,
                 retained,
                 backlog,
                 unexpired,
                 scattered,
+                islands: runs_between(index, queue.number, &limits)?,
             });
         }
         Ok(needs)
@@ -317,15 +382,13 @@ impl TopicQueues {
         queue: &QueueName,
     ) -> Result<Need, StoreError> {
         let (index, number) = (machine.index(), queue.number);
-        let ((first, end), mut scattered) = (index.bounds(number), Vec::new());
-        let mut backlog = end;
+        let (first, end) = index.bounds(number);
+        let (mut backlog, mut scattered) = (end, Vec::new());
         match self.topic.as_str() {
             SCHEDULE_TOPIC => {
-                backlog = machine
-                    .state()
-                    .schedule
-                    .get(queue.queue_id + 1)
-                    .clamp(first, end)
+                let next = machine.state().schedule.get(queue.queue_id + 1);
+                backlog = next.clamp(first, end);
+                scattered.extend(scatter::needed(index, number, next..first, |_, _| true)?);
             }
             TIMER_TOPIC => {
                 let delivered = machine.state().timers.delivered();
@@ -362,12 +425,14 @@ impl TopicQueues {
         }
         Ok(Need {
             queue: queue.clone(),
+            first,
             end,
             promised: end,
             retained: end,
             backlog,
             unexpired: backlog,
             scattered,
+            islands: Vec::new(),
         })
     }
 }
@@ -381,8 +446,9 @@ impl Need {
         }
     }
 
-    pub(super) fn from(&self, first: u64) -> Range<u64> {
-        first..self.end
+    /// Returns the messages from an offset on, without islands.
+    pub(super) fn from(&self, offset: u64) -> Range<u64> {
+        offset.max(self.first)..self.end
     }
 }
 

@@ -260,13 +260,13 @@ fn read(
     (full_bytes, filled_bytes): (u64, u64),
 ) -> Result<Vec<PackedMessage>, StoreError> {
     let (index, queue) = (machine.index(), next.queue.number);
-    let first = index.bounds(queue).0;
     if index
         .read_anywhere(queue, next.offsets.start, 1)?
         .is_empty()
     {
         // A floor has risen meanwhile.
-        next.offsets.start = next.offsets.start.max(first);
+        let floor = machine.state().kept.get(queue).map_or(0, |kept| kept.floor);
+        next.offsets.start = next.offsets.start.max(floor);
     }
     let (mut chosen, mut bytes) = (Vec::new(), 0);
     while !next.offsets.is_empty() {

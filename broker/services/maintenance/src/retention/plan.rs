@@ -8,7 +8,7 @@
 //! - `Early` copies the whole backlog without a limit, because `headroom.rs` has already checked the cost.
 //! - `Forced` copies the whole backlog too, and `Lossless` also every unexpired message. They do so if that lets the
 //!   log shrink (`backlog.rs`), or if the copies take at most 50 % of this purge. A larger backlog waits for `trim.rs`.
-//! - `SmallerVolume` leaves the backlogs uncopied that a log of this size would lose, and `NoRoom` all of them.
+//! - `SmallerVolume` leaves all but the smallest backlogs uncopied if they do not fit its log, and `NoRoom` all of them.
 //!
 //! If nothing has to be copied, a plan covers all candidate roll points. Otherwise it covers only the oldest, so that
 //! few messages are on the disk twice. Without a plan, the log stays as it is. Planning may block on the disk.
@@ -27,7 +27,7 @@ use raftmq_store::StoreError;
 use super::{
     backlog::{Backlogs, COPIED_PERCENT_MAX, TopicBytes, is_within},
     expiry::Expiry,
-    needs::{Need, survey},
+    needs::{Need, Protection, survey},
     packing::Move,
 };
 
@@ -52,19 +52,12 @@ pub(super) enum Pressure {
     /// The usage is above `diskSpaceCleanForciblyRatio`: consumed messages are purged.
     Forced,
     /// The same at a member whose volume is smaller than those of a majority. It could not follow the leader for long
-    /// if it had to hold all that they can.
-    SmallerVolume,
+    /// if it had to hold all that they can. With `has_left`, they still have backlog that it has purged.
+    SmallerVolume {
+        has_left: bool,
+    },
     /// The same if it cannot copy while a quorum is full. The others need its room for their own copies.
     NoRoom,
-}
-
-/// Which messages of a queue are copied before a purge. Each variant names an offset of `Need`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Protection {
-    Promised,
-    Retained,
-    Backlog,
-    Unexpired,
 }
 
 /// What has to be done before the next purge.
@@ -81,25 +74,6 @@ pub(super) struct Plan {
 pub(super) struct Planner<'a> {
     pub(super) node: &'a Node,
     needs: Vec<Need>,
-}
-
-impl Protection {
-    /// Returns the protected offset ranges of a queue, each with its size in bytes if that is known.
-    pub(super) fn on(self, need: &Need) -> impl Iterator<Item = (Range<u64>, Option<u64>)> {
-        let (first, scattered) = match self {
-            Self::Promised => (need.promised, &[][..]),
-            Self::Retained => (need.retained, &[][..]),
-            Self::Backlog => (need.backlog, &need.scattered[..]),
-            Self::Unexpired => (need.unexpired, &need.scattered[..]),
-        };
-        let scattered = scattered
-            .iter()
-            .filter(move |run| run.offsets.start < first);
-        let all = scattered
-            .map(|run| (run.offsets.clone(), Some(run.bytes)))
-            .chain([(need.from(first), None)]);
-        all.filter(|(offsets, _)| !offsets.is_empty())
-    }
 }
 
 /// Returns how much of the log messages of this size take in a pack. Unit: bytes.
@@ -245,9 +219,14 @@ impl<'a> Planner<'a> {
         is_within(bytes, percent, self.log_bytes(roll.physical_offset))
     }
 
-    /// Takes the backlogs out of a plan that a log of the present size would lose.
-    fn leave_to_others(&self, plan: &mut Plan, backlogs: &Backlogs) -> Result<(), StoreError> {
-        let cuts = backlogs.cuts(backlogs.excess(self.log_bytes(u64::MAX)));
+    /// Takes the largest backlogs out of a plan, so that the others are smaller by at least `bytes`.
+    fn leave_to_others(
+        &self,
+        plan: &mut Plan,
+        backlogs: &Backlogs,
+        bytes: u64,
+    ) -> Result<(), StoreError> {
+        let cuts = backlogs.cuts(bytes);
         let left = BTreeSet::from_iter(cuts.iter().map(|(topic, _)| *topic));
         let moves = self.moves(plan.until, |need| {
             match left.contains(&*need.backlog_name()) {
@@ -276,7 +255,7 @@ pub(super) fn plan(
         Pressure::None | Pressure::AboveMaxUsed => Protection::Retained,
         Pressure::Lossless => Protection::Unexpired,
         Pressure::NoRoom => Protection::Promised,
-        Pressure::Early | Pressure::Forced | Pressure::SmallerVolume => Protection::Backlog,
+        Pressure::Early | Pressure::Forced | Pressure::SmallerVolume { .. } => Protection::Backlog,
     };
     let planner = Planner::new(expiry, timers, protection != Protection::Retained)?;
     let all = planner.moves(last, |_| protection)?;
@@ -305,14 +284,17 @@ pub(super) fn plan(
                     log_bytes,
                 )
         }
-        Pressure::Forced | Pressure::SmallerVolume => {
+        Pressure::Forced | Pressure::SmallerVolume { .. } => {
             let backlogs = planner.backlogs(Protection::Promised)?;
-            if pressure == Pressure::SmallerVolume {
-                planner.leave_to_others(&mut plan, &backlogs)?;
+            let surplus = match pressure {
+                Pressure::SmallerVolume { has_left } => backlogs.surplus(log_bytes, has_left),
+                _ => 0,
+            };
+            if surplus > 0 {
+                planner.leave_to_others(&mut plan, &backlogs, surplus)?;
             }
             // The largest backlog may lie behind the ones that are copied now.
-            let will_shrink = pressure == Pressure::SmallerVolume && backlogs.excess(log_bytes) > 0;
-            will_shrink
+            surplus > 0
                 || backlogs.is_worth_copying(log_bytes)
                 || is_cheap(plan.bytes, MOVED_PERCENT_MAX)
         }

@@ -8,7 +8,13 @@
 //! A copy starts only if all of it fits. If it does not, or if it fails, the segments stay and the disk goes on filling
 //! until sends are refused. Only a member with a smaller volume than a majority purges even so, if the quorum needs its room.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use raftmq_node::{error::Error, node::Node};
 use raftmq_produce::timers::Upcoming;
@@ -33,13 +39,37 @@ const ROUNDS_MAX: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Relocator {
-    pub(super) node: Arc<Node>,
+    node: Arc<Node>,
     pub(super) timers: Arc<Upcoming>,
-    pub(super) packer: Arc<Packer>,
+    packer: Arc<Packer>,
     pub(super) headroom: Arc<Headroom>,
+    entries_at_start: u64,
+    /// The end of the last purge that left backlog to the larger members.
+    left_until: AtomicU64,
+}
+
+/// Returns how many entries the log has had.
+fn entries(node: &Node) -> u64 {
+    node.machine.log().last_id().map_or(0, |id| id.index + 1)
 }
 
 impl Relocator {
+    pub(super) fn new(
+        node: Arc<Node>,
+        timers: Arc<Upcoming>,
+        packer: Arc<Packer>,
+        headroom: Arc<Headroom>,
+    ) -> Self {
+        Self {
+            entries_at_start: entries(&node),
+            node,
+            timers,
+            packer,
+            headroom,
+            left_until: AtomicU64::default(),
+        }
+    }
+
     /// Copies the protected messages, and returns the roll point up to which the log may now be purged; `None` if the
     /// log has to stay for now.
     pub(super) async fn evacuate(
@@ -49,6 +79,9 @@ impl Relocator {
     ) -> Option<RollPoint> {
         if self.node.machine.level() < LEVEL_RETENTION {
             return rolls.last().copied();
+        }
+        if self.is_replaying() {
+            return None;
         }
         let mut evacuated = self.try_to_evacuate(rolls, pressure).await;
         if !matches!(evacuated, Ok(Some(_)))
@@ -63,16 +96,27 @@ impl Relocator {
         })
     }
 
+    /// Whether entries from before the start have yet to be applied. They may protect more messages, as a reset does. A
+    /// full disk must purge even so, or it might never take the entry that commits them.
+    fn is_replaying(&self) -> bool {
+        let machine = &self.node.machine;
+        let entries = self.entries_at_start.min(entries(&self.node));
+        machine.state().applied_index() < entries && self.node.has_room_for_message(0)
+    }
+
     /// Plans and copies until nothing is left to copy.
     async fn try_to_evacuate(
         &self,
         mut rolls: &[RollPoint],
         mut pressure: Pressure,
     ) -> Result<Option<RollPoint>, Error> {
-        if pressure == Pressure::Forced
-            && VoterDisks::ask(&self.node).await?.larger_holder().is_some()
-        {
-            pressure = Pressure::SmallerVolume;
+        let left_until = self.left_until.load(Ordering::Relaxed);
+        if pressure == Pressure::Forced || pressure == Pressure::Early && left_until > 0 {
+            let disks = VoterDisks::ask(&self.node).await?;
+            let has_left = disks.larger_log_begins_before(left_until);
+            if disks.larger_holder().is_some() && (has_left || pressure == Pressure::Forced) {
+                pressure = Pressure::SmallerVolume { has_left };
+            }
         }
         for _ in 0..ROUNDS_MAX {
             let (expiry, timers) = (Expiry::of(&self.node).await?, Arc::clone(&self.timers));
@@ -103,6 +147,8 @@ impl Relocator {
                 off_thread(move || log.flush()).await?;
             }
             if plan.leaves_backlog {
+                self.left_until
+                    .store(plan.until.physical_offset, Ordering::Relaxed);
                 tracing::warn!(
                     "this volume is too small for the unread messages; the oldest stay only on the larger ones"
                 );

@@ -25,8 +25,9 @@ use tokio::time::sleep;
 use super::{
     expiry::Expiry,
     floors::{self, Floors},
+    needs::Protection,
     off_thread,
-    plan::{Planner, Protection},
+    plan::Planner,
     voter_disks::VoterDisks,
 };
 

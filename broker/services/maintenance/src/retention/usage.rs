@@ -304,14 +304,11 @@ impl Left {
         let needs = topic_queues.needs(expiry, &GroupCursors::default())?;
         let (index, mut rows) = (node.machine.index(), Vec::new());
         for need in &needs {
-            let first = index.bounds(need.queue.number).0.min(need.unexpired);
+            let (first, unexpired) = (need.first, need.from(need.unexpired).start);
             let bytes =
                 node.sizes
                     .estimate(index, need.queue.number, need.from(first), &mut blocks)?;
-            rows.push((
-                &need.queue,
-                [need.end - first, need.end - need.unexpired, bytes],
-            ));
+            rows.push((&need.queue, [need.end - first, need.end - unexpired, bytes]));
         }
         let [all, unexpired, bytes] = [0, 1, 2]
             .map(|at| topic_queues.total(rows.iter().map(|(queue, row)| (*queue, row[at]))));

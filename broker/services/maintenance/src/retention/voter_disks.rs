@@ -126,6 +126,11 @@ impl VoterDisks {
         (longest.log_start <= self.own.log_start).then_some(longest.id)
     }
 
+    /// Whether a larger member has yet to purge the log before this address, and so to copy the backlog there.
+    pub(super) fn larger_log_begins_before(&self, address: u64) -> bool {
+        (self.larger_majority().iter()).any(|disk| disk.log_start < address)
+    }
+
     /// Whether this member is full, no quorum is left without full voters, and it may leave its backlog to the others.
     /// The larger members still have its oldest segment, or have copied what is needed of that.
     pub(super) fn must_make_room(&self) -> bool {

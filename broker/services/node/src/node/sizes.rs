@@ -14,7 +14,8 @@ const BLOCK: u64 = 2_048;
 const SAMPLE: u64 = 32;
 
 fn sum(index: &QueueIndex, queue: u32, offsets: Range<u64>) -> Result<(u64, u64), StoreError> {
-    let units = index.read(queue, offsets.start, (offsets.end - offsets.start) as usize)?;
+    let units =
+        index.read_anywhere(queue, offsets.start, (offsets.end - offsets.start) as usize)?;
     Ok((
         units.len() as u64,
         units.iter().map(|unit| u64::from(unit.size)).sum(),
