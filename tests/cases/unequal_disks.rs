@@ -312,7 +312,7 @@ fn a_power_cut_after_a_purge_does_not_cost_the_older_copies() {
     cut_off(&cluster, at);
     cluster.nodes[at].kill(End::PowerCut(Crash::Lost));
     let crowd = |cluster: &Cluster, mebibytes| {
-        cluster.nodes[at].disk().remove(Path::new(FILLER)).unwrap();
+        let _ = cluster.nodes[at].disk().remove(Path::new(FILLER));
         add_filler(cluster, at, mebibytes);
     };
     crowd(&cluster, 56);

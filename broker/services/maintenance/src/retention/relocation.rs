@@ -80,7 +80,7 @@ impl Relocator {
         if self.node.machine.level() < LEVEL_RETENTION {
             return rolls.last().copied();
         }
-        if self.is_replaying() {
+        if !self.has_replayed().await {
             return None;
         }
         let mut evacuated = self.try_to_evacuate(rolls, pressure).await;
@@ -96,12 +96,12 @@ impl Relocator {
         })
     }
 
-    /// Whether entries from before the start have yet to be applied. They may protect more messages, as a reset does. A
-    /// full disk must purge even so, or it might never take the entry that commits them.
-    fn is_replaying(&self) -> bool {
-        let machine = &self.node.machine;
+    /// Waits for the entries from before the start to be applied. They may protect more messages, as a reset does. A
+    /// full disk must purge without them, or it might never take the entry that commits them.
+    async fn has_replayed(&self) -> bool {
         let entries = self.entries_at_start.min(entries(&self.node));
-        machine.state().applied_index() < entries && self.node.has_room_for_message(0)
+        let applied = self.node.machine.state().applied_index();
+        applied >= entries || !self.node.has_room_for_message(0) || self.has_applied(entries).await
     }
 
     /// Plans and copies until nothing is left to copy.
