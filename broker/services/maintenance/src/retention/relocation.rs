@@ -114,7 +114,7 @@ impl Relocator {
         if pressure == Pressure::Forced || pressure == Pressure::Early && left_until > 0 {
             let disks = VoterDisks::ask(&self.node).await?;
             let has_left = disks.larger_log_begins_before(left_until);
-            if disks.larger_holder().is_some() && (has_left || pressure == Pressure::Forced) {
+            if disks.has_larger_holder() && (has_left || pressure == Pressure::Forced) {
                 pressure = Pressure::SmallerVolume { has_left };
             }
         }

@@ -1,6 +1,6 @@
 //! Asks the voters about their disks, and works out the room that a quorum has for the log.
 
-use std::{sync::Arc, time::Duration};
+use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use raftmq_node::{
@@ -118,12 +118,19 @@ impl VoterDisks {
         }
     }
 
-    /// Returns a voter with a longer log, if a majority has larger volumes than this member. This member may then leave
+    /// Whether a majority has larger volumes than this member, and one of them a longer log. This member may then leave
     /// a backlog to them. They never do the same, because no majority has larger volumes than theirs.
-    pub(super) fn larger_holder(&self) -> Option<u64> {
+    pub(super) fn has_larger_holder(&self) -> bool {
+        self.larger_log_begins_before(self.own.log_start + 1)
+    }
+
+    /// Returns the larger voter that should lead instead of this member. The one with the longest log may have that
+    /// because it is stuck far behind, so `matched`, the last entry that a voter has, counts first.
+    pub(super) fn larger_successor(&self, matched: impl Fn(u64) -> Option<u64>) -> Option<u64> {
         let larger = self.larger_majority().into_iter();
-        let longest = larger.min_by_key(|disk| disk.log_start)?;
-        (longest.log_start <= self.own.log_start).then_some(longest.id)
+        let best = larger.min_by_key(|disk| (Reverse(matched(disk.id)), disk.log_start));
+        best.map(|disk| disk.id)
+            .filter(|_| self.has_larger_holder())
     }
 
     /// Whether a larger member has yet to purge the log before this address, and so to copy the backlog there.
@@ -213,7 +220,18 @@ mod tests {
             (&[(100, 5, None)], None),
         ];
         for (voters, expected) in rows {
-            assert_eq!(disks(voters).larger_holder(), expected, "{voters:?}");
+            let disks = disks(voters);
+            assert_eq!(disks.has_larger_holder(), expected.is_some(), "{voters:?}");
+            assert_eq!(disks.larger_successor(|_| Some(9)), expected, "{voters:?}");
+        }
+    }
+
+    #[test]
+    fn a_voter_that_is_stuck_with_an_old_log_is_not_asked_to_lead() {
+        let disks = disks(&[(100, 5, None), (200, 4, None), (150, 0, Some(1))]);
+        for stuck in [None, Some(1)] {
+            let matched = |id| if id == 3 { stuck } else { Some(9) };
+            assert_eq!(disks.larger_successor(matched), Some(2));
         }
     }
 }
