@@ -122,8 +122,14 @@ class Shop:
         return self
 
     def commit(self, offset):
+        """Sets the offset as mqadmin does. After a restore, a consumer would have to pull first."""
+        fields = {"consumerGroup": CONSUMERS, "topic": TOPIC, "queueId": 0, "commitOffset": offset}
         for address in self.addresses():
-            remoting.commit_offset(address, CONSUMERS, TOPIC, 0, offset, **self.security)
+            with remoting.Connection(address, **self.security) as connection:
+                connection.write(remoting.UPDATE_CONSUMER_OFFSET, fields, language="JAVA")
+                header, _ = connection.answer()
+            if header["code"] != remoting.SUCCESS:
+                raise e2e.Broken(f"the offset is refused: {header.get('remark')}")
 
     def unread(self):
         """Returns for each group the numbers of the messages that a consumer gets when it continues."""

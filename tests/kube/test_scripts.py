@@ -39,7 +39,8 @@ BED = [
     "listeners.py",
     "services.py",
     "watched.py",
-    "failover.py --rounds 5",
+    # The load of other tests would delay the addresses that it times.
+    pytest.param("failover.py --rounds 5", marks=pytest.mark.alone),
     "identity.py",
     "copies.py",
     "backup.py half clone points outage interrupted shapes",
