@@ -40,6 +40,8 @@ pub(crate) const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Status with which the API server asks for a new list.
 const GONE: u16 = 410;
+/// Status with which it asks for patience. It gives that to the first watch of a kind, while it fills its own cache.
+const TOO_MANY_REQUESTS: u16 = 429;
 
 /// A kind that can be watched.
 pub(crate) trait Watched:
@@ -106,6 +108,8 @@ pub(crate) fn follow<K: Watched>(
 enum Failure {
     /// The version to continue from is too old, which is no fault.
     Expired,
+    /// A fault only if it happens again.
+    Busy(String),
     Refused(String),
     Unanswered(String),
 }
@@ -114,6 +118,9 @@ impl From<kube::Error> for Failure {
     fn from(error: kube::Error) -> Self {
         match error {
             kube::Error::Api(status) if status.code == GONE => Self::Expired,
+            kube::Error::Api(status) if status.code == TOO_MANY_REQUESTS => {
+                Self::Busy(status.message)
+            }
             kube::Error::Api(status) => Self::Refused(status.message),
             other => Self::Unanswered(other.to_string()),
         }
@@ -211,7 +218,8 @@ impl<K: Watched> Watch<K> {
             self.failures = self.failures.saturating_add(1);
             let phase = match failure {
                 Failure::Expired => Phase::Listing,
-                Failure::Refused(why) => Phase::Refused(why),
+                Failure::Busy(_) if self.failures == 1 => Phase::Listing,
+                Failure::Busy(why) | Failure::Refused(why) => Phase::Refused(why),
                 Failure::Unanswered(why) => Phase::Unanswered(why),
             };
             if let Some(error) = phase.failure() {

@@ -127,6 +127,21 @@ async fn an_expired_version_leads_to_a_new_list_and_is_no_failure() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_busy_api_server_is_a_failure_only_from_the_second_time_on() {
+    let busy = json!({"status": "Failure", "code": 429, "message": "storage is (re)initializing"});
+    for times in [1, 2] {
+        let attempt = [page(LIST, &[], ""), (WATCH, 429, busy.to_string())];
+        let mut script = vec![attempt; times].concat();
+        script.extend([page(LIST, &[], ""), (WATCH, 200, String::new())]);
+        let (cache, metrics) = started::<Pod>(managed(), script);
+        pass(2).await;
+        let counted = "raftmq_operator_watch_failures_total{kind=\"Pod\"} 1";
+        assert_eq!(metrics.scrape().unwrap().contains(counted), times == 2);
+        assert_eq!(cache.gap("mq", "orders", Duration::ZERO), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_object_that_cannot_be_decoded_concerns_its_own_cluster_alone() {
     let (good, bad) = (pod("a", "orders", TIME), pod("b", "bills", "never"));
     for (last, is_unknown) in [
