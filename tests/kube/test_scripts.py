@@ -39,8 +39,6 @@ BED = [
     "listeners.py",
     "services.py",
     "watched.py",
-    # The load of other tests would delay the addresses that it times.
-    pytest.param("failover.py --rounds 5", marks=pytest.mark.alone),
     "identity.py",
     "copies.py",
     "backup.py half clone points outage interrupted shapes",
@@ -49,7 +47,9 @@ BED = [
     "operator_down.py",
     "crossing.py",
     "faults.py",
-    "many.py 200",
+    # These take times, which the load of other tests would lengthen.
+    pytest.param("failover.py --rounds 5", marks=pytest.mark.alone),
+    pytest.param("many.py 200", marks=pytest.mark.alone),
 ]
 
 NODE = [
