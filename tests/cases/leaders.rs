@@ -7,7 +7,7 @@ use raftmq::status::RaftRole;
 use raftmq_client::{Queue, Start};
 use raftmq_remoting::{RemotingCommand, RequestCode, SerializeType, request};
 use raftmq_state::level::LEVEL_MAX;
-use raftmq_tests::sim::client::{Client, TOPIC, group_name};
+use raftmq_tests::sim::client::{Client, Pulled, TOPIC, group_name};
 use raftmq_tests::sim::cluster::Cluster;
 use raftmq_tests::sim::history::Outcome;
 use raftmq_tests::sim::net::Way;
@@ -159,6 +159,27 @@ fn a_popped_message_that_the_leader_has_purged_comes_again() {
     let short = let_short_log_lead(&mut cluster);
     assert!(cluster.step_until(LATER_MS, |cluster| leader(cluster) != Some(short)));
     with_client(&mut cluster, pop_first);
+}
+
+#[test]
+fn a_pull_passes_over_a_holder_that_is_too_full_to_lead() {
+    for (stuck, able) in [(1, 2), (2, 1)] {
+        let mut cluster = group(9);
+        let short = let_short_log_lead(&mut cluster);
+        let disk = cluster.nodes[(short + stuck) % 3].disk();
+        disk.set_quota(Some(disk.used_bytes()));
+        with_client(&mut cluster, async |mut client, broker| {
+            // Enough to use up the preallocated space of its log as well.
+            let padding = format!("padding\u{1}{}\u{2}", "x".repeat(8_000));
+            for id in 200..600 {
+                client.send_as(&broker, 1, id, &padding).await;
+            }
+            let pulled = client.pull(&broker, (0, 0), 0, false).await;
+            assert_eq!(pulled, Pulled::Nothing);
+        });
+        let able = Some((short + able) % 3);
+        assert!(cluster.step_until(SOON_MS, |cluster| leader(cluster) == able));
+    }
 }
 
 #[test]

@@ -352,9 +352,9 @@ fn one_larger_disk_does_not_stop_a_group_at_a_backlog_that_fills_the_others() {
     assert!(unread[0] > 0 && unread == [unread[0]; 3], "{unread:?}");
 }
 
-#[test]
-fn one_smaller_disk_costs_the_others_nothing_and_its_member_keeps_up() {
-    let (mut cluster, leads, [small, other]) = group(10);
+/// Returns a group whose smallest member has left backlog to the others, that member, the leader and the third member.
+fn group_with_a_small_member(seed: u64) -> (Cluster, [usize; 3]) {
+    let (mut cluster, leads, [small, other]) = group(seed);
     for at in [leads, other] {
         fill_to(&cluster, at, 10);
     }
@@ -362,11 +362,31 @@ fn one_smaller_disk_costs_the_others_nothing_and_its_member_keeps_up() {
         assert_eq!(send(&mut cluster, UNREAD), Outcome::Done(()));
         cluster.step_until(400, |_| false);
     }
+    (cluster, [small, leads, other])
+}
+
+#[test]
+fn one_smaller_disk_costs_the_others_nothing_and_its_member_keeps_up() {
+    let (mut cluster, [small, leads, other]) = group_with_a_small_member(10);
     let unread = beginnings(&mut cluster, UNREAD);
     assert_eq!([unread[leads], unread[other]], [0, 0]);
     assert!(unread[small] > 0);
     cluster.nodes[other].kill(End::Killed);
     assert_eq!(send(&mut cluster, UNREAD), Outcome::Done(()));
+}
+
+#[test]
+fn a_smaller_member_that_lacks_a_backlog_gives_the_lead_back_unasked() {
+    let (mut cluster, [small, from, _]) = group_with_a_small_member(13);
+    let to = cluster.nodes[small].raft_id();
+    let term = |cluster: &Cluster| cluster.nodes[from].status().unwrap().term;
+    let before = term(&cluster);
+    cluster.ask(from, PATIENCE_MS, async move |admin| {
+        admin.transfer_leader(Some(to)).await
+    });
+    cluster.step_until(PATIENCE_MS, |_| false);
+    assert_eq!(term(&cluster), before + 2);
+    assert!(leader(&cluster).is_some_and(|at| at != small));
 }
 
 #[test]

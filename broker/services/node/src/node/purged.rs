@@ -170,6 +170,8 @@ pub async fn consumer_may_skip(node: &Arc<Node>, topic: &str, queue_id: u32) -> 
 
 /// Returns the offset below which consumers can no longer get the messages of a queue that this leader has purged; `None`
 /// while a voter has not told.
+///
+/// Lags and previews leave out what only others have. So a voter that has more, and a larger volume, is asked to take over.
 #[doc(hidden)]
 pub async fn gone_for_consumers(node: &Arc<Node>, topic: &str, queue_id: u32) -> Option<u64> {
     let status = Arc::clone(&node.consensus.status().borrow());
@@ -177,8 +179,28 @@ pub async fn gone_for_consumers(node: &Arc<Node>, topic: &str, queue_id: u32) ->
     if has_expired(node, topic) || status.voters.len() < 2 || own <= floor(node, topic, queue_id) {
         return Some(own);
     }
-    let (longest, is_complete) = longest_queue(node, &status, &(topic.to_owned(), queue_id)).await;
-    is_complete.then(|| longest.map_or(own, |(min, _)| min.min(own)))
+    let (holders, is_complete) = holders(node, &status, &(topic.to_owned(), queue_id), own).await;
+    hand_over(node, with_more_room(node, &holders).await);
+    is_complete.then(|| holders.iter().map(|holder| holder.min).fold(own, u64::min))
+}
+
+/// Returns the holders that keep up, accept messages, and have a volume that is at least a segment larger than this one.
+async fn with_more_room(node: &Node, holders: &[Holder]) -> Vec<u64> {
+    let current = holders.iter().filter(|holder| !holder.is_behind);
+    let current = Vec::from_iter(current.map(|holder| holder.id));
+    if current.is_empty() {
+        return current;
+    }
+    let log = Arc::clone(node.machine.log());
+    let least = move || Some(log.look_at_space().ok()?.total_bytes() + log.config().segment_bytes);
+    let Ok(Some(least)) = node.cold_reads.run(least).await else {
+        return Vec::new();
+    };
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
+    let disks = ask_each(&current, |id| node.log_peers.disk(id, deadline)).await;
+    let roomy =
+        (disks.heard.iter()).filter(|(_, disk)| !disk.is_full && disk.volume_bytes >= least);
+    roomy.map(|(id, _)| *id).collect()
 }
 
 /// Whether all that this log has lost of a topic is older than the retention time.
@@ -237,9 +259,9 @@ pub async fn may_skip(node: &Arc<Node>, topic: &str, queue_id: u32, below: u64) 
     if below <= gone.unwrap_or(0) {
         return true;
     }
-    let (longest, is_complete) = longest_queue(node, &status, &key).await;
-    if let Some((_, voter)) = longest.filter(|(min, _)| *min < below) {
-        hand_over(node, voter);
+    let (holders, is_complete) = holders(node, &status, &key, below).await;
+    if !holders.is_empty() {
+        hand_over(node, holders.iter().map(|holder| holder.id).collect());
         return false;
     }
     if !is_complete {
@@ -249,17 +271,38 @@ pub async fn may_skip(node: &Arc<Node>, topic: &str, queue_id: u32, below: u64) 
     true
 }
 
-/// Returns the lowest first offset of a queue among the other voters with that voter, and whether all have told.
-async fn longest_queue(
+/// A voter that has messages of a queue which this leader has purged. The order is that in which they are asked to lead.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Holder {
+    /// The longest log is often that of a voter which is stuck with a full disk.
+    is_behind: bool,
+    /// The first offset that it has.
+    min: u64,
+    id: u64,
+}
+
+/// Returns the other voters whose queue begins below an offset, in order, and whether all voters have told.
+async fn holders(
     node: &Node,
     status: &RaftStatus,
     queue: &(String, u32),
-) -> (Option<(u64, u64)>, bool) {
+    below: u64,
+) -> (Vec<Holder>, bool) {
     let others = status.voters.iter().map(|voter| voter.id);
     let others: Vec<u64> = others.filter(|id| *id != status.node_id).collect();
     let answers = ask_each(&others, |id| ask(node, status, id, queue)).await;
-    let longest = answers.heard.iter().map(|&(id, min)| (min, id)).min();
-    (longest, answers.silent.is_empty())
+    let is_behind = |id| {
+        let peer = status.peers.iter().find(|peer| peer.id == id);
+        peer.is_none_or(|peer| peer.matched_index < status.applied_index)
+    };
+    let longer = answers.heard.iter().filter(|(_, min)| *min < below);
+    let mut holders = Vec::from_iter(longer.map(|&(id, min)| Holder {
+        is_behind: is_behind(id),
+        min,
+        id,
+    }));
+    holders.sort_unstable();
+    (holders, answers.silent.is_empty())
 }
 
 /// Returns the first offset of a queue that a voter could serve as the leader: `u64::MAX` if there is none, and `None`
@@ -319,25 +362,29 @@ async fn min_offset(node: &Arc<Node>, topic: &str, queue_id: u32) -> Option<u64>
     node.cold_reads.run(read).await.ok()
 }
 
-fn hand_over(node: &Node, voter: u64) {
+/// Asks these voters to take over, one after the other.
+fn hand_over(node: &Node, voters: Vec<u64>) {
+    if voters.is_empty() || !node.is_serving() {
+        return;
+    }
     let Ok(turn) = Arc::clone(&node.peer_logs.leaving).try_lock_owned() else {
         return;
     };
-    if !node.is_serving() {
-        return;
-    }
     let consensus = Arc::clone(&node.consensus);
     tokio::spawn(async move {
-        tracing::warn!(
-            voter,
-            "another node has messages that are needed and were purged here; handing over to it"
-        );
-        if let Err(error) = consensus.transfer_leader(Some(voter)).await
-            && consensus.role_now().serving
-        {
-            tracing::warn!(%error, "failed to hand over; these messages wait");
-            sleep(HAND_OVER_PAUSE).await;
+        for voter in voters {
+            tracing::warn!(
+                voter,
+                "another node has messages that are needed and were purged here; handing over to it"
+            );
+            match consensus.transfer_leader(Some(voter)).await {
+                Err(error) if consensus.role_now().serving => {
+                    tracing::warn!(%error, "failed to hand over; these messages wait");
+                }
+                _ => return,
+            }
         }
+        sleep(HAND_OVER_PAUSE).await;
         drop(turn);
     });
 }
