@@ -90,6 +90,17 @@ def test_surplus_queues_stay_readable_until_they_are_consumed(cluster, topic, wa
     assert (shrink(), queues(cluster, topic)) == (False, {(2, 2)})
 
 
+def test_surplus_queues_wait_for_the_first_group(cluster):
+    cluster.run("topic create early -q 4")
+    with Client(cluster["a"]) as client:
+        client.send("early", b"waits", queueId=2)
+    assert "no group has read them" in cluster.run("topic update early --queues 1").stderr
+    assert queues(cluster, "early") == {(3, 1)}
+    assert cluster.run("consume early -g audit").stdout.split() == ["waits"]
+    cluster.run("topic update early --queues 1")
+    assert queues(cluster, "early") == {(1, 1)}
+
+
 def test_health_shows_what_an_explicit_number_hides(cluster, topic):
     warning = cluster.run(f"topic update {topic} --read-queues 2 --write-queues 2").stderr
     assert "4 for group audit, 2 for group billing" in warning

@@ -62,10 +62,13 @@ impl<'a> Shrink<'a> {
             return Ok((most, Some(why)));
         }
         let count = forecast.read_queues_needed.clamp(wanted, most);
+        let whose = match forecast.losses.is_empty() {
+            true => format!("no group has read them, and `--read-queues {wanted}` would hide them"),
+            false => GroupLoss::list(&forecast.losses),
+        };
         let why = format!(
-            "{count} queues stay readable, because those beyond {wanted} have unconsumed messages: {}. Repeat the \
-             command when they are consumed.",
-            GroupLoss::list(&forecast.losses)
+            "{count} queues stay readable, because those beyond {wanted} have unconsumed messages: {whose}. Repeat the \
+             command when they are consumed."
         );
         Ok((count, (count > wanted).then_some(why)))
     }

@@ -94,14 +94,35 @@ impl<'a> Readers<'a> {
         })
     }
 
-    /// Returns how many queues must be readable for nothing to be hidden.
+    /// Returns how many queues must be readable for nothing to be hidden. As for retention, all messages of a topic without
+    /// a group count as unread: its consumers may broadcast, or not have started yet.
     pub(super) fn queues_needed(&self) -> u32 {
+        if self.groups.is_empty() {
+            return self.queues_with_messages();
+        }
         let of_group = |(group, queues): &(String, Vec<QueueLag>)| {
             let is_owed = |queue: &QueueLag| queue.messages(self.machine) > 0;
             let last = queues.iter().rposition(is_owed);
             last.filter(|_| !self.reads_lite_topics(group))
         };
         let last = self.groups.iter().filter_map(of_group).max();
+        last.map_or(0, |last| last as u32 + 1)
+    }
+
+    /// Returns the number of readable queues up to the last that has messages.
+    fn queues_with_messages(&self) -> u32 {
+        let readable = self.machine.state().topic(self.topic).map(|topic| {
+            let queues = topic
+                .queues
+                .iter()
+                .take(topic.config.read_queue_nums as usize);
+            Vec::from_iter(queues.map(|queue| queue.number))
+        });
+        let has_messages = |number: &u32| {
+            let (first, end) = self.machine.index().bounds(*number);
+            first < end
+        };
+        let last = readable.and_then(|numbers| numbers.iter().rposition(has_messages));
         last.map_or(0, |last| last as u32 + 1)
     }
 }
