@@ -42,7 +42,7 @@ jobs:
       # A cgroup of version 2 cannot both have processes and pass on the memory controller. Once it does pass it on, Docker
       # starts the later steps in the cgroup of the container's first process.
       - name: Empty the container's cgroup for the kubelet
-        if: inputs.name == 'kube'
+        if: startsWith(inputs.name, 'kube')
         shell: bash
         run: |
           cd /sys/fs/cgroup

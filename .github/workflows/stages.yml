@@ -15,7 +15,19 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [day, bed, kube, upgrade, packages, compat-full, examples, release, semver, mutants]
+        stage:
+          - day
+          - bed
+          - kube-single
+          - kube-multi
+          - upgrade
+          - packages
+          - compat-full
+          - examples
+          - release-java
+          - release-rest
+          - semver
+          - mutants
     uses: ./.github/workflows/run.yml
     with:
       name: ${{ matrix.stage }}

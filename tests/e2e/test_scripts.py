@@ -83,16 +83,9 @@ COMPAT = [
     alone("classic.py"),
 ]
 
-RELEASE = [
-    alone("calm.py --minutes 3 --kills 3"),
-    alone("many.py --timers 200000 --pops 20000 --queues 20000"),
-    alone("restart_time.py 1"),
+RELEASE_JAVA = [
     # Some examples need RocketMQ's default port, which the documents use too.
     alone("java_examples.py"),
-    "growing.py",
-    "retention_volume.py",
-    "dead_machine.py keepalived 3",
-    "dead_machine.py haproxy 3",
     "java_failover.py 3 --client client49 --spread 3",
     "java_promote.py",
     "java_tools.py",
@@ -111,6 +104,16 @@ RELEASE = [
     "java_import_switches.py",
     "java_import_secured.py",
     alone("java_import_network.py 4.9"),
+]
+
+RELEASE = [
+    alone("calm.py --minutes 3 --kills 3"),
+    alone("many.py --timers 200000 --pops 20000 --queues 20000"),
+    alone("restart_time.py 1"),
+    "growing.py",
+    "retention_volume.py",
+    "dead_machine.py keepalived 3",
+    "dead_machine.py haproxy 3",
     "alerts.py --faster 10",
     "on_call.py",
     "first_hour.py",
@@ -173,6 +176,13 @@ def test_e2e(script):
 @pytest.mark.parametrize("script", COMPAT)
 def test_compat(script):
     run_script(HERE, script, SHORT)
+
+
+@pytest.mark.release
+@pytest.mark.beside_java
+@pytest.mark.parametrize("script", RELEASE_JAVA)
+def test_release_java(script):
+    run_script(HERE, script, LONG)
 
 
 @pytest.mark.release

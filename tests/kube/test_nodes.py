@@ -12,7 +12,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 
 # Timeout of the script, which takes the place of pytest's. Unit: seconds.
 TIMEOUT = 1800
-pytestmark = [pytest.mark.kube, pytest.mark.timeout(0)]
+pytestmark = [pytest.mark.kube, pytest.mark.several_nodes, pytest.mark.timeout(0)]
 
 # The machines of an existing cluster cannot be switched off.
 __test__ = not os.environ.get("RAFTMQ_KUBECONFIG")
