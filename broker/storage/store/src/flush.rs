@@ -202,11 +202,7 @@ impl Writer {
             self.roll(log, segment)?;
         }
         let end = last.physical + last.bytes();
-        if end > segment.initialised() {
-            // Beyond the preallocated range, free disk space decides, and it may have changed. If measuring fails, the
-            // old value stays.
-            let _ = log.space().measure(log.disk(), log.dir());
-        }
+        let takes_free_space = end > segment.initialised();
         segment.claim(end);
         let file = segment.file(log.disk())?;
         let io = |source| StoreError::io("write segment", segment.path(), source);
@@ -222,6 +218,11 @@ impl Writer {
             self.zero_fill
                 .follow(file.as_ref(), offsets, allocated)
                 .map_err(io)?;
+        }
+        if takes_free_space {
+            // Once these entries are answered, the room for the next ones must be without them. If measuring fails, the
+            // old value stays.
+            let _ = log.space().measure(log.disk(), log.dir());
         }
         segment.set_written(end);
         self.written_index = Some(last.index);

@@ -138,6 +138,17 @@ mod tests {
     }
 
     #[test]
+    fn what_is_written_beyond_the_preallocated_space_is_no_longer_available() {
+        let disk = MemoryDisk::default();
+        let (log, ..) = open(&disk, None).unwrap();
+        disk.set_available(100_000);
+        append(&log, 1_000).unwrap();
+        let available = log.space().available_bytes();
+        assert!(available < 99_000);
+        assert_eq!(available, log.look_at_space().unwrap().available_bytes);
+    }
+
+    #[test]
     fn preallocated_space_is_subtracted_once_whenever_it_is_measured() {
         let disk = MemoryDisk::default();
         let (log, ..) = open(&disk, None).unwrap();

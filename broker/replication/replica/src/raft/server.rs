@@ -11,7 +11,7 @@ use openraft::{
 };
 use raftmq_host::framing::frame_io::Refusals;
 use raftmq_state::level::LEVEL_LAZY_COMMITS;
-use raftmq_store::{CommitLog, RangeSource};
+use raftmq_store::{CommitLog, HEADER_BYTES, RangeSource};
 use raftmq_telemetry::health::node_name;
 use tokio::{
     sync::Semaphore,
@@ -416,7 +416,7 @@ impl Appends {
             return None;
         }
         let payloads = request.entries.iter().map(|entry| match &entry.payload {
-            EntryPayload::Normal(batch) => batch.payload.len() as u64,
+            EntryPayload::Normal(batch) => (HEADER_BYTES + batch.payload.len()) as u64,
             EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_BYTES_SMALL,
         });
         let payloads: u64 = payloads.sum();
