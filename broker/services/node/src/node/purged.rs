@@ -119,7 +119,8 @@ impl RoomReport {
     /// Returns this node's report. It does not wait for the disk.
     pub fn of(node: &Node) -> Self {
         let (log, is_full) = (node.machine.log(), !node.has_room_for_message(0));
-        Self::new(log.min_physical(), node.note_capacity(), room(log), is_full)
+        let peak = node.peak_capacity.with(super::capacity::capacity(log));
+        Self::new(log.min_physical(), peak, room(log), is_full)
     }
 }
 
