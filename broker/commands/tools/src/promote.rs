@@ -1,6 +1,7 @@
 //! `raftmq admin promote`: makes a slave the master, after showing the consequences.
 
 use std::{
+    error::Error,
     fmt::{self, Display, Formatter},
     time::Duration,
 };
@@ -59,8 +60,12 @@ pub(crate) async fn run(args: &PromoteArgs) -> Result<(), AdminClientError> {
         // Exactly what was confirmed: if the master disappears meanwhile, the consequences differ.
         without_master: !found.hands_over,
     };
-    let promoted = client.promote(request).await;
-    promoted.map_err(|error| refused("promote", &error))?;
+    // A broker that restarts as the master may close the connection before it has answered. Only such an error has a source.
+    if let Err(error) = client.promote(request).await
+        && error.source().is_none()
+    {
+        return Err(refused("promote", &error));
+    }
     print(status::line(&await_master(connector, &args.slave).await?))?;
     Ok(())
 }

@@ -81,13 +81,33 @@ pub(super) async fn run(
         add_learner(&mut client, new).await?;
         await_log(connector, address, id).await?;
     }
-    let voted = let_vote(connector, address, id, lost).await;
-    if voted.is_ok() {
-        return voted;
+    let mut voted = let_vote(connector, address, id, lost).await;
+    if voted.is_err() {
+        // The leader of a restored group may be adding its peers too.
+        sleep(POLL).await;
+        voted = let_vote(connector, address, id, lost).await;
     }
-    // The leader of a restored group may be adding its peers too.
-    sleep(POLL).await;
-    let_vote(connector, address, id, lost).await
+    let client = voted?;
+    await_ready(connector, node, id).await?;
+    Ok(client)
+}
+
+/// Waits until a new voter is ready. It casts no vote before it has applied the log, so the group cannot spare another one.
+async fn await_ready(connector: &Connector, node: &str, id: u64) -> Result<(), AdminClientError> {
+    let deadline = Instant::now() + STALL_TIMEOUT;
+    loop {
+        let why = match identify(connector, node).await {
+            Ok(status) if status.ready => return Ok(()),
+            Ok(status) => status.not_ready_reason,
+            Err(error) => error.to_string(),
+        };
+        if Instant::now() >= deadline {
+            let name = node_name(id);
+            let hint = format!("; {name} is among the voters, but is not ready: {why}");
+            return Err(AdminClientError::Timeout("add", STALL_TIMEOUT, hint));
+        }
+        sleep(POLL).await;
+    }
 }
 
 async fn let_vote(
