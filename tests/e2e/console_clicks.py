@@ -7,6 +7,7 @@ this test until it is clicked on here too. Then the broker that serves the open 
 so and link to the other brokers.
 """
 
+import json
 import re
 
 import browser as chromium
@@ -31,11 +32,14 @@ CHANGES = [
     ),
     ("**Send a test message** › Tag `new`, Keys `key-1`, Body `{\"a\": 1}` › **Send**", "The message is stored."),
     ("**Change the configuration** › Queues to write `4`, Queues to read `4` › **Save**", "The topic is saved."),
+    ("**Change retention and deduplication** › Drop repeats within `7m` › **Apply**", "7m"),
     ("**Browse messages**", "key-1"),
+    ("**Topics** › **clicked** › **Purge the topic** › **Count them**", "deletes 1 message"),
+    ("**Delete the messages**", "The messages are deleted"),
     ("**Messages** › Topic `orders`, Id or key `order-7` › **Find**", "order-7"),
     ("**Groups** › **Create a group** › Name `clicked_group`, Retries `3` › **Create**", "The group is saved."),
     ("**Change the group** › Consuming `switched off` › **Save**", "switched off"),
-    ("**Change the group** › **Delete the group** › **Delete clicked_group**", "The group is deleted under"),
+    ("**Change the group** › **Delete the group** › **Delete clicked_group**", "The group is deleted."),
     (
         "**Groups** › **billing** › **Reset the offsets in orders** › **at the oldest message** › **Show what it does** › "
         "**Reset**",
@@ -50,6 +54,10 @@ CHANGES = [
     ("**Metrics**", "For Prometheus"),
     ("**Cluster**", "Busiest topics"),
 ]
+LEAVE = (
+    "**Groups** › **billing** › **Reset the offsets in orders** › **Let the group leave orders** › **Delete the offsets**",
+    "The group has left the topic",
+)
 LAST = ("**Topics** › **clicked** › **Delete the topic** › Type the name `clicked` › **Delete**", "The topic is deleted")
 
 
@@ -68,7 +76,9 @@ def run(checks):
                 for steps, words in CHANGES:
                     click(checks, page, steps, words)
                 one_message(checks, page, folder)
+                dead_letters_file(checks, page, folder)
                 members(checks, group, page, leader)
+                click(checks, page, *LEAVE)
                 click(checks, page, *LAST)
                 without_users(checks, page)
                 untouched(checks, page)
@@ -111,6 +121,20 @@ def one_message(checks, page, folder):
     page.asked.add(("GET", "/message/body"))
     click(checks, page, "**Send it again** › To `all groups` › **Send**", "Sent to the topic once more")
     click(checks, page, "**What became of it**", "Stored in orders")
+
+
+def dead_letters_file(checks, page, folder):
+    """Saves the dead letters of a group."""
+    page.do("**Groups** › **billing** › **Dead letters**")
+    files = folder / "exported"
+    files.mkdir()
+    page.save_files_to(files)
+    page.run("document.querySelector('main a[href^=\"/dead-letters/export\"]').click()")
+    whole = lambda: [file for file in files.iterdir() if file.suffix != ".crdownload" and file.stat().st_size]
+    (saved,) = e2e.await_that("the file", pages.KNOWN_SOON, whole)
+    lines = saved.read_text().splitlines()
+    checks.check(len(lines) == 3 and all(json.loads(line) for line in lines), "dead letters are saved as a file", lines)
+    page.asked.add(("GET", "/dead-letters/export"))
 
 
 def members(checks, group, page, leader):
