@@ -88,7 +88,7 @@ def command_line(checks):
         ]
         outputs = [cluster.must(command) for command in examples]
         checks.check(
-            any('{"id": 1}' in output for output in outputs) and "Orders" in outputs[-1],
+            any('{"id": 1}' in output for output in outputs) and "Orders" in outputs[0] and outputs[-1].startswith("healthy"),
             f"the {len(examples)} first examples of the command line",
             outputs,
         )
