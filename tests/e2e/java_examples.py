@@ -4,7 +4,7 @@ RaftMQ.
 
 Each producer runs until it ends or prints nothing more, each consumer until it has received messages. The number of
 successful sends, whether messages arrived, and the exceptions printed must be the same for both. Some programs always
-use a name server at port 9876: this port is forwarded to the right one if it is free.
+use a name server at port 9876: this port must be free, and is forwarded to the right one.
 
 Programs for LMQ and OpenTracing are left out, because the feature or the libraries are missing, and so are the
 benchmarks.
@@ -55,6 +55,8 @@ class Example:
     at_fixed_port: bool = False
     # Whether the consumer prints the messages it receives.
     prints: bool = True
+    # Whether the producer waits only a few seconds for a reply, so that the consumer must run first.
+    replies: bool = False
 
     def name(self):
         """Returns the names of its classes."""
@@ -83,7 +85,7 @@ EXAMPLES = [
     Example("tracemessage.TraceProducer", "tracemessage.TracePushConsumer"),
     Example("simple.OnewayProducer", at_fixed_port=True),
     Example(consumer="simple.PullConsumer", at_fixed_port=True, prints=False),
-    Example("rpc.RequestProducer", "rpc.ResponseConsumer", ("RequestTopic",), at_fixed_port=True),
+    Example("rpc.RequestProducer", "rpc.ResponseConsumer", ("RequestTopic",), at_fixed_port=True, replies=True),
     Example(
         "namespace.ProducerWithNamespace",
         "namespace.PushConsumerWithNamespace",
@@ -159,6 +161,8 @@ def outcome(folder, side, name_server, example):
     try:
         if example.consumer:
             programs.append(java.example(folder, "consumer", example.consumer, name_server))
+        if example.replies:
+            e2e.await_that("the consumer's start", CONSUMER_TIMEOUT, lambda: "Consumer Started" in programs[0].text())
         if example.producer:
             programs.append(java.example(folder, "producer", example.producer, name_server))
             await_quiet(programs[-1])
@@ -204,6 +208,8 @@ def run(checks):
     examples = [example for example in EXAMPLES if re.search(chosen, example.name())]
     fixed = [example for example in examples if example.at_fixed_port]
     free = [example for example in examples if not example.at_fixed_port]
+    if fixed and not java.is_free(FIXED_PORT):
+        raise e2e.Broken(f"port {FIXED_PORT} is taken, and {len(fixed)} of the examples need it")
     with e2e.temporary_folder() as folder:
         folder = pathlib.Path(folder)
         servers = differential.Servers(folder)
@@ -212,10 +218,8 @@ def run(checks):
             with concurrent.futures.ThreadPoolExecutor() as pool:
                 results = list(pool.map(lambda side: run_side(folder, side, free), sides))
             rows = list(compare(checks, free, *results))
-            if fixed and java.is_free(FIXED_PORT):
+            if fixed:
                 rows += compare(checks, fixed, *(run_fixed(folder, side, fixed) for side in sides))
-            elif fixed:
-                print(f"port {FIXED_PORT} is taken, so left out: {', '.join(one.name() for one in fixed)}")
         finally:
             servers.stop()
     print("\n| Example | RocketMQ 5.5.0 | RaftMQ |\n|---|---|---|", *rows, sep="\n")
