@@ -43,6 +43,11 @@ fn send(cluster: &mut Cluster, queue: u32) -> Outcome<()> {
 
 /// Returns a group with a backlog in its oldest segment, its leader and its followers.
 fn group(seed: u64) -> (Cluster, usize, [usize; 2]) {
+    group_with(seed, [UNREAD; 14].into_iter().chain([BUSY; 220]))
+}
+
+/// The same with one message for each of `queues`.
+fn group_with(seed: u64, queues: impl IntoIterator<Item = u32>) -> (Cluster, usize, [usize; 2]) {
     let mut cluster = Cluster::new(NodeSettings::SMALL, seed);
     // The reserve for checkpoints gets its size at the start.
     for node in &cluster.nodes {
@@ -54,7 +59,7 @@ fn group(seed: u64) -> (Cluster, usize, [usize; 2]) {
         let group = request::put_group(&SubscriptionGroupConfig::new(group_name(0).as_str()));
         assert!(client.call(&broker, group).await.is_ok());
     });
-    for queue in [UNREAD; 14].into_iter().chain([BUSY; 220]) {
+    for queue in queues {
         assert_eq!(send(&mut cluster, queue), Outcome::Done(()));
     }
     let leads = leader(&cluster).unwrap();
@@ -387,6 +392,40 @@ fn a_smaller_member_that_lacks_a_backlog_gives_the_lead_back_unasked() {
     cluster.step_until(PATIENCE_MS, |_| false);
     assert_eq!(term(&cluster), before + 2);
     assert!(leader(&cluster).is_some_and(|at| at != small));
+}
+
+/// A log that has taken the last byte of a volume is longer than one that stops at the watermark of a larger volume.
+#[test]
+fn a_stuck_follower_with_a_longer_log_does_not_stop_a_leader_with_a_larger_disk() {
+    let (mut cluster, leads, [stuck, small]) = group_with(14, []);
+    for at in [leads, stuck] {
+        cluster.nodes[at].disk().set_quota(Some(64 << 20));
+    }
+    for _ in 0..500 {
+        assert_eq!(send(&mut cluster, UNREAD), Outcome::Done(()));
+        cluster.step_until(400, |_| false);
+    }
+    assert!(beginning(&mut cluster, small, UNREAD) > 0);
+    fill_to(&cluster, stuck, 100);
+    for _ in 0..30 {
+        assert_eq!(send(&mut cluster, UNREAD), Outcome::Done(()));
+        cluster.step_until(400, |_| false);
+    }
+    let committed = with_client(&mut cluster, async |mut client, broker| {
+        client.commit(&broker, (0, UNREAD), 150).await
+    });
+    assert_eq!(committed, Outcome::Done(()));
+    let volume = cluster.nodes[stuck].disk().used_bytes() + (256 << 10);
+    cluster.nodes[leads].disk().set_quota(Some(volume));
+    cluster.step_until(2 * PATIENCE_MS, |_| false);
+    let mut stored = 0;
+    for _ in 0..300 {
+        stored += usize::from(send(&mut cluster, UNREAD) == Outcome::Done(()));
+        cluster.step_until(400, |_| false);
+    }
+    assert!(stored > 240, "{stored}");
+    let kept = 530 + stored as u64 - beginning(&mut cluster, leads, UNREAD);
+    assert!(kept > 300, "{kept}");
 }
 
 #[test]

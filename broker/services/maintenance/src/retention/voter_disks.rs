@@ -7,6 +7,7 @@ use raftmq_node::{
     error::Error,
     node::{Node, purged::RoomReport},
 };
+use raftmq_replica::disk_guard::RoomLimits;
 use raftmq_store::DiskSpace;
 use raftmq_telemetry::status::RaftStatus;
 use tokio::time::Instant;
@@ -38,11 +39,15 @@ struct MemberDisk {
     is_short: bool,
     /// Whether the member would refuse messages as the leader.
     is_full: bool,
+    /// Whether the member lacks the room for this leader's entries, and so learns of no floor or commit.
+    is_stuck: bool,
 }
 
 impl MemberDisk {
     /// `space` must not be older than `log`, or a log that has just been purged would seem to be short of space.
     fn new(node: &Node, id: u64, log: RoomReport, space: DiskSpace) -> Self {
+        let status = Arc::clone(&node.consensus.status().borrow());
+        let limits = RoomLimits::of_segment(node.machine.log().config().segment_bytes);
         Self {
             id,
             volume_bytes: space.total_bytes(),
@@ -50,6 +55,7 @@ impl MemberDisk {
             log_bytes: log.capacity_bytes.saturating_sub(log.room_bytes),
             is_short: space.used_percent() > node.config().retention.clean_forcibly_ratio,
             is_full: log.is_full,
+            is_stuck: log.room_bytes < lag_bytes(node, &status, id) + limits.follower_room,
         }
     }
 
@@ -98,13 +104,25 @@ impl VoterDisks {
     /// counts as at least one segment, because the open segment cannot be purged.
     pub(super) fn quorum_room(&self) -> Option<u64> {
         let room = |disk: &Option<MemberDisk>| match disk {
-            Some(disk) if disk.is_short => disk.log_bytes.max(self.segment_bytes),
+            Some(disk) if disk.is_short => self.usable_bytes(disk).max(self.segment_bytes),
             _ => u64::MAX,
         };
         let mut rooms = Vec::from_iter(self.voters.iter().map(room));
         rooms.sort_unstable_by(|one, other| other.cmp(one));
         let room = rooms.get(rooms.len() / 2).copied();
         room.filter(|room| *room < u64::MAX)
+    }
+
+    /// Returns the room of a member that is above the watermark.
+    ///
+    /// A log that has taken the last byte of its volume can be longer than this leader's on a larger one. A backlog
+    /// between the two sizes would be neither cut nor copied, and the stuck member would never shrink its log.
+    fn usable_bytes(&self, disk: &MemberDisk) -> u64 {
+        let own = &self.own;
+        match disk.is_stuck && own.is_short && disk.volume_bytes < own.volume_bytes {
+            true => disk.log_bytes.min(own.log_bytes),
+            false => disk.log_bytes,
+        }
     }
 
     /// Returns the voters whose volumes are at least a segment larger than this member's, if they are a majority.
@@ -163,6 +181,7 @@ mod tests {
                 log_bytes: short.unwrap_or(1),
                 is_short: short.is_some(),
                 is_full: short.is_some(),
+                is_stuck: short.is_some_and(|bytes| bytes >= volume_bytes),
             })
         };
         let voters = Vec::from_iter((1..).zip(rows).map(disk));
@@ -189,6 +208,20 @@ mod tests {
         ];
         for (voters, expected) in rows {
             assert_eq!(disks(voters).quorum_room(), expected, "{voters:?}");
+        }
+    }
+
+    #[test]
+    fn a_stuck_member_has_no_more_room_than_a_leader_with_a_larger_volume() {
+        let (stuck, follows, roomy) = ((100, 0, Some(100)), (100, 0, Some(95)), (80, 0, None));
+        let rows = [
+            ([(110, 0, Some(88)), stuck, roomy], 88),
+            ([(110, 0, Some(88)), follows, roomy], 95),
+            ([(100, 0, Some(20)), stuck, roomy], 100),
+            ([(110, 0, None), stuck, (80, 0, Some(70))], 100),
+        ];
+        for (voters, expected) in rows {
+            assert_eq!(disks(&voters).quorum_room(), Some(expected), "{voters:?}");
         }
     }
 
