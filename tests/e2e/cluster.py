@@ -4,6 +4,7 @@ Everything listens on 127.0.0.1 and ends with the process that started it: `raft
 dies, and its servers end with it.
 """
 
+import atexit
 import base64
 import collections
 import contextlib
@@ -616,6 +617,19 @@ def terminated(_number, frame):
     sys.exit(143)
 
 
+# The exit status of the script, once `main` knows it.
+OUTCOME: list[int] = []
+
+
+@atexit.register
+def end_before_c_libraries() -> None:
+    """Runs after the exit handlers that were added later. OpenSSL's own crashes if a daemon thread still uses TLS."""
+    if OUTCOME:
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os._exit(OUTCOME[0])
+
+
 def main(run):
     """Runs `run(checks)` and exits with 1 if a check failed."""
     signal.signal(signal.SIGTERM, terminated)
@@ -628,4 +642,5 @@ def main(run):
         if not isinstance(error, Broken):
             traceback.print_exc()
         checks.check(False, name, f"{type(error).__name__}: {error}")
-    sys.exit(1 if checks.failed else 0)
+    OUTCOME.append(1 if checks.failed else 0)
+    sys.exit(OUTCOME[0])
