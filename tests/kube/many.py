@@ -80,8 +80,9 @@ def settled(client, namespaces):
     """Returns how many resources have everything except pods."""
 
     def is_settled(resource):
-        conditions = resource.get("status", {}).get("conditions", [])
-        return any(one["type"] == "Ready" and one["reason"] == "Hibernated" for one in conditions)
+        reasons = {one["type"]: one["reason"] for one in resource.get("status", {}).get("conditions", [])}
+        # The second follows the status of the StatefulSet, which Kubernetes writes at a limited rate.
+        return reasons.get("Ready") == "Hibernated" and reasons.get("ConfigApplied") == "Applied"
 
     listed = [client.get(f"{mq.RESOURCES}/{namespace}/raftclusters")["items"] for namespace in namespaces]
     return sum(is_settled(resource) for resources in listed for resource in resources)
