@@ -103,7 +103,9 @@ def _latency(results: Results) -> Iterator[Verdict]:
 
 
 def _idle(results: Results) -> Iterator[Verdict]:
-    yield from Verdict("idle broker, MiB", results.values(IDLE, OURS, "memory_mib"), 25).with_limit(45)
+    # The goal is for the packaged program. A `--release` build maps twice as much code.
+    yield from Verdict("idle broker, MiB", results.values(IDLE, OURS, "memory_mib"), 25).with_limit(60)
+    yield Verdict("idle broker, anonymous MiB", results.values(IDLE, OURS, "anonymous_mib"), 10, is_limit=True)
     yield from Verdict("idle broker, % of a core", results.values(IDLE, OURS, "cpu_percent"), 0.5).with_limit(2)
 
 

@@ -31,7 +31,7 @@ def test_a_steady_run_needs_its_latency_its_rate_and_its_events(change, reached)
     assert all(each.reached for each in targets.verdicts(results, "stalls")) == reached
 
 
-@pytest.mark.parametrize(("memory", "failed", "goal"), [(23, 0, "met"), (31, 0, "missed"), (60, 1, "missed")])
+@pytest.mark.parametrize(("memory", "failed", "goal"), [(23, 0, "met"), (31, 0, "missed"), (70, 1, "missed")])
 def test_only_a_limit_fails(memory, failed, goal, monkeypatch, capsys):
     monkeypatch.setattr(e2e, "CHECKS_SPEED", True)
     monkeypatch.setattr(e2e.Checks, "any_failed", False)
