@@ -71,7 +71,7 @@ fn hibernated(group: &str) -> Finding {
 fn hibernating(group: &str, world: &GroupWorld) -> Finding {
     let pods: Vec<&str> = world.pods.keys().map(String::as_str).collect();
     let what = if pods.is_empty() {
-        "its StatefulSet to be deleted".to_owned()
+        "its StatefulSet to have 0 replicas".to_owned()
     } else {
         format!("{} to stop", pods.join(", "))
     };

@@ -69,6 +69,19 @@ fn a_cluster_that_hibernates_says_so_and_nothing_else() {
 }
 
 #[test]
+fn a_cluster_that_is_created_hibernating_says_what_it_waits_for() {
+    let mut sim = Sim::new(3);
+    sim.spec["hibernate"] = json!(true);
+    sim.pass(0);
+    let (_, reason, message) = condition(&sim.status, "Progressing");
+    assert_eq!(reason, "Hibernating");
+    assert!(
+        message.ends_with("waiting for its StatefulSet to have 0 replicas"),
+        "{message}"
+    );
+}
+
+#[test]
 fn nobody_is_warned_of_brokers_that_sleep_or_wake() {
     let mut sim = Sim::settled(3);
     sim.told.clear();
