@@ -91,7 +91,8 @@ pub(super) async fn run(args: &LeaveArgs) -> Result<(), CliError> {
         note("Nothing was deleted. Repeat the command with --yes to delete.");
         return context.print(&deletion);
     }
-    for broker in &all {
+    // Twice, because a name that is done can copy the group's start from one that is not.
+    for broker in all.iter().chain(&all) {
         if let Err(error) = ask(&mut context, broker, args, false).await {
             note(&format!(
                 "{broker} and the names after it may still have the offsets. Repeat the command."

@@ -97,7 +97,8 @@ pub(super) async fn delete_offsets(
         let title = "Nothing was deleted";
         return Err(Problem::new(StatusCode::CONFLICT, title, reason));
     }
-    for name in names.all() {
+    // Twice, because a name that is done can copy the group's start from one that is not.
+    for name in names.all().chain(names.all()) {
         let request = request::delete_offsets(&leave.group, &leave.topic, false);
         requests::change_at(&console, &names, name, request).await?;
     }

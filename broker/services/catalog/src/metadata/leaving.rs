@@ -1,4 +1,7 @@
 //! Lets a group leave one topic, so that it is no longer owed its messages.
+//!
+//! Broker names copy the start of a group from each other, so one that is done may get it back from one that is not. A
+//! tool therefore goes through all broker names twice. The second time, none has a start of its own that could be copied.
 
 use std::time::Duration;
 
@@ -32,6 +35,17 @@ impl<'a> DeleteOffsets<'a> {
             is_dry_run,
         }
     }
+
+    /// Returns the error for a group whose members still read the topic.
+    #[doc(hidden)]
+    pub fn refusal_for_members(&self) -> Error {
+        let Self { group, topic, .. } = self;
+        let text = format!(
+            "a member of group {group} subscribes to {topic}, or still waits for its messages: stop it first, or change its \
+             subscription"
+        );
+        Error::new(Cause::Conflict, text)
+    }
 }
 
 impl Operation for DeleteOffsets<'_> {
@@ -58,13 +72,12 @@ impl MetadataService {
                 .reads(group, topic, way, Duration::ZERO)
         };
         if self.sessions.subscribes(group, topic) || waits(Way::Pull) || waits(Way::Pop) {
-            let text = format!(
-                "a member of group {group} subscribes to {topic}, or still waits for its messages: stop it first, or change \
-                 its subscription"
-            );
-            return Err(Error::new(Cause::Conflict, text));
+            return Err(request.refusal_for_members());
         }
         self.commits.flush(node).await;
+        if !request.is_dry_run {
+            *self.commits.leaves.lock().await += 1;
+        }
         let has_started = node.machine.state().has_started(group, topic);
         if request.is_dry_run || !has_started {
             return Ok(has_started);

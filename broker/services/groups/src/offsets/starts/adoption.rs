@@ -161,6 +161,7 @@ impl Starts {
             at_ms: asked_ms,
             previous_ms: before.map_or(booted_ms, |before| before.asked_ms),
         };
+        let leaves = *offsets.commits.leaves.lock().await;
         let mut list = self.ask(addresses, &asked).await?;
         self.meet(name, list.is_retiring, list.is_closed);
         self.note_log(name, &list).await?;
@@ -179,8 +180,14 @@ impl Starts {
             return Ok(now);
         }
         loop {
+            let present_leaves = offsets.commits.leaves.lock().await;
+            if *present_leaves != leaves {
+                self.wanted.notify_one();
+                return Err(Untold::Silent);
+            }
             let changes = plan::to_adopt(&node.machine.state(), name, &list, times);
             self.propose(changes).await?;
+            drop(present_leaves);
             let honoured = offsets.honour_late_starts(name, &list, asked_ms).await;
             honoured.map_err(|_| Untold::Silent)?;
             for (group, topic, _) in list.starts {
