@@ -38,7 +38,7 @@ CHANGES = [
     ("**Delete the messages**", "The messages are deleted"),
     ("**Messages** › Topic `orders`, Id or key `order-7` › **Find**", "order-7"),
     ("**Groups** › **Create a group** › Name `clicked_group`, Retries `3` › **Create**", "The group is saved."),
-    ("**Change the group** › Consuming `switched off` › **Save**", "switched off"),
+    ("**Change the group** › Consuming `paused` › **Save**", "paused"),
     ("**Change the group** › **Delete the group** › **Delete clicked_group**", "The group is deleted."),
     (
         "**Groups** › **billing** › **Reset the offsets in orders** › **at the oldest message** › **Show what it does** › "
@@ -47,7 +47,7 @@ CHANGES = [
     ),
     ("**Dead letters** › **Choose the message of** › **Send the chosen ones again**", "The group gets it as a retry."),
     ("**Redrive all 2** › **Redrive all**", "Done."),
-    ("**Waiting**", "Open transactions"),
+    ("**Waiting**", "Undecided transactions"),
     ("**Name servers** › **Set a value** › Key `colour`, Value `green` › **Save**", "All name servers have the value."),
     ("**Delete colour** › **Delete**", "The key is gone from all name servers."),
     ("**Configuration** › **Different between members**", "dLegerSelfId"),

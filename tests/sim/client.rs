@@ -1,6 +1,7 @@
 //! A client for RocketMQ's remoting protocol that reports the outcome of every request.
 
 mod pop;
+mod transaction;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -176,30 +177,6 @@ impl Client {
         let properties = format!("TIMER_DELAY_MS\u{1}{ms}\u{2}");
         let sent = self.send_as(broker, queue, id, &properties).await;
         sent.map(|_| ())
-    }
-
-    /// Sends the half message of a transaction; returns where it was stored.
-    pub async fn send_half(&mut self, broker: &str, queue: u32, id: MessageId) -> Outcome<Place> {
-        let properties = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}producers\u{2}";
-        self.send_as(broker, queue, id, properties).await
-    }
-
-    /// Ends a transaction.
-    pub async fn end_transaction(
-        &mut self,
-        broker: &str,
-        half: Place,
-        id: MessageId,
-        commits: bool,
-    ) -> Outcome<()> {
-        let request = RemotingCommand::request(RequestCode::END_TRANSACTION)
-            .with_ext("producerGroup", "producers")
-            .with_ext("tranStateTableOffset", half.queue_offset)
-            .with_ext("commitLogOffset", half.physical_offset)
-            .with_ext("commitOrRollback", if commits { 8 } else { 12 })
-            .with_ext("fromTransactionCheck", false)
-            .with_ext("msgId", format!("{id:032X}"));
-        self.change(broker, request).await
     }
 
     /// Sends a message with additional properties; returns where it was stored.

@@ -126,6 +126,8 @@ pub struct History {
     pub sends: Vec<Send>,
     /// Messages that are delivered later.
     pub deferred: Vec<Deferred>,
+    /// Transactions that a broker listed as given up before their producer had connected.
+    pub given_up_unasked: Vec<MessageId>,
     pub pulls: Vec<Pull>,
     /// Pulls that were redirected: queue, requested offset, offset to continue at.
     pub moves: Vec<(u32, u64, u64)>,

@@ -321,6 +321,10 @@ impl Node {
             format!("embeddedNamesrvPort={NAMESRV_PORT}"),
             "httpPort=0".to_owned(),
             "grpcServerPort=0".to_owned(),
+            // So that a producer can be away for longer than all checks within one life.
+            "transactionTimeOut=1000".to_owned(),
+            "transactionCheckInterval=2000".to_owned(),
+            "transactionCheckMax=2".to_owned(),
             format!("storePathRootDir={ROOT}"),
             format!(
                 "fileReservedTime={}",

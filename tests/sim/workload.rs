@@ -5,6 +5,7 @@
 //! committed offset and commit what they have read. An administrator extends the topic and requests the deletion of
 //! expired segments.
 
+mod absent;
 mod rest;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -119,10 +120,13 @@ impl Workload {
         }
         tokio::spawn(worker().administrate());
         for _ in 0..self.load.deferrers {
-            tokio::spawn(worker().defer());
+            tokio::spawn(worker().defer(false));
         }
         for _ in 0..self.load.poppers {
             tokio::spawn(worker().pop());
+        }
+        if self.load.deferrers > 0 {
+            tokio::spawn(worker().defer(true));
         }
     }
 
@@ -296,8 +300,9 @@ impl Worker {
         }
     }
 
-    /// Sends messages that are delivered later, each once, so that it is delivered at most once.
-    async fn defer(mut self) {
+    /// Sends messages that are delivered later, each once, so that it is delivered at most once. A client that
+    /// `crashes` sends only half messages, and leaves them to their checks.
+    async fn defer(mut self, crashes: bool) {
         while self.next().await {
             let id = DEFERRED_FROM + self.work.messages.fetch_add(1, Ordering::Relaxed);
             let queue = self.queue();
@@ -313,6 +318,7 @@ impl Worker {
                 history.deferred.len() - 1
             };
             let outcome = match self.random.once_in(2) {
+                _ if crashes => self.transact_and_crash(queue, id).await,
                 true => self.time(queue, id).await,
                 false => self.transact(queue, id).await,
             };

@@ -9,7 +9,14 @@ const TASKS: [(&str, &[&str]); 8] = [
     ("Start", &["local", "init", "broker", "namesrv"]),
     (
         "Topics and messages",
-        &["topic", "group", "produce", "consume", "message"],
+        &[
+            "topic",
+            "group",
+            "produce",
+            "consume",
+            "message",
+            "transaction",
+        ],
     ),
     (
         "Watch a cluster",
@@ -26,7 +33,7 @@ const TASKS: [(&str, &[&str]); 8] = [
 ];
 
 /// Calls of the command that they begin with, which is the longest that fits.
-const EXAMPLES: [&str; 35] = [
+const EXAMPLES: [&str; 38] = [
     "local",
     "local --nodes 1 --data-dir /tmp/raftmq",
     "init mq1 mq2 mq3",
@@ -50,6 +57,9 @@ const EXAMPLES: [&str; 35] = [
     "consume Orders --group billing --follow",
     "message trace Orders order-17",
     "message find Orders --key order-17",
+    "transaction list --producer-group shop",
+    "transaction check --producer-group shop --yes",
+    "transaction commit --topic Orders --key order-17 --yes",
     "health",
     "health --watch 5s",
     "health --output json",

@@ -244,7 +244,7 @@ async fn forms_do_what_they_say_and_pages_show_it_without_running_it() {
         ("/messages?topic=orders&find=k1", "&#34;a&#34;"),
         (&format!("/message?at={at}"), "&#60;script&#62;alert"),
         ("/dead-letters", "There are none"),
-        ("/waiting", "No transaction is open"),
+        ("/waiting", "No transaction is open or given up"),
         ("/name-servers", "namesrvAddr"),
         ("/monitoring", "raftmq_send_seconds"),
     ];

@@ -1,5 +1,6 @@
 //! L9: an acknowledged timer message and a committed transactional message are delivered exactly
-//! once; one that was refused or rolled back is never delivered; any other at most once.
+//! once; one that was refused or rolled back is never delivered; any other at most once. No transaction is given up
+//! before its producer was asked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,10 @@ pub(super) fn check(history: &History) -> Vec<String> {
         places.entry(id).or_default().insert((queue, offset));
     }
     let nowhere = BTreeSet::new();
-    let mut problems = Vec::new();
+    let unasked = history.given_up_unasked.iter();
+    let mut problems = Vec::from_iter(
+        unasked.map(|id| format!("transaction {id} was given up, and nobody was asked")),
+    );
     for deferred in &history.deferred {
         let at = places.get(&deferred.id).unwrap_or(&nowhere);
         let id = deferred.id;

@@ -7,9 +7,7 @@ use clap::Args;
 use raftmq_client::{Access, Batch, Queue, Reading, Start, TopicReader};
 use raftmq_remoting::message::MessageRecord;
 use raftmq_remoting::tags::TagExpression;
-use raftmq_remoting::{
-    RemotingCommand, RequestCode, ResponseCode, SerializeType, message_id, name,
-};
+use raftmq_remoting::{RemotingCommand, RequestCode, SerializeType, message_id, name};
 use raftmq_telemetry::advice::shell_word;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -17,8 +15,10 @@ use crate::brokers::BrokerArgs;
 use crate::completion;
 use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
+use crate::group::members;
 use crate::message::{MessageView, TOOLS_GROUP, plain_body, still_compressed};
 use crate::moment::{self, Moment};
+use crate::replay::warn_of_limits;
 
 /// How often the offsets of a group are committed. Source: the stock client's
 /// `persistConsumerOffsetInterval`, 5 s.
@@ -125,7 +125,12 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<(), CliError> {
     let mut progress = match &args.group {
         Some(group) => {
             name::check_group(group).map_err(|error| CliError::Usage(error.to_string()))?;
-            Some(Progress::of(group, &args.topic, brokers))
+            let holders = holders(&mut context, args, &brokers).await?;
+            Some(Progress::of(group, &args.topic, brokers, holders))
+        }
+        None if matches!(args.from, Start::Time(_)) => {
+            warn_of_limits(&mut context, &brokers, (&args.topic, args.queue), args.from).await;
+            None
         }
         None => None,
     };
@@ -144,6 +149,23 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<(), CliError> {
         progress.commit(&mut context).await?;
     }
     printed
+}
+
+/// Returns the broker names that are read, and the others with the topic that answer. A consumer that has just started may
+/// have reached only one of those.
+async fn holders(
+    context: &mut Context,
+    args: &ConsumeArgs,
+    read: &[String],
+) -> Result<Vec<String>, CliError> {
+    if args.broker.is_none() {
+        return Ok(read.to_vec());
+    }
+    let all = BrokerArgs::all();
+    let answering = context.answering_names(&all).await?;
+    let mut holders = context.brokers_with_topic(&args.topic, &all).await?;
+    holders.retain(|name| read.contains(name) || answering.contains(name));
+    Ok(holders)
 }
 
 /// Prints messages until there are no more, the maximum is reached, or Ctrl-C is pressed.
@@ -216,16 +238,19 @@ struct Progress {
     group: String,
     topic: String,
     brokers: Vec<String>,
+    /// The broker names that are asked for the members of the group.
+    holders: Vec<String>,
     /// Queue offset of the next message by broker name and queue, where not yet committed.
     offsets: BTreeMap<(String, u32), u64>,
 }
 
 impl Progress {
-    fn of(group: &str, topic: &str, brokers: Vec<String>) -> Self {
+    fn of(group: &str, topic: &str, brokers: Vec<String>, holders: Vec<String>) -> Self {
         Self {
             group: group.to_owned(),
             topic: topic.to_owned(),
             brokers,
+            holders,
             offsets: BTreeMap::new(),
         }
     }
@@ -248,27 +273,21 @@ impl Progress {
         Ok(())
     }
 
-    /// Fails if consumers of the group are connected: they divide all queues among themselves and would not know of
-    /// this reader.
+    /// Fails if consumers of the group are connected. They would not know of this reader,
+    /// and would miss what it commits.
     async fn refuse_members(&self, context: &mut Context) -> Result<(), CliError> {
-        let request = RemotingCommand::request(RequestCode::GET_CONSUMER_LIST_BY_GROUP)
-            .with_ext("consumerGroup", &self.group);
-        for broker in &self.brokers {
-            let answered = context.cluster.ask_leader(broker, &request).await?;
-            if answered.code() == ResponseCode::NO_PERMISSION {
-                return Err(answered.refusal().into());
-            }
-            // A group without members answers with an error.
-            if answered.code() == ResponseCode::SUCCESS {
-                return Err(CliError::Failed(format!(
-                    "consumers of group {} are running and get these messages: stop them first (`raftmq group \
-                     show {}`), or read without --group",
-                    self.group,
-                    shell_word(&self.group)
-                )));
-            }
+        if members(context, &self.holders, &self.group)
+            .await?
+            .is_empty()
+        {
+            return Ok(());
         }
-        Ok(())
+        Err(CliError::Failed(format!(
+            "consumers of group {} are running and get these messages: stop them first (`raftmq group \
+             show {}`), or read without --group",
+            self.group,
+            shell_word(&self.group)
+        )))
     }
 
     /// Fails if the group has popped messages that are not finished. Its offset has passed those, so the message there is

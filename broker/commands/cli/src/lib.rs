@@ -2,7 +2,7 @@
 //! RocketMQ's own.
 //!
 //! ```text
-//!  topic, group, message, cluster, user, acl, produce, consume, top, health     what each command asks and answers
+//!  topic, group, message, transaction, cluster, user, acl, produce, consume, top, health     the commands
 //!        │                     │
 //!        │                  listing (once, or again and again)
 //!        ▼                     ▼
@@ -37,10 +37,12 @@ mod message;
 mod moment;
 mod output;
 mod produce;
+mod replay;
 mod security;
 mod shared;
 mod top;
 mod topic;
+mod transaction;
 mod units;
 mod user;
 
@@ -71,6 +73,7 @@ pub use self::security::usable_tls;
 pub use self::security::{GRANT_ADVICE, SIGN_IN_ADVICE, SecurityArgs};
 use self::top::TopArgs;
 use self::topic::TopicCommand;
+use self::transaction::TransactionCommand;
 pub use self::units::{duration_in, size_in};
 use self::user::UserCommand;
 
@@ -112,6 +115,9 @@ pub enum ClientCommand {
     ///
     /// The exit code is 0 if it is healthy, 1 if degraded, 2 if critical, and 3 if that is unknown.
     Health(HealthArgs),
+    /// List the transactions that their producers have not decided, and decide them.
+    #[command(subcommand)]
+    Transaction(TransactionCommand),
 }
 
 /// Runs a command and returns the exit code of the process: 0 = done, 1 = failed, 2 = wrong usage. `definition` is the
@@ -130,6 +136,7 @@ async fn dispatch(command: &ClientCommand, definition: clap::Command) -> ExitCod
         ClientCommand::Topic(command) => topic::run(command).await,
         ClientCommand::Group(command) => group::run(command).await,
         ClientCommand::Message(command) => message::run(command).await,
+        ClientCommand::Transaction(command) => transaction::run(command).await,
         ClientCommand::Cluster(command) => cluster::run(command).await,
         ClientCommand::User(command) => user::run(command).await,
         ClientCommand::Acl(command) => acl::run(command).await,

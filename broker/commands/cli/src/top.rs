@@ -93,7 +93,11 @@ async fn look(
             "warning: broker name {name} is down, and not included"
         ));
     }
-    Ok(survey.overview(args.limit))
+    let overview = survey.overview(args.limit);
+    for group in &overview.groups {
+        group.note_pause(context.output);
+    }
+    Ok(overview)
 }
 
 /// Shows the cluster on the terminal until the user quits.

@@ -11,6 +11,7 @@ mod groups;
 mod members;
 mod quotas;
 mod settings;
+mod transactions;
 mod view;
 mod vitals;
 
@@ -21,6 +22,7 @@ pub use self::{
     groups::GroupTrouble,
     members::{MemberView, NameView},
     quotas::QuotaTrouble,
+    transactions::TransactionTrouble,
     view::{Contact, Listing, NameSurvey, Survey, View, judge},
     vitals::{Load, Peer, Seat, Vitals, Waiting},
 };

@@ -269,6 +269,28 @@ impl Metrics {
         }
     }
 
+    /// Records the consumer groups that are paused.
+    #[doc(hidden)]
+    pub fn set_paused_groups(&self, groups: &[String]) {
+        let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        self.health.paused_groups.reset();
+        for group in groups {
+            self.health.paused_groups.with_label_values(&[group]).set(1);
+        }
+    }
+
+    /// Records the transactions that hang.
+    #[doc(hidden)]
+    pub fn set_hanging_transactions(&self, troubles: &[crate::health::TransactionTrouble]) {
+        let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        let gauges = &self.health.hanging_transactions;
+        gauges.reset();
+        for one in troubles {
+            let gauge = gauges.with_label_values(&[&one.producer_group, &one.topic]);
+            gauge.set(gauge_value(one.open + one.given_up));
+        }
+    }
+
     /// Records, for a group and a topic each, the messages that it has lost, and when it last did. Unit: s since 1970.
     pub fn set_losses<'a>(&self, losses: impl Iterator<Item = ([&'a str; 2], u64, u64)>) {
         let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);

@@ -7,7 +7,7 @@ use raftmq_remoting::{
     body::{self, SubscriptionGroupConfig},
 };
 use raftmq_service::metadata::{DeleteGroups, DeleteOffsets, GetGroup, ListGroups, PutGroups};
-use raftmq_shared::broker::Broker;
+use raftmq_shared::{broker::Broker, peer::clients::at_other_members};
 use serde::Deserialize;
 
 use super::{
@@ -30,6 +30,13 @@ pub(super) async fn delete_offsets(broker: &Broker, request: &Request) -> Handle
         fields.required_str("topic")?,
         fields.optional_bool("dryRun")?.unwrap_or(false),
     ))?;
+    let elsewhere = at_other_members(broker, asked.group).await;
+    if elsewhere
+        .iter()
+        .any(|one| one.subscription_table.contains_key(asked.topic))
+    {
+        return Err(asked.refusal_for_members().into());
+    }
     let has_started = broker.services.metadata.delete_offsets(asked).await?;
     Ok(success(request).with_ext("hasStarted", has_started))
 }

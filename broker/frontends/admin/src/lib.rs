@@ -26,6 +26,7 @@ mod static_topic;
 mod stats;
 mod topic;
 mod trace;
+mod transaction;
 mod user;
 
 use std::sync::Arc;
@@ -143,6 +144,8 @@ async fn route_other(code: RequestCode, broker: &Arc<Broker>, request: &Request)
         RequestCode::INVOKE_BROKER_TO_RESET_OFFSET => apart(reset::reset(broker, request)).await,
         RequestCode::RAFTMQ_DESCRIBE_FILTERS => reset::describe_filters(broker, request),
         RequestCode::RAFTMQ_REPLAY_SKIPPED => apart(reset::replay_skipped(broker, request)).await,
+        RequestCode::RAFTMQ_LIST_TRANSACTIONS => apart(transaction::list(broker, request)).await,
+        RequestCode::RAFTMQ_DECIDE_TRANSACTION => apart(transaction::decide(broker, request)).await,
         RequestCode::RAFTMQ_TRACE_MESSAGE
         | RequestCode::RAFTMQ_LIST_MESSAGES
         | RequestCode::RAFTMQ_LIST_GROUP_TOTALS

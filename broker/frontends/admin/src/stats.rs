@@ -97,7 +97,8 @@ pub(super) async fn consume_stats(broker: &Broker, request: &Request) -> Handled
         let refusing = broker.services.offsets.refusing_names();
         response = response
             .with_ext("otherBrokerNames", names.join(" "))
-            .with_ext("refusingBrokerNames", refusing.join(" "));
+            .with_ext("refusingBrokerNames", refusing.join(" "))
+            .with_ext("paused", monitoring.is_paused(group));
     }
     let offsets = &broker.services.offsets;
     if let Some(count) = wanted("topic").and_then(|topic| offsets.discarded_by_skip(group, topic)) {

@@ -120,6 +120,11 @@ for (const all of document.querySelectorAll("[data-all]")) {
     for (const one of all.form.elements) if (one.name === "at") one.checked = all.checked;
   });
 }
+// Typing into the field of an option chooses that option.
+document.addEventListener("input", (event) => {
+  const option = event.target.closest(".choice")?.querySelector("[type=radio]");
+  if (option) option.checked = true;
+});
 // A redrive works in rounds, and shows its progress between them.
 setTimeout(() => document.querySelector("[data-continue]")?.requestSubmit(), 200);
 // A second click would send a message twice. Allow another attempt after a while.

@@ -283,6 +283,11 @@ pub(crate) fn release(ordinal: &i32) -> String {
     version::release(*ordinal)
 }
 
+/// Whether a consumer group may not consume.
+pub(crate) fn is_paused(group: &raftmq_remoting::body::GroupTotals) -> bool {
+    group.settings.is_some_and(|(_, may_consume)| !may_consume)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

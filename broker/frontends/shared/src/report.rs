@@ -23,6 +23,7 @@ pub fn is_report(code: RequestCode) -> bool {
                 | RequestCode::QUERY_SUBSCRIPTION_BY_CONSUMER
                 | RequestCode::QUERY_CONSUME_TIME_SPAN
                 | RequestCode::QUERY_CONSUME_QUEUE
+                | RequestCode::RAFTMQ_LIST_TRANSACTIONS
                 | RequestCode::AUTH_LIST_USER
                 | RequestCode::AUTH_LIST_ACL
                 | RequestCode::GET_BROKER_LITE_INFO

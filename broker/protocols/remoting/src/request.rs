@@ -113,6 +113,15 @@ pub fn consumers(group: &str) -> RemotingCommand {
         .with_ext("consumerGroup", group)
 }
 
+/// Lists the client ids of a group's consumers. RocketMQ and releases before 0.6.0 leave out those that use gRPC.
+#[doc(hidden)]
+#[must_use]
+pub fn member_ids(group: &str) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::GET_CONSUMER_LIST_BY_GROUP)
+        .with_ext("consumerGroup", group)
+        .with_ext("allProtocols", true)
+}
+
 /// Has a broker ask a consumer for its state, with the stacks of its threads if `with_stacks`.
 #[must_use]
 pub fn consumer_info(group: &str, client_id: &str, with_stacks: bool) -> RemotingCommand {
@@ -178,6 +187,36 @@ pub fn replay_skipped(group: &str, topic: &str, is_dry_run: bool) -> RemotingCom
         .with_ext("group", group)
         .with_ext("topic", topic)
         .with_ext("dryRun", is_dry_run)
+}
+
+/// Asks what limits a replay of a topic, or of one queue, from a time in ms since 1970. It extends the search by time, so
+/// RocketMQ and earlier releases answer too, but without the body: [`body::ReplayLimits`].
+#[doc(hidden)]
+#[must_use]
+pub fn replay_limits(topic: &str, queue_id: Option<u32>, time_ms: u64) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP)
+        .with_ext("topic", topic)
+        .with_ext("queueId", queue_id.unwrap_or(0))
+        .with_ext("timestamp", time_ms.min(TIME_MAX_MS))
+        .with_ext("limitsOf", queue_id.map_or("topic", |_| "queue"))
+}
+
+/// Asks for a page of the undecided transactions: [`body::TransactionPage`].
+#[doc(hidden)]
+#[must_use]
+pub fn list_transactions(selection: &body::TransactionSelection) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::RAFTMQ_LIST_TRANSACTIONS)
+        .with_body(body::encode(selection))
+}
+
+/// Decides the transaction of a topic that was listed with this physical offset. The answer is a [`body::Decided`].
+#[doc(hidden)]
+#[must_use]
+pub fn decide_transaction(topic: &str, at: u64, decision: body::Decision) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::RAFTMQ_DECIDE_TRANSACTION)
+        .with_ext("topic", topic)
+        .with_ext("offset", at)
+        .with_ext("decision", decision.name())
 }
 
 /// Reads the message at a physical offset.

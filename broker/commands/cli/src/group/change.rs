@@ -9,7 +9,7 @@ use raftmq_remoting::{RemotingCommand, RequestCode, name, request};
 use serde::Serialize;
 
 use super::lag::lag_of;
-use super::show::{GroupRow, find, find_at, online};
+use super::show::{GroupRow, find, find_at};
 use crate::brokers::BrokerArgs;
 use crate::completion;
 use crate::context::{ConnectArgs, Context};
@@ -351,10 +351,7 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
             topics.push((topic, brokers));
         }
     }
-    for broker in &deletion.brokers {
-        let members = online(&mut context, broker, group).await?.connection_set;
-        deletion.members = deletion.members.max(members.len());
-    }
+    deletion.members = super::members(&mut context, &all, group).await?.len();
     for (topic, brokers) in topics.iter().filter(|(topic, _)| name::is_dlq_topic(topic)) {
         for broker in brokers {
             deletion.dead_letters += messages_of(&mut context, broker, topic).await?;

@@ -10,14 +10,15 @@ use raftmq_remoting::body::{
 use raftmq_remoting::{RemotingCommand, RequestCode, name};
 use serde::Serialize;
 
-use super::show::{find_among, online};
+use super::members;
+use super::show::find_among;
 use crate::brokers::BrokerArgs;
 use crate::completion;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::listing::ListingArgs;
 use crate::moment::Moment;
-use crate::output::{Report, Table, note, or_nothing};
+use crate::output::{Output, Report, Table, note, or_nothing};
 
 /// `raftmq group lag`.
 #[derive(Debug, Args)]
@@ -39,6 +40,8 @@ pub(crate) struct GroupLag {
     group: String,
     /// Consumers connected now.
     members: usize,
+    /// Whether somebody has paused it, so that its members get nothing.
+    paused: bool,
     /// Messages not consumed yet, including retries.
     pub(crate) lag: i64,
     /// The part of the lag that is in no queue yet: retries that wait for their delay.
@@ -88,12 +91,24 @@ impl GroupLag {
     }
 
     pub(crate) fn cells(&self) -> [String; 4] {
+        let mark = if self.paused && io::stdout().is_terminal() {
+            " (paused)"
+        } else {
+            ""
+        };
         [
-            self.group.clone(),
+            format!("{}{mark}", self.group),
             self.members.to_string(),
             self.lag.to_string(),
             format!("{:.1}", self.messages_per_second),
         ]
+    }
+
+    /// Says that the group is paused, unless [`Self::cells`] does. In a pipe, scripts rely on the columns.
+    pub(crate) fn note_pause(&self, output: Output) {
+        if self.paused && output == Output::Table && !io::stdout().is_terminal() {
+            note(&format!("Group {} is paused.", self.group));
+        }
     }
 
     /// Adds the statistics of one broker.
@@ -197,6 +212,7 @@ async fn queues_of(
     }
     let order = |queue: &QueueLag| (queue.topic.clone(), queue.broker.clone(), queue.queue);
     lag.queues.sort_by_key(order);
+    lag.note_pause(context.output);
     if lag.members > 0 {
         let is_same = |one: &QueueLag, next: &QueueLag| {
             (&one.topic, &one.broker) == (&next.topic, &next.broker)
@@ -242,6 +258,7 @@ async fn all(context: &mut Context) -> Result<Vec<GroupLag>, CliError> {
     let mut all = Vec::new();
     for group in names {
         let lag = lag_of(context, &brokers, &group, None).await?;
+        lag.note_pause(context.output);
         all.push(lag.without_queues());
     }
     Ok(all)
@@ -259,21 +276,14 @@ pub(crate) async fn lag_of(
         missing_brokers: context.down.names().clone(),
         ..GroupLag::default()
     };
-    let mut members = BTreeSet::new();
     for broker in brokers {
         let progress = ask_progress(context, broker, group, topic).await?;
         lag.add(progress.stats);
         lag.delayed_retries += progress.delayed_retries;
         lag.lag += progress.delayed_retries;
-        let online = online(context, broker, group).await?;
-        members.extend(
-            online
-                .connection_set
-                .into_iter()
-                .map(|member| member.client_id),
-        );
+        lag.paused |= progress.is_paused;
     }
-    lag.members = members.len();
+    lag.members = members(context, brokers, group).await?.len();
     Ok(lag)
 }
 
@@ -284,6 +294,7 @@ pub(crate) struct Progress {
     pub(crate) delayed_retries: i64,
     /// The popped messages and their retries that a reset to the end of the topic discards, if one topic was asked for.
     pub(crate) unfinished: u64,
+    is_paused: bool,
 }
 
 /// Returns the progress of a group on one broker, in one topic or in all.
@@ -310,6 +321,7 @@ pub(crate) async fn ask_progress(
     let count = |field| fields.lenient_i64(field).unwrap_or(0);
     Ok(Progress {
         stats: answered.body()?,
+        is_paused: fields.text("paused") == "true",
         delayed_retries: count("delayedRetries"),
         unfinished: (count("popped") + count("popRetries")).unsigned_abs(),
     })

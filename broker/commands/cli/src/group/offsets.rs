@@ -11,7 +11,8 @@ use raftmq_telemetry::advice::shell_word;
 use serde::Serialize;
 
 use super::lag::ask_progress;
-use super::show::{find, online};
+use super::members::members;
+use super::show::find;
 use super::skipped;
 use crate::brokers::BrokerArgs;
 use crate::cluster::properties_of;
@@ -21,6 +22,7 @@ use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
 use crate::moment::{self, MOMENT, Moment};
 use crate::output::{Report, Table, note, or_nothing};
+use crate::replay::warn_of_limits;
 use crate::topic::topic_config;
 
 /// `raftmq group reset`.
@@ -213,6 +215,7 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CliError> {
         .sort_by_key(|row| (row.broker.clone(), row.queue));
     let discards = args.queue.is_none() && matches!(start, Start::Last);
     warn_of_skipped(&mut context, &moves, discards).await?;
+    warn_of_limits(&mut context, &brokers, (&args.topic, args.queue), start).await;
     if !args.yes {
         note(ONLY_SHOWN);
         return context.print(&moves);
@@ -432,7 +435,7 @@ pub(super) async fn clone(args: &CloneArgs) -> Result<(), CliError> {
     find(&mut context, &args.from).await?;
     // A group may be owed messages under broker names that it has never reached.
     let brokers = context.broker_names(&BrokerArgs::all()).await?;
-    let goes_to = find(&mut context, &args.to).await?;
+    find(&mut context, &args.to).await?;
     let mut moves = Moves {
         group: args.to.clone(),
         ..Moves::default()
@@ -456,9 +459,7 @@ pub(super) async fn clone(args: &CloneArgs) -> Result<(), CliError> {
         note(ONLY_SHOWN);
         return context.print(&moves);
     }
-    for (broker, _) in &goes_to {
-        refuse_members(&mut context, broker, &args.to).await?;
-    }
+    refuse_members(&mut context, &brokers, &args.to).await?;
     // One request per topic and broker.
     let mut wanted: BTreeMap<(&str, &str), RemotingCommand> = BTreeMap::new();
     for row in &moves.queues {
@@ -560,9 +561,12 @@ async fn cloned(
 }
 
 /// Fails if the group has members: they would commit their old offsets again.
-async fn refuse_members(context: &mut Context, broker: &str, group: &str) -> Result<(), CliError> {
-    let online = online(context, broker, group).await?;
-    if online.connection_set.is_empty() {
+async fn refuse_members(
+    context: &mut Context,
+    brokers: &[String],
+    group: &str,
+) -> Result<(), CliError> {
+    if members(context, brokers, group).await?.is_empty() {
         return Ok(());
     }
     Err(CliError::Failed(format!(

@@ -56,7 +56,7 @@ pub enum Scope {
     /// Whether brokers and name servers work. Only these findings should hold up a restart.
     #[default]
     Brokers,
-    /// Consumer groups and quotas.
+    /// Consumer groups, transactions and quotas.
     Applications,
     /// Settings, the archive, certificates that still work, and past losses.
     Upkeep,
@@ -74,7 +74,8 @@ impl Scope {
             | "MessagesSkipped"
             | "ModelsDiffer"
             | "QuotaRefusing"
-            | "SubscriptionsDiffer" => Some(Self::Applications),
+            | "SubscriptionsDiffer"
+            | "TransactionsHang" => Some(Self::Applications),
             "ArchiveDamaged"
             | "ArchiveGap"
             | "ArchiveLagging"
@@ -129,6 +130,7 @@ pub enum Cause {
     ConsumerTypesDiffer,
     MessagesSkipped,
     ModelsDiffer,
+    TransactionsHang,
 }
 
 impl Cause {
@@ -182,6 +184,16 @@ impl Finding {
             message: message.into(),
             advice: advice.into(),
             ..Self::default()
+        }
+    }
+
+    /// Ranks findings of one severity: 2 if messages are lost, 1 if some are about to be or do not reach their consumers.
+    pub(super) fn harm(&self) -> u8 {
+        match self.reason.as_str() {
+            "MessagesLost" => 2,
+            "BacklogMissing" | "MessagesHidden" | "MessagesSkipped" | "TransactionsHang"
+            | "UnreadAtRisk" => 1,
+            _ => 0,
         }
     }
 

@@ -29,6 +29,9 @@ pub struct GroupTrouble {
     pub seconds: u64,
     /// The client ids of consumers that are at fault.
     pub consumers: Vec<String>,
+    /// Whether somebody has paused the group.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
 }
 
 impl GroupTrouble {
@@ -41,6 +44,7 @@ impl GroupTrouble {
             messages,
             seconds,
             consumers: Vec::new(),
+            paused: false,
         }
     }
 }
@@ -120,10 +124,12 @@ fn finding(reason: &str, group: &str, parts: &[&GroupTrouble]) -> Finding {
         _ => (format!("group {group}"), shell_word(group)),
     };
     let (count, of) = (messages(parts), topics(parts));
-    let seconds = || parts.iter().map(|part| part.seconds);
     let is = |cause: Cause| reason == cause.name();
     let (message, advice) = if is(Cause::MessagesLost) {
-        let (lost, ago) = (counted(count, "unread message"), seconds().min());
+        let (lost, ago) = (
+            counted(count, "unread message"),
+            parts.iter().map(|part| part.seconds).min(),
+        );
         (
             format!("{who} has lost {lost}{of}, the last {} ago", span(ago.unwrap_or(0))),
             "they were deleted by retention, a purge or a full disk; send them again, or restore them from the \
@@ -142,17 +148,7 @@ fn finding(reason: &str, group: &str, parts: &[&GroupTrouble]) -> Finding {
             ),
         )
     } else if is(Cause::ConsumerLagGrowing) {
-        let (waiting, age) = (counted(count, "message"), seconds().max());
-        (
-            format!(
-                "{who} is behind by {waiting}{of}, and the oldest has waited for {}{}",
-                span(age.unwrap_or(0)),
-                consumers(" at consumer", parts)
-            ),
-            format!(
-                "start or repair its consumers; `raftmq group show {word}` lists them. Delete the group if it is no longer used"
-            ),
-        )
+        of_lag((&who, &word), parts)
     } else if is(Cause::DeadLetters) {
         (
             format!(
@@ -172,6 +168,31 @@ fn finding(reason: &str, group: &str, parts: &[&GroupTrouble]) -> Finding {
         group: Some(group.to_owned()),
         ..Finding::new(Cause::MessagesLost, message, advice)
     }
+}
+
+/// Returns the message and the advice for a group that is behind.
+fn of_lag((who, word): (&str, &str), parts: &[&GroupTrouble]) -> (String, String) {
+    let age = parts.iter().map(|part| part.seconds).max();
+    let behind = format!(
+        "behind by {}{}, and the oldest has waited for {}",
+        counted(messages(parts), "message"),
+        topics(parts),
+        span(age.unwrap_or(0))
+    );
+    if parts.iter().any(|part| part.paused) {
+        return (
+            format!("{who} is paused. It is {behind}"),
+            format!(
+                "resume it before its messages expire, with `raftmq group update {word} --enabled true`"
+            ),
+        );
+    }
+    (
+        format!("{who} is {behind}{}", consumers(" at consumer", parts)),
+        format!(
+            "start or repair its consumers; `raftmq group show {word}` lists them. Delete the group if it is no longer used"
+        ),
+    )
 }
 
 /// Returns the message and the advice if the members of a group differ, or have skipped messages for that reason. `who`

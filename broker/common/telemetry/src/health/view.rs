@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::{
     Cause, Finding, NameView, Scope, Verdict, Vitals, counted, groups,
     members::{self, Witnesses},
-    quotas,
+    quotas, transactions,
 };
 
 /// One attempt to ask a broker.
@@ -156,6 +156,12 @@ impl Survey {
                     trouble.topic.clear();
                 }
             }
+            for trouble in &mut vitals.transaction_troubles {
+                if !shows_topic(&trouble.topic) {
+                    trouble.topic.clear();
+                    trouble.producer_group.clear();
+                }
+            }
             for trouble in &mut vitals.quota_troubles {
                 if trouble.key.ends_with("PerTopic") && !shows_topic(&trouble.name) {
                     trouble.name.clear();
@@ -204,7 +210,7 @@ impl View {
             let is_silence = problem.is(Cause::Unreachable)
                 && (problem.broker.as_ref()).is_some_and(|name| silent.contains(&name));
             let is_critical = problem.severity == Verdict::Critical;
-            Reverse((is_critical, is_silence, problem.severity))
+            Reverse((is_critical, is_silence, problem.severity, problem.harm()))
         });
         self.verdict = Verdict::worst(self.problems.iter().take(1));
     }
@@ -262,11 +268,14 @@ pub fn judge(survey: &Survey) -> View {
     }
     brokers.sort_by(|one, other| (&one.cluster, &one.broker).cmp(&(&other.cluster, &other.broker)));
     let leaders = brokers.iter().filter_map(NameView::leader_vitals);
+    let hanging = leaders.clone().flat_map(|one| &one.transaction_troubles);
+    let hanging = transactions::findings(hanging);
     let troubles = leaders.flat_map(|leader| {
         let troubles = leader.group_troubles.iter().flatten();
         troubles.chain(&leader.group_notes)
     });
     problems.extend(groups::findings(troubles));
+    problems.extend(hanging);
     let told = brokers.iter().flat_map(NameView::vitals);
     problems.extend(quotas::findings(told.flat_map(|one| &one.quota_troubles)));
     // The problems of a node, and the findings of earlier releases, come without a scope.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, GroupTrouble, QuotaTrouble};
+use super::{Finding, GroupTrouble, QuotaTrouble, TransactionTrouble};
 use crate::{problem::Problem, status::RaftStatus};
 
 /// Brokers of other releases may tell less.
@@ -48,6 +48,9 @@ pub struct Vitals {
     /// the troubles.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub group_notes: Vec<GroupTrouble>,
+    /// The transactions that hang, if it leads.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub transaction_troubles: Vec<TransactionTrouble>,
     /// The other broker names that should be running.
     pub other_names: Vec<String>,
     pub load: Load,

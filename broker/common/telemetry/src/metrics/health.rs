@@ -8,6 +8,8 @@ use super::{gauge, labelled_gauge};
 pub struct HealthMetrics {
     setting_digests: IntGaugeVec,
     pub(super) skipped_messages: IntGaugeVec,
+    pub(super) paused_groups: IntGaugeVec,
+    pub(super) hanging_transactions: IntGaugeVec,
     in_force_digests: IntGaugeVec,
     /// Set by the leader only.
     pub copies_missing: IntGauge,
@@ -29,6 +31,18 @@ impl HealthMetrics {
                 "group_skipped_messages",
                 "Messages that a member of a consumer group has passed while another subscribed to them, until they are replayed; set by the leader only.",
                 &["group", "topic"],
+            ),
+            paused_groups: labelled_gauge(
+                registry,
+                "group_paused",
+                "1 for each consumer group that is paused; set by the leader only.",
+                &["group"],
+            ),
+            hanging_transactions: labelled_gauge(
+                registry,
+                "transactions_hanging",
+                "Undecided transactions that are open beyond the usual time of their checks, or were given up in the last hour; set by the leader only.",
+                &["producer_group", "topic"],
             ),
             in_force_digests: labelled_gauge(
                 registry,

@@ -55,6 +55,9 @@ struct ClusterPage<'a> {
 
 /// Returns the URL of the page with the details of a finding.
 fn link(finding: &Finding) -> Option<String> {
+    if finding.is(Cause::TransactionsHang) {
+        return Some("/waiting".to_owned());
+    }
     let group = encoded(finding.group.as_deref().filter(|group| !group.is_empty())?);
     Some(match finding.is(Cause::DeadLetters) {
         true => format!("/dead-letters?group={group}"),

@@ -91,7 +91,8 @@ pub(super) async fn question(
     let (names, overview) = (Names::of(&console).await, console.overview().await);
     let totals = names.group_totals(&console, &name).await?;
     let sum = totals.summed().pop().unwrap_or_default();
-    let (members, dead) = (sum.members as u64, sum.dead);
+    let members = names.member_ids(&console, &name).await.len();
+    let (members, dead) = (members.max(sum.members) as u64, sum.dead);
     let warning = format!(
         "{members} {} connected, and may create it again: stop the consumers first.",
         if members == 1 {

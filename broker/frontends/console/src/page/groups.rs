@@ -363,24 +363,22 @@ fn replayable(filters: Filters) -> Vec<(String, SkippedMessages)> {
     rows.take(ROWS_MAX).collect()
 }
 
-/// Asks the own leader for the members of a group, or else another one that has some.
+/// Asks the own leader for the members of a group, or else the other broker names that have the group.
 async fn members_anywhere(
     console: &Console,
     names: &Names,
     group: &str,
     (totals, filters): (&Gathered<Vec<GroupTotals>>, &Filters),
 ) -> Result<Option<Members>, String> {
-    let mut others = totals
-        .answers
-        .iter()
-        .filter(|(broker, _)| *broker != names.own);
-    let elsewhere = others.find(|(_, rows)| rows.iter().any(|row| row.members > 0));
-    match (members(console, names, "", group, filters).await, elsewhere) {
-        (Ok(None) | Err(_), Some((broker, _))) => {
-            members(console, names, broker, group, filters).await
-        }
-        (own, _) => own,
+    let own = members(console, names, "", group, filters).await;
+    if matches!(own, Ok(Some(_))) {
+        return own;
     }
+    let others = totals.answers.iter();
+    let others = others.filter(|(broker, rows)| *broker != names.own && !rows.is_empty());
+    let asked = others.map(|(broker, _)| members(console, names, broker, group, filters));
+    let mut told = join_all(asked).await.into_iter();
+    told.find(|one| matches!(one, Ok(Some(_)))).unwrap_or(own)
 }
 
 async fn charts(

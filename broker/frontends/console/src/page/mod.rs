@@ -26,11 +26,13 @@ mod redrive;
 mod requests;
 mod resend;
 mod reset;
+mod resize;
 mod sign_in;
 mod topic;
 mod topic_changes;
 mod topics;
 mod trace;
+mod transactions;
 mod user_changes;
 mod users;
 mod waiting;
@@ -149,6 +151,10 @@ fn pages(admission: Admission, stopping: watch::Receiver<bool>) -> Router {
         .route("/dead-letters/resend", post(redrive::chosen))
         .route("/dead-letters/redrive", post(redrive::all))
         .route("/waiting", get(waiting::show))
+        .route(
+            "/transaction",
+            get(transactions::question).post(transactions::decide),
+        )
         .route("/name-servers", get(name_servers::show))
         .route("/name-servers/put", post(key_values::put))
         .route(
@@ -467,6 +473,17 @@ fn notice(done: &str) -> Option<&'static str> {
         "resent" => "Sent. The group gets it as a retry.",
         "resent-none" => {
             "Nothing was sent: the group has got these again before, or they have expired."
+        }
+        "transaction-committed" => "The transaction is committed.",
+        "transaction-duplicate" => {
+            "The transaction is committed. Its topic has the message already, and does not store it again."
+        }
+        "transaction-rolled-back" => "The transaction is rolled back.",
+        "transaction-asked" => {
+            "A producer was asked. The transaction leaves this list when it has decided."
+        }
+        "transaction-waits" => {
+            "No producer of its group could be asked. The transaction is open, and waits for one."
         }
         "user-put" => "The user is saved.",
         "user-deleted" => "The user is deleted.",

@@ -1,12 +1,16 @@
 //! Asks all broker names of the cluster, on behalf of the visitor, and says which have not answered.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use axum::http::StatusCode;
 use futures::future::join_all;
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
-    body::{self, ClusterInfo, GroupTotals, TopicSelection, TopicTotals},
+    body::{self, ClusterInfo, ConsumerConnection, GroupTotals, TopicSelection, TopicTotals},
+    request,
 };
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -222,6 +226,22 @@ impl Names {
         Ok(gathered)
     }
 
+    /// Returns the client ids of a group's members under all names that answer, whichever protocol they use.
+    pub(super) async fn member_ids(&self, console: &Console, group: &str) -> BTreeSet<String> {
+        let ask = |name: &'_ String| {
+            let name = if *name == self.own {
+                String::new()
+            } else {
+                name.clone()
+            };
+            async move { requests::ask_leader_of(console, self, &name, request::consumers(group)).await }
+        };
+        let answers = join_all(self.all().map(ask)).await.into_iter();
+        let told = answers.filter_map(|answer| json::<ConsumerConnection>(answer.ok()??));
+        let members = told.flat_map(|one| one.connection_set);
+        members.map(|one| one.client_id).collect()
+    }
+
     /// Returns those of the selected topics that the visitor may see, under each broker name.
     pub(super) async fn topic_totals(
         &self,
@@ -237,6 +257,8 @@ impl Names {
             for row in rows {
                 row.lags
                     .retain(|(group, _)| shows_group(console.access(), group));
+                row.paused
+                    .retain(|group| shows_group(console.access(), group));
             }
         }
         Ok(gathered)
@@ -314,7 +336,10 @@ impl Gathered<Vec<GroupTotals>> {
             sum.dead = sum.dead.saturating_add(row.dead);
             sum.redriven = sum.redriven.saturating_add(row.redriven);
             sum.lost = sum.lost.saturating_add(row.lost);
-            sum.settings = sum.settings.or(row.settings);
+            // A pause under one broker name counts.
+            if sum.settings.is_none() || crate::text::is_paused(row) {
+                sum.settings = row.settings;
+            }
             sum.members = sum.members.max(row.members);
             sum.topics = sum.topics.max(row.topics);
             sum.is_partial |= row.is_partial || !self.notes.is_empty();

@@ -18,18 +18,24 @@ use futures::future::join_all;
 use raftmq_auth::{Action, Permission};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
-    body::{ConsumeStats, TopicStatsTable},
+    body::{ConsumeStats, ReplayLimits, TopicStatsTable},
     request,
 };
+use raftmq_telemetry::advice::{replay_is_incomplete, replay_is_unordered};
 use serde::Deserialize;
 
-use super::{Console, Frame, Problem, done, names::Names, past, render, requests};
+use super::{
+    Console, Frame, Problem, done,
+    names::{Names, json},
+    past, render, requests,
+};
 use crate::{
     guard::Change,
     read::{
         groups::{self, Move, Progress, Target},
         largest,
     },
+    text::{Time, sentence},
 };
 
 /// Form for a reset, both for the preview and for the reset itself.
@@ -75,6 +81,35 @@ impl Reset {
             } else {
                 0
             })
+    }
+
+    /// Returns the warnings about deleted messages and about a resize. A broker name that does not tell adds none.
+    async fn limits(&self, console: &Console, names: &Names, target: Target) -> Vec<String> {
+        let time_ms = match target {
+            Target::Time(time_ms) => time_ms,
+            Target::Earliest => 0,
+            Target::Latest => return Vec::new(),
+        };
+        let request = request::replay_limits(&self.topic, None, time_ms);
+        let told = names.gather(console, |_| Some(request.clone()), json::<ReplayLimits>);
+        let mut limits = ReplayLimits::default();
+        for (_, one) in told.await.into_iter().flat_map(|told| told.answers) {
+            limits.add(one);
+        }
+        // Times are shown in whole seconds, so they are rounded up.
+        let time = |time_ms: u64| format!("{} UTC", Time(time_ms.saturating_add(1_000)));
+        let deleted = limits
+            .deleted_until_ms
+            .filter(|_| target != Target::Earliest);
+        let deleted = deleted.map(|until| replay_is_incomplete(&self.topic, time(until)));
+        let resized = limits
+            .resized_ms
+            .map(|at| replay_is_unordered(&self.topic, time(at)));
+        deleted
+            .iter()
+            .chain(&resized)
+            .map(|text| sentence(text))
+            .collect()
     }
 
     /// Returns what the reset would do under another broker name, with requests that RocketMQ answers too.
@@ -137,7 +172,7 @@ struct ResetPage {
     skipped: u64,
     /// Those of the skipped messages that are not in the table.
     discarded: u64,
-    /// The broker names that are missing, and why.
+    /// The broker names that are missing and why, and what limits the replay.
     notes: Vec<String>,
 }
 
@@ -175,6 +210,7 @@ pub(super) async fn preview(
         return Err(Problem::not_found("topic", &reset.topic));
     }
     moves.sort_by(|(one, _), (other, _)| one.cmp(other));
+    notes.extend(reset.limits(&console, &names, target).await);
     let overview = console.overview().await;
     let title = format!("Reset {}", reset.group);
     let page = ResetPage {

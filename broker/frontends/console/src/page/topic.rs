@@ -72,6 +72,11 @@ pub(super) fn wanted(by_name: &[(String, TopicTotals)]) -> Option<&TopicConfig> 
 }
 
 impl TopicPage {
+    fn is_paused(&self, group: &str) -> bool {
+        let mut paused = self.by_name.iter().flat_map(|(_, one)| &one.paused);
+        paused.any(|one| one == group)
+    }
+
     fn kept(&self) -> u64 {
         self.by_name
             .iter()

@@ -1,6 +1,6 @@
 //! Creates, changes and deletes topics, under all broker names.
 
-use axum::{extract::Extension, response::Response};
+use axum::{extract::Extension, http::HeaderMap, response::Response};
 use raftmq_auth::{Action, Permission};
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
@@ -17,7 +17,7 @@ use serde::Deserialize;
 use super::{
     Console, Problem, done,
     names::{Names, json},
-    requests,
+    requests, resize,
     topic::wanted,
 };
 use crate::{guard::Change, read::topics};
@@ -35,6 +35,9 @@ pub(super) struct Put {
     /// Whether to create a topic, which fails if it exists.
     #[serde(default)]
     is_new: bool,
+    /// Whether a change that resizes an ordered topic is only shown, with a form to confirm it.
+    #[serde(default)]
+    previews: bool,
 }
 
 impl Put {
@@ -68,6 +71,7 @@ fn is_shared(topic: &str) -> bool {
 
 pub(super) async fn put(
     Extension(console): Extension<Console>,
+    headers: HeaderMap,
     Change(form): Change<Put>,
 ) -> Result<Response, Problem> {
     let topic = form.name.trim();
@@ -94,10 +98,20 @@ pub(super) async fn put(
     check_nothing_shrinks_unseen(&patch, shown, &by_name)?;
     let asked = patch.read_queues;
     patch.read_queues = readable(&console, &names, asked, &by_name).await?;
-    let is_late = apply(&console, &names, &patch, shown.is_none()).await?;
     let moves_keys = by_name
         .iter()
         .any(|(_, one)| Some(one.config.write_queue_nums) != patch.write_queues);
+    if form.previews && patch.in_order && moves_keys {
+        let fields = vec![
+            ("name", topic.to_owned()),
+            ("read_queues", form.read_queues.to_string()),
+            ("write_queues", form.write_queues.to_string()),
+            ("perm", form.perm.to_string()),
+        ];
+        let wanted = (topic, form.write_queues);
+        return resize::question(&console, &headers, (&names, &by_name), wanted, fields).await;
+    }
+    let is_late = apply(&console, &names, &patch, shown.is_none()).await?;
     let notice = match (patch.in_order && moves_keys, names.shares(&names.own)) {
         (true, true) => "topic-resizing",
         (true, false) => "topic-resized",

@@ -1,15 +1,31 @@
-//! Pending messages: delayed messages, timer messages, open transactions and popped messages.
+//! Pending messages: delayed messages, timer messages, undecided transactions and popped messages.
 
 use askama::Template;
-use axum::{extract::Extension, http::HeaderMap, response::Response};
+use axum::{
+    extract::{Extension, Query},
+    http::HeaderMap,
+    response::Response,
+};
 use raftmq_store::StoreError;
 use raftmq_telemetry::health::{NameView, Waiting};
+use serde::Deserialize;
 
-use super::{Console, Frame, Problem, render};
+use super::{
+    Console, Frame, Problem,
+    listing::message_link,
+    render,
+    transactions::{self, Listed},
+};
 use crate::{
     access::Access,
-    read::waiting::{self, Half, Level, TIMERS_MAX, Timer},
+    read::waiting::{self, Level, TIMERS_MAX, Timer},
 };
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Options {
+    done: Option<String>,
+}
 
 #[derive(Template)]
 #[template(path = "waiting.html")]
@@ -19,14 +35,18 @@ struct WaitingPage {
     /// The timer messages that are due next.
     timers: Vec<Timer>,
     timers_total: u64,
-    halves: Vec<Half>,
-    halves_total: usize,
+    transactions: Listed,
     /// Messages that were popped but not acknowledged yet.
     popped: u64,
     now_ms: u64,
 }
 
 impl WaitingPage {
+    fn message_link(&self, broker: &str, at: u64) -> String {
+        let is_own = broker == self.frame.settings.broker;
+        message_link(if is_own { "" } else { broker }, at)
+    }
+
     fn has_more_timers(&self) -> bool {
         self.timers_total > self.timers.len() as u64
     }
@@ -41,7 +61,6 @@ fn totals(name: &NameView) -> Option<Waiting> {
 struct Found {
     levels: Vec<Level>,
     timers: Vec<Timer>,
-    halves: (Vec<Half>, usize),
     popped: u64,
 }
 
@@ -54,29 +73,29 @@ fn find(access: &dyn Access) -> Result<Found, StoreError> {
     Ok(Found {
         levels: waiting::levels(access, &access.settings().delay_levels_ms)?,
         timers: waiting::timers(access, &units),
-        halves: waiting::half_messages(access),
         popped: waiting::popped(access),
     })
 }
 
 pub(super) async fn show(
     Extension(console): Extension<Console>,
+    Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let found = console.read(find).await??;
-    let overview = console.overview_with_view().await;
+    let (overview, transactions) =
+        tokio::join!(console.overview_with_view(), transactions::list(&console));
     let here = overview.members.iter().find(|member| member.is_here);
     let counted = here.and_then(|member| Some(member.report.as_ref()?.timers_waiting));
     let shown = found.timers.len() as u64;
-    let (halves, halves_total) = found.halves;
     let page = WaitingPage {
-        frame: Frame::new(&console, &headers, &overview, ("/waiting", "Waiting")),
+        frame: Frame::new(&console, &headers, &overview, ("/waiting", "Waiting"))
+            .with_notice(options.done.as_deref()),
         levels: found.levels,
         // The total was counted at another time.
         timers_total: counted.unwrap_or(0).max(shown),
         timers: found.timers,
-        halves,
-        halves_total,
+        transactions: transactions?,
         popped: found.popped,
         now_ms: console.access().now_ms(),
     };

@@ -1,14 +1,10 @@
-//! Messages waiting for a delay to pass, or for their producer to end a transaction.
+//! Messages waiting for a delay to pass, or for an acknowledgement.
 
 use raftmq_remoting::{
     message::MessageRecord,
     name::SCHEDULE_TOPIC,
-    properties::{
-        PROPERTY_KEYS, PROPERTY_PRODUCER_GROUP, PROPERTY_REAL_TOPIC, PROPERTY_TIMER_OUT_MS,
-        PROPERTY_UNIQ_KEY,
-    },
+    properties::{PROPERTY_KEYS, PROPERTY_REAL_TOPIC, PROPERTY_TIMER_OUT_MS, PROPERTY_UNIQ_KEY},
 };
-use raftmq_state::HalfMessage;
 use raftmq_store::{StoreError, timer::TimerUnit};
 
 use super::{Records, cut};
@@ -17,8 +13,6 @@ use crate::{
     text::{Span, Time},
 };
 
-/// Most half messages on a page, oldest first.
-const HALF_MESSAGES_MAX: usize = 50;
 /// Most timer messages on a page, the next one due first.
 pub(crate) const TIMERS_MAX: usize = 50;
 
@@ -61,39 +55,6 @@ pub(crate) fn levels(access: &dyn Access, delays_ms: &[u64]) -> Result<Vec<Level
         }
     }
     Ok(levels)
-}
-
-/// A transaction that its producer has not ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Half {
-    pub physical_offset: u64,
-    pub topic: String,
-    pub producer_group: String,
-    pub stored: Time,
-    /// How often the producer was asked for the outcome.
-    pub checks: u32,
-}
-
-/// Returns the oldest open transactions, and the number of all.
-pub(crate) fn half_messages(access: &dyn Access) -> (Vec<Half>, usize) {
-    let (halves, total): (Vec<HalfMessage>, usize) = {
-        let state = access.machine().state();
-        let oldest = state.half_messages.iter_from(0).take(HALF_MESSAGES_MAX);
-        let oldest = oldest.map(|(_, half)| *half).collect();
-        (oldest, state.half_messages.count())
-    };
-    let mut records = Records::of(access);
-    let rows = halves.into_iter().map(|half| {
-        let message = records.read(half.physical_offset, half.size);
-        Half {
-            physical_offset: half.physical_offset,
-            topic: topic_of(&message),
-            producer_group: cut(property(&message, PROPERTY_PRODUCER_GROUP)),
-            stored: Time(half.stored_ms),
-            checks: half.checks,
-        }
-    });
-    (rows.collect(), total)
 }
 
 /// A message with a delivery time chosen by its producer.

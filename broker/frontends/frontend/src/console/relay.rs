@@ -69,8 +69,12 @@ impl Operation for Relay<'_> {
                     Permission::topic(Action::Update, field("topic")),
                 ]
             }
+            RequestCode::RAFTMQ_DECIDE_TRANSACTION => {
+                vec![Permission::topic(Action::Update, field("topic"))]
+            }
             // Pages check what the answer names.
             RequestCode::VIEW_MESSAGE_BY_ID
+            | RequestCode::RAFTMQ_LIST_TRANSACTIONS
             | RequestCode::RAFTMQ_LIST_GROUP_TOTALS
             | RequestCode::RAFTMQ_LIST_TOPIC_TOTALS => {
                 vec![Permission::cluster(Action::Get)]
@@ -103,6 +107,7 @@ pub(super) fn timeout_of(request: &RemotingCommand) -> Duration {
         | RequestCode::RAFTMQ_LIST_TOPIC_TOTALS
         | RequestCode::RAFTMQ_TOPIC_USAGE
         | RequestCode::RAFTMQ_DESCRIBE_FILTERS
+        | RequestCode::RAFTMQ_LIST_TRANSACTIONS
         | RequestCode::GET_ALL_PRODUCER_INFO
         | RequestCode::GET_CONSUMER_CONNECTION_LIST => VIEW_TIMEOUT,
         code if is_view(code) => VIEW_TIMEOUT,

@@ -9,6 +9,8 @@ use raftmq_service::access::Operation as _;
 use raftmq_service::clients::{CheckSubscription, Heartbeat, ListConsumers, UnregisterClient};
 use raftmq_shared::{broker::Broker, forwarding};
 
+use raftmq_shared::peer::clients::member_ids;
+
 use super::{Handled, Refusal, Request, success};
 
 pub(super) async fn heartbeat(broker: &Broker, request: &Request) -> Handled {
@@ -58,7 +60,11 @@ pub(super) fn unregister(broker: &Broker, request: &Request) -> Handled {
 pub(super) async fn consumer_list(broker: &Broker, request: &Request) -> Handled {
     let group = request.command.ext_fields.required_str("consumerGroup")?;
     let asked = request.authorize(ListConsumers { group })?;
-    let consumer_id_list = broker.services.clients.list_consumers(asked).await;
+    let consumer_id_list = match request.command.ext_fields.get("allProtocols") {
+        // Not part of RocketMQ's protocol. Consumers divide the queues by the plain list, so that has none of gRPC.
+        Some("true") => member_ids(broker, asked).await,
+        _ => broker.services.clients.list_consumers(asked).await,
+    };
     if consumer_id_list.is_empty() {
         let remark = format!("no consumer for this group, {group}");
         return Err(Refusal::new(ResponseCode::SYSTEM_ERROR, remark));

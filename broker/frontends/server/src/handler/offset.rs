@@ -1,7 +1,7 @@
 //! Offsets: 14 QUERY_CONSUMER_OFFSET, 15 UPDATE_CONSUMER_OFFSET, 29 SEARCH_OFFSET_BY_TIMESTAMP,
 //! 30 GET_MAX_OFFSET, 31 GET_MIN_OFFSET, 32 GET_EARLIEST_MSG_STORETIME.
 
-use raftmq_remoting::{ExtFields, HeaderError, LanguageCode, RemotingCommand, ResponseCode};
+use raftmq_remoting::{ExtFields, HeaderError, LanguageCode, RemotingCommand, ResponseCode, body};
 use raftmq_service::{
     access::Caller,
     offsets::{
@@ -107,14 +107,22 @@ pub(super) async fn search(broker: &Broker, request: &Request) -> Handled {
         false => Boundary::Lower,
     };
     let (topic, queue_id) = queue_of(fields)?;
-    let asked = request.authorize(SearchOffset {
-        topic,
-        queue_id,
-        timestamp_ms,
-        boundary,
-    })?;
-    let offset = broker.services.offsets.search(asked).await?;
-    Ok(success(request).with_ext("offset", offset))
+    let asked = || {
+        request.authorize(SearchOffset {
+            topic,
+            queue_id,
+            timestamp_ms,
+            boundary,
+        })
+    };
+    let offsets = &broker.services.offsets;
+    let response = success(request).with_ext("offset", offsets.search(asked()?).await?);
+    // Not part of RocketMQ's protocol.
+    let Some(scope) = fields.get("limitsOf") else {
+        return Ok(response);
+    };
+    let limits = offsets.replay_limits(asked()?, scope == "topic").await?;
+    Ok(response.with_body(body::encode(&limits)))
 }
 
 pub(super) async fn max(broker: &Broker, request: &Request) -> Handled {

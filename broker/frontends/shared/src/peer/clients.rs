@@ -1,6 +1,6 @@
 //! Which consumers of a group another member knows, and the filters of its consumers.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
 use raftmq_remoting::{
@@ -8,9 +8,9 @@ use raftmq_remoting::{
     body::{self, ConsumerConnection, ConsumerListByGroup},
 };
 use raftmq_service::{
-    access::Caller,
+    access::{Authorized, Caller},
     clients::{
-        ClientPeers, ListLocalConsumers,
+        ClientPeers, ListConsumers, ListLocalConsumers,
         elsewhere::{ListLocalFilters, LocalFilters},
     },
 };
@@ -31,14 +31,31 @@ const DETAIL_LEVEL: u8 = 18;
 /// Longest wait for a follower. A healthy one answers within milliseconds.
 const DETAIL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// At the leader, returns the consumers of a group at each follower, where those of an access port may stay.
+/// Returns the client ids of a group's members at all brokers of this name, whichever protocol they use.
+#[doc(hidden)]
+pub fn member_ids<'a>(
+    broker: &'a Broker,
+    asked: Authorized<'a, ListConsumers<'a>>,
+) -> BoxFuture<'a, Vec<String>> {
+    Box::pin(async move {
+        let here = broker.services.clients.sessions().listed_group(asked.group);
+        let here = here.into_iter().flat_map(|group| group.clients.into_keys());
+        let mut ids = BTreeSet::from_iter(here.map(|(id, _)| id));
+        for other in at_other_members(broker, asked.group).await {
+            ids.extend(other.connection_set.into_iter().map(|one| one.client_id));
+        }
+        Vec::from_iter(ids)
+    })
+}
+
+/// At the leader, returns the consumers of a group at each follower, if some may be connected only there.
 pub fn at_other_members<'a>(
     broker: &'a Broker,
     group: &'a str,
 ) -> BoxFuture<'a, Vec<ConsumerConnection>> {
     Box::pin(async move {
         let node = &broker.node;
-        if node.config().proxy.port().is_none() || node.feature_level() < DETAIL_LEVEL {
+        if !broker.services.clients.may_know_only_some() || node.feature_level() < DETAIL_LEVEL {
             return Vec::new();
         }
         let peers = PeerClient::new(Arc::clone(&node.consensus), node.store_host);

@@ -141,6 +141,9 @@ pub struct TopicTotals {
     pub queues: Vec<QueueTotals>,
     /// The lag of each group.
     pub lags: Vec<(String, u64)>,
+    /// Those of these groups that are paused.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub paused: Vec<String>,
     /// Its last minutes, unless a group is asked for. Only from a leader.
     pub trend: Vec<TrendPoint>,
     /// If a group is asked for, the id of each queue that a member pulls, with that member's client id.

@@ -11,10 +11,12 @@ mod listing;
 mod names;
 mod object_keyed;
 mod pop;
+mod replay;
 mod retention;
 mod route;
 mod topic;
 mod trace;
+mod transactions;
 
 pub use admin::{
     BrokerStatsData, BrokerStatsItem, ConnectionInfo, ConsumeMessageDirectlyResult,
@@ -43,6 +45,7 @@ pub use pop::{
     BatchAck, BatchAckRequest, MessageQueueAssignment, MessageRequestMode, MessageRequestModes,
     QueryAssignmentRequest, QueryAssignmentResponse,
 };
+pub use replay::ReplayLimits;
 pub use retention::{ACCEPT_LOSS, GroupLoss, Holder, TopicUsage};
 pub use route::{
     BrokerData, ClusterInfo, LAYOUT_ATTRIBUTE, LAYOUT_FIELD, QueueData, RegisterBrokerBody,
@@ -55,6 +58,10 @@ pub use topic::{
     is_ordered,
 };
 pub use trace::{MessageTrace, TraceEvent, TraceOutcome, TraceState, Traces};
+pub use transactions::{
+    Decided, Decision, TransactionCursor, TransactionPage, TransactionSelection, TransactionState,
+    Undecided,
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};

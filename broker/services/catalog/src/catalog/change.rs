@@ -37,6 +37,8 @@ use raftmq_state::{
 };
 use tokio::time::{Instant, sleep};
 
+use raftmq_state::level::LEVEL_SKIPS;
+
 use super::{
     CatalogService,
     records::{self, Draft},
@@ -206,6 +208,7 @@ impl CatalogService {
     pub(super) fn draft(&self, edit: &dyn Edit) -> Result<(Vec<Record>, Replaced), Error> {
         let (listed, state) = (self.last_listed(), self.node.machine.state());
         let mut draft = Draft::new(&state, &self.name, listed);
+        draft.time_ms = (state.level() >= LEVEL_SKIPS).then(|| self.node.clock.now_ms());
         edit(&mut draft)?;
         let writes = draft.finish();
         let base = |write: &Record| {

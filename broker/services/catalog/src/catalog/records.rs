@@ -52,6 +52,8 @@ pub(super) struct Draft<'a> {
     members: OnceCell<Members>,
     /// The other names that the name servers list, if they have answered.
     listed: Option<Names>,
+    /// The time of the change, if the records may say it. Unit: ms since 1970.
+    pub time_ms: Option<u64>,
 }
 
 impl<'a> Draft<'a> {
@@ -59,6 +61,7 @@ impl<'a> Draft<'a> {
         Self {
             state,
             own,
+            time_ms: None,
             values: BTreeMap::new(),
             members: OnceCell::new(),
             listed,

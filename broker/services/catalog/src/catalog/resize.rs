@@ -297,17 +297,13 @@ impl CatalogService {
                     "the topic was changed meanwhile",
                 ));
             }
-            let is_same = *queues == from.layout.queues;
-            let number = if is_same {
-                from.layout.number
-            } else {
-                catalog.number() + 1
-            };
-            draft.set(
-                Kind::Layout,
-                topic,
-                &Layout::new(number, queues.clone(), phase),
-            );
+            let mut layout = from.layout.clone();
+            layout.phase = phase;
+            if *queues != layout.queues {
+                layout.queues.clone_from(queues);
+                (layout.number, layout.resized_ms) = (catalog.number() + 1, draft.time_ms);
+            }
+            draft.set(Kind::Layout, topic, &layout);
             Ok(())
         };
         self.commit(&edit).await.map(drop)

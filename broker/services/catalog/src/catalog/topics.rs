@@ -113,9 +113,10 @@ fn store(draft: &mut Draft<'_>, topic: &str, mut record: TopicRecord, timing: Ti
         .as_ref()
         .is_none_or(|layout| layout.queues != queues)
     {
-        let phase = present.map_or(Phase::Open, |layout| layout.phase);
-        let number = draft.state.catalog.number() + 1;
-        draft.set(Kind::Layout, topic, &Layout::new(number, queues, phase));
+        let phase = present.as_ref().map_or(Phase::Open, |layout| layout.phase);
+        let mut layout = Layout::new(draft.state.catalog.number() + 1, queues, phase);
+        layout.resized_ms = present.and(draft.time_ms);
+        draft.set(Kind::Layout, topic, &layout);
     }
     if !record.is_live() {
         record.settings = Settings::default();

@@ -86,16 +86,21 @@ impl ClientService {
             && subscriptions::stored(&self.node.machine.state(), group, topic).is_some()
     }
 
+    /// Whether consumers may be connected to other members and not to this one: it has just started, or clients reach the
+    /// members through a shared address.
+    #[doc(hidden)]
+    pub fn may_know_only_some(&self) -> bool {
+        let config = self.node.config();
+        self.node.uptime_ms() < FIRST_HEARTBEATS_MS
+            || config.addresses.leader_moves()
+            || config.proxy.port().is_some()
+    }
+
     /// Returns the client ids of a group, sorted. Every broker must return the same ones: a consumer
     /// missing from the list loses its queues to others, or consumes them at the same time as they do.
     pub async fn consumers_of(&self, group: &str) -> Vec<String> {
         let mut ids = self.sessions.consumer_ids(group);
-        let is_young = self.node.uptime_ms() < FIRST_HEARTBEATS_MS;
-        let may_know_only_some = {
-            let config = self.node.config();
-            config.addresses.leader_moves() || config.proxy.port().is_some()
-        };
-        if is_young || may_know_only_some {
+        if self.may_know_only_some() {
             let deadline = Instant::now() + MEMBERS_TIMEOUT;
             let ask = |member| self.peers.consumers(member, group, deadline);
             // The consumers of a silent member count as gone, or their queues would stand still.

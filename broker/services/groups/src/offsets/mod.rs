@@ -20,6 +20,7 @@ pub mod mover;
 #[doc(hidden)]
 pub mod moves;
 mod queues;
+mod replay;
 mod reset;
 mod skipped;
 #[doc(hidden)]

@@ -274,7 +274,10 @@ fn left(backlog: &Backlog) -> Vec<String> {
     let groups: Vec<String> = {
         let state = backlog.node.machine.state();
         for (is_left, what) in [
-            (state.half_messages.count() > 0, "open transactions"),
+            (
+                state.half_messages.count() > 0,
+                "open transactions (`raftmq transaction list --all` shows them)",
+            ),
             (schedule::waiting_messages(&state) > 0, "delayed messages"),
             (has_timers, "timer messages"),
             (state.pops.count() > 0, "popped messages"),

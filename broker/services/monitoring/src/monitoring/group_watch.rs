@@ -130,6 +130,12 @@ async fn count(node: &Arc<Node>, (group, topic): (&str, &str), gaps: &[(u32, Gap
     }
 }
 
+/// Whether a group exists, and may not consume.
+pub(super) fn is_paused(node: &Node, group: &str) -> bool {
+    let state = node.machine.state();
+    state.group(group).is_some_and(|one| !one.consume_enable)
+}
+
 /// May read the disk.
 fn read(node: &Node, sessions: &Sessions, firsts: &Firsts) -> Found {
     let (machine, now_ms, mut found) = (&*node.machine, node.clock.now_ms(), Found::default());
@@ -147,6 +153,7 @@ fn read(node: &Node, sessions: &Sessions, firsts: &Firsts) -> Found {
                     messages,
                     age_ms / 1_000,
                 );
+                trouble.paused = is_paused(node, &group);
                 let has_oldest = |queue_id: u32| {
                     let queue = queues.get(queue_id as usize).map(std::slice::from_ref);
                     queue.is_some_and(|queue| Lag::of(machine, queue).since_ms == since_ms)

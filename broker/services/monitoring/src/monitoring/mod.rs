@@ -114,6 +114,12 @@ impl MonitoringService {
         self.node.cold_reads.run(move || work(&this)).await?
     }
 
+    /// Whether a consumer group exists, and may not consume.
+    #[doc(hidden)]
+    pub fn is_paused(&self, group: &str) -> bool {
+        group_watch::is_paused(&self.node, group)
+    }
+
     /// Returns the background tasks.
     #[doc(hidden)]
     pub fn tasks(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {

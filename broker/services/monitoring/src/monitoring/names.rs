@@ -33,6 +33,7 @@ impl MonitoringService {
             NameReading::default()
         });
         self.export_releases(reading.most);
+        self.export_watched(reading.most);
         self.export_losses(reading.most);
         if !self.node.is_serving() {
             return reading;

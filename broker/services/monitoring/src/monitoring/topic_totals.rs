@@ -109,6 +109,8 @@ impl MonitoringService {
         let mut counted = 0;
         for group in groups.into_iter().filter(|group| shows(group)) {
             let (lag, queues) = lag_in(machine, &group, &topic);
+            row.paused
+                .extend(self.is_paused(&group).then(|| group.clone()));
             row.lags.push((group, lag));
             counted += queues;
             if counted >= QUEUES_OF_ALL_MAX {

@@ -67,6 +67,7 @@ impl MonitoringService {
         let seen = self.last_look.lock().clone();
         if node.serving_term() == Some(seen.term) {
             vitals.group_troubles = seen.groups;
+            vitals.transaction_troubles = seen.transactions;
             if let Some(troubles) = &mut vitals.group_troubles {
                 let note = Cause::ConsumerTypesDiffer.name();
                 vitals.group_notes = troubles.extract_if(.., |one| one.reason == note).collect();

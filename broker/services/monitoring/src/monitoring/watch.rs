@@ -10,7 +10,8 @@ use raftmq_catalog::catalog::CatalogService;
 use raftmq_groups::offsets::OffsetService;
 use raftmq_maintenance::archive::ArchiveService;
 use raftmq_node::{in_sync::InSync, quotas::QuotaService, registry::Registry};
-use raftmq_telemetry::health::{Cause, Finding, GroupTrouble};
+use raftmq_produce::transactions::HangWatch;
+use raftmq_telemetry::health::{Cause, Finding, GroupTrouble, TransactionTrouble};
 use tokio::time::{Instant, sleep};
 
 use super::{MonitoringService, group_watch::GroupWatch, trends::Trends};
@@ -43,6 +44,7 @@ pub(super) struct Seen {
     pub term: u64,
     pub findings: Vec<Finding>,
     pub groups: Option<Vec<GroupTrouble>>,
+    pub transactions: Vec<TransactionTrouble>,
 }
 
 #[derive(Debug, Default)]
@@ -110,9 +112,13 @@ impl MonitoringService {
             term,
             ..Seen::default()
         };
+        let mut transactions = HangWatch::default();
         loop {
             node.note_silent_voters();
             let began = Instant::now();
+            if let Some(hanging) = transactions.look(node).await {
+                self.last_look.lock().transactions = hanging;
+            }
             let troubles = groups.look(node, &self.sessions).await;
             if troubles.is_some() {
                 let (now_ms, lags) = (node.clock.now_ms(), std::mem::take(&mut groups.lags));
@@ -131,6 +137,24 @@ impl MonitoringService {
             lasting.end_look();
             sleep(rest.min(SPREADING) + node.until_tick(INTERVAL)).await;
         }
+    }
+
+    /// Exports at most this many paused groups, and as many troubles of transactions. Only the leader has any.
+    pub(super) fn export_watched(&self, most: usize) {
+        let (node, term) = (&self.node, self.node.serving_term());
+        let hanging = {
+            let seen = self.last_look.lock();
+            let most = if term == Some(seen.term) { most } else { 0 };
+            Vec::from_iter(seen.transactions.iter().take(most).cloned())
+        };
+        node.metrics.set_hanging_transactions(&hanging);
+        let paused = {
+            let state = node.machine.state();
+            let groups = state.groups.iter().filter(|one| !one.consume_enable);
+            let groups = groups.take(if term.is_some() { most } else { 0 });
+            Vec::from_iter(groups.map(|one| one.group_name.clone()))
+        };
+        node.metrics.set_paused_groups(&paused);
     }
 
     async fn check_cluster(&self, lasting: &mut Lasting) -> Vec<Finding> {

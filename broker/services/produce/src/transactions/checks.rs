@@ -4,8 +4,11 @@
 //! The leader scans all pending half messages every `transactionCheckInterval`. For each one that is old
 //! enough it first counts the check in the replicated state and then asks the producer, so that a new leader
 //! continues where the old one stopped. If the leader has no producer of the group, the members ask theirs
-//! (`for_leader.rs`), and the check counts if one has sent it or none has a producer. After `transactionCheckMax` checks
-//! without an answer, the half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`; its producer can still end the transaction.
+//! (`for_leader.rs`), and the check counts only if one has sent it. After `transactionCheckMax` checks without an answer,
+//! the half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`; its producer can still end the transaction.
+//!
+//! A half message without a producer waits for one until `fileReservedTime` has passed. Only the oldest [`WAITING_MAX`] of
+//! them do. The checks of further ones count although nobody gets them, because a full table refuses every transaction.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -39,6 +42,8 @@ use super::{
 /// Feature level from which the state keeps half messages that were given up, so that their
 /// producers can still end them.
 const GIVEN_UP_LEVEL: u8 = 3;
+/// Most half messages that wait for a producer without their checks being counted.
+const WAITING_MAX: usize = 4_096;
 /// Half messages scanned under one state lock, and half messages read and checked in one batch.
 const LOOK_MAX: usize = 4_096;
 const CHECK_MAX: usize = 128;
@@ -119,7 +124,7 @@ fn note(node: &Node, ages: &mut Ages) {
 /// Scans all pending half messages once.
 async fn round(service: &TransactionService, ages: &Ages) {
     let TransactionService { node, sessions, .. } = service;
-    let mut silent = BTreeSet::new();
+    let (mut silent, mut waiting) = (BTreeSet::new(), 0);
     let began = Instant::now();
     let mut from = Some(0);
     while let Some(at) = from {
@@ -165,15 +170,28 @@ async fn round(service: &TransactionService, ages: &Ages) {
                 .check_at_members(&unknown, &mut silent)
                 .await
                 .into_iter();
-            // A member that is gone for good must not keep a half message for ever.
             unknown.retain(|(_, half)| {
-                results.next() != Some(CheckResult::NotSent) || is_old(node, half)
+                let result = results.next().unwrap_or(CheckResult::NotSent);
+                // The check of an old one counts in any case, so that the next round gives it up.
+                is_counted(result, &mut waiting) || is_old(node, half)
             });
             count(node, &unknown, false).await;
         } else {
             count(node, &unknown, true).await;
         }
         give_up_all(node, over).await;
+    }
+}
+
+/// Whether a check with this result counts. `waiting` is the number of older half messages without a producer.
+fn is_counted(result: CheckResult, waiting: &mut usize) -> bool {
+    match result {
+        CheckResult::Sent => true,
+        CheckResult::NotSent => false,
+        CheckResult::NoProducer => {
+            *waiting += 1;
+            *waiting > WAITING_MAX
+        }
     }
 }
 
@@ -230,11 +248,15 @@ fn first_due<'a>(
 }
 
 fn is_due(half: &HalfMessage, timeout_ms: u64, age: Duration) -> bool {
-    let immunity_ms = match half.immunity_ms {
+    age >= Duration::from_millis(first_check_ms(half, timeout_ms))
+}
+
+/// Returns the age at which a half message is first checked. Unit: ms.
+pub(super) fn first_check_ms(half: &HalfMessage, timeout_ms: u64) -> u64 {
+    match half.immunity_ms {
         0 => timeout_ms,
         own => own,
-    };
-    age >= Duration::from_millis(immunity_ms)
+    }
 }
 
 /// Whether a half message was checked often enough, or has outlived the retention time. Its store time may be wrong,
@@ -452,6 +474,17 @@ mod tests {
         let (due, next) = first_due(from(8), 6_000, &|_| Some(Duration::MAX));
         assert_eq!((due.len(), next), (1, None));
         assert_eq!(first_due(from(0), 6_000, &|_| None), (vec![], None));
+    }
+
+    #[test]
+    fn only_a_check_that_was_sent_counts_until_too_many_wait() {
+        let mut waiting = 0;
+        for _ in 0..WAITING_MAX {
+            assert!(is_counted(CheckResult::Sent, &mut waiting));
+            assert!(!is_counted(CheckResult::NoProducer, &mut waiting));
+        }
+        assert!(is_counted(CheckResult::NoProducer, &mut waiting));
+        assert!(!is_counted(CheckResult::NotSent, &mut waiting));
     }
 
     /// Returns sessions with this many producers, and the properties of a half message of their group.

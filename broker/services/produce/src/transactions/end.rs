@@ -10,6 +10,7 @@ use raftmq_node::{
     node::Node,
 };
 use raftmq_remoting::{
+    body::Decided,
     message::MessageRecord,
     name::TRANSACTION_HALF_TOPIC,
     properties::{
@@ -95,16 +96,26 @@ impl TransactionService {
             let text = "Find prepared transaction message failed";
             return Err(Error::new(Cause::MessageNotFound, text));
         };
-        let address = half.physical_offset;
-        let half_offset = half.queue_offset;
-        let mut prepared = self.check_and_encode(&end, half)?;
+        let place = (half.queue_offset, half.physical_offset);
+        let prepared = self.check_and_encode(&end, half)?;
+        self.carry_out(prepared, place, started).await.map(drop)
+    }
+
+    /// Proposes the end of the half message at an offset of the half queue and an address, unless its message is a repeat.
+    pub(super) async fn carry_out(
+        &self,
+        mut prepared: PreparedEnd,
+        (half_offset, address): (u64, u64),
+        started: Instant,
+    ) -> Result<Decided, Error> {
+        let node = &self.node;
         let decided = self
             .dedup
             .decide(&mut prepared.command, prepared.keys, None, started, || {});
         let verdict = decided.await;
         let without_message = match verdict {
-            Ok(Verdict::Repeat(_)) => "again",
-            _ => "rolled_back",
+            Ok(Verdict::Repeat(_)) => Decided::Duplicate,
+            _ => Decided::RolledBack,
         };
         let outcome = match verdict {
             Ok(Verdict::New(ticket)) => ticket.submit(node, prepared.command).await,
@@ -121,11 +132,11 @@ impl TransactionService {
             Err(error) => return Err(error),
         };
         let wanted = Wanted::of(prepared.replicas, &outcome, started);
-        self.complete(prepared.stored, outcome, without_message)?;
+        let result = self.complete(prepared.stored, outcome, without_message)?;
         if let Some(wanted) = wanted {
             self.in_sync.held(node, wanted).await;
         }
-        Ok(())
+        Ok(result)
     }
 
     /// Prepares the commit or rollback of a recent transaction for [`Self::submit_end`]. `None` means that the request
@@ -157,7 +168,8 @@ impl TransactionService {
         let this = Arc::clone(self);
         self.node.proposer.submit(command, move |outcome| {
             let wanted = Wanted::of(replicas, &outcome, started);
-            match (this.complete(stored, outcome, "rolled_back"), wanted) {
+            let result = this.complete(stored, outcome, Decided::RolledBack);
+            match (result.map(drop), wanted) {
                 (Ok(()), Some(wanted)) => {
                     this.in_sync.hold(&this.node, wanted, move |_| done(Ok(())))
                 }
@@ -171,16 +183,21 @@ impl TransactionService {
         end: &Authorized<'_, EndTransaction<'_>>,
         half: MessageRecord,
     ) -> Result<PreparedEnd, Error> {
-        let node = &self.node;
         let to_publish = Permission::topic(Action::Publish, real_topic(&half));
         end.caller().require(to_publish)?;
-        check(node, end, &half)?;
-        let (Ok(half_offset), Ok(physical_offset)) = (
-            u64::try_from(end.half_offset),
-            u64::try_from(end.physical_offset),
-        ) else {
-            return Err(mismatch("The commit log offset wrong"));
-        };
+        check(&self.node, end, &half)?;
+        self.encode(half, end.resolution, end.waits_for_slaves)
+    }
+
+    /// Encodes the end of a half message, whose record has its offset in the half queue and its address.
+    pub(super) fn encode(
+        &self,
+        half: MessageRecord,
+        resolution: Resolution,
+        waits_for_slaves: bool,
+    ) -> Result<PreparedEnd, Error> {
+        let (node, half_offset, physical_offset) =
+            (&self.node, half.queue_offset, half.physical_offset);
         let mut replicas = None;
         let window = |topic: &Topic| dedup::window_ms(&topic.config);
         let has_window = node
@@ -190,7 +207,7 @@ impl TransactionService {
             .and_then(window)
             .is_some();
         let deduplicated = has_window.then(|| real_topic(&half).to_owned());
-        let whole = match end.resolution {
+        let whole = match resolution {
             Resolution::Commit => {
                 check_disk(node, half.body.len())?;
                 replicas = self
@@ -214,7 +231,7 @@ impl TransactionService {
             keys: deduplicated.map_or(Ok(None), |topic| Keys::of(&topic, &command))?,
             command,
             stored,
-            replicas: replicas.filter(|_| end.waits_for_slaves),
+            replicas: replicas.filter(|_| waits_for_slaves),
         })
     }
 
@@ -223,22 +240,28 @@ impl TransactionService {
         &self,
         (topic, bytes): (String, usize),
         outcome: Outcome,
-        without_message: &str,
-    ) -> Result<(), Error> {
-        let results = &self.node.metrics.transactions.ended_total;
-        match outcome?.reply {
+        without_message: Decided,
+    ) -> Result<Decided, Error> {
+        let result = match outcome?.reply {
             Reply::Appended { .. } => {
                 self.stats.message_stored(&topic, 1, bytes);
-                results.with_label_values(&["committed"]).inc();
+                Decided::Committed
             }
             // Already ended, usually by the same producer in response to a check.
             Reply::Rejected {
                 reason: Reject::NotPending,
-            } => results.with_label_values(&["again"]).inc(),
+            } => Decided::Overtaken,
             Reply::Rejected { reason } => return Err(Error::rejected(reason, &topic)),
-            _ => results.with_label_values(&[without_message]).inc(),
-        }
-        Ok(())
+            _ => without_message,
+        };
+        let label = match result {
+            Decided::Committed => "committed",
+            Decided::RolledBack => "rolled_back",
+            _ => "again",
+        };
+        let results = &self.node.metrics.transactions.ended_total;
+        results.with_label_values(&[label]).inc();
+        Ok(result)
     }
 }
 
@@ -279,7 +302,9 @@ fn check(node: &Node, end: &EndTransaction<'_>, half: &MessageRecord) -> Result<
     if i64::try_from(half.queue_offset) != Ok(end.half_offset) {
         return Err(mismatch("The transaction state table offset wrong"));
     }
-    if half.topic != TRANSACTION_HALF_TOPIC {
+    if half.topic != TRANSACTION_HALF_TOPIC
+        || i64::try_from(half.physical_offset) != Ok(end.physical_offset)
+    {
         return Err(mismatch("The commit log offset wrong"));
     }
     Ok(())

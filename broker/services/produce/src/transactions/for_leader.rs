@@ -134,12 +134,12 @@ impl TransactionService {
         }
     }
 
-    fn pending(&self, offsets: impl Iterator<Item = u64>) -> Vec<Option<Pending>> {
+    pub(super) fn pending(&self, offsets: impl Iterator<Item = u64>) -> Vec<Option<Pending>> {
         let pending = &self.node.machine.state().half_messages;
         offsets.map(|at| Some((at, *pending.get(at)?))).collect()
     }
 
-    async fn check_here(&self, halves: Vec<Option<Pending>>) -> Vec<CheckResult> {
+    pub(super) async fn check_here(&self, halves: Vec<Option<Pending>>) -> Vec<CheckResult> {
         let found = read(&self.node, halves.iter().copied().flatten().collect()).await;
         let (mut found, mut checks) = (found.into_iter(), Vec::new());
         let mut result = |half: &Option<Pending>| {

@@ -6,10 +6,14 @@
 
 mod ages;
 mod checks;
+mod decide;
 mod end;
 mod for_leader;
+mod hanging;
+mod list;
 mod records;
 mod resume;
+mod undecided;
 
 use std::sync::Arc;
 
@@ -17,6 +21,8 @@ use futures::future::BoxFuture;
 use raftmq_groups::clients::session::Sessions;
 use raftmq_node::{in_sync::InSync, node::Node, stats::Stats};
 
+#[doc(hidden)]
+pub use self::{decide::DecideTransaction, hanging::HangWatch, list::ListTransactions};
 pub use self::{
     end::{EndTransaction, PreparedEnd, Resolution},
     for_leader::{CheckForLeader, CheckResult, TransactionPeers},

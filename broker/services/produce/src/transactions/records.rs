@@ -8,6 +8,7 @@ use raftmq_remoting::{
 use raftmq_state::{Command, EncodedCommand, HalfMessage, Waiting};
 use raftmq_store::StoreError;
 
+use super::undecided::read_record;
 use crate::produce::checks::illegal;
 
 /// Reads the record of one half message; `None` if the log no longer has it. May wait for the disk.
@@ -16,15 +17,9 @@ pub(super) fn read_half(
     half_offset: u64,
     half: &HalfMessage,
 ) -> Result<Option<MessageRecord>, StoreError> {
-    let bytes = match node.machine.read_record(half.physical_offset, half.size) {
-        Ok(bytes) => bytes,
-        Err(StoreError::OutOfRange { .. }) => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let record = MessageRecord::decode(&bytes).ok();
+    let record = read_record(node, half.physical_offset, half.size)?;
     Ok(record.map(|record| MessageRecord {
         queue_offset: half_offset,
-        physical_offset: half.physical_offset,
         ..record
     }))
 }

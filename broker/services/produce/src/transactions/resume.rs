@@ -6,6 +6,7 @@ use raftmq_node::{
     lookup::find_record,
 };
 use raftmq_remoting::{
+    message::MessageRecord,
     name::{TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC},
     properties::{PROPERTY_TAGS, PROPERTY_TRANSACTION_CHECK_TIMES},
     tags::tags_code,
@@ -41,13 +42,26 @@ impl TransactionService {
         let offset = i64::try_from(request.physical_offset).unwrap_or(-1);
         let found = find_record(node, offset).await?;
         let given_up = found.filter(|record| record.topic == TRANSACTION_CHECK_MAX_TOPIC);
-        let Some(mut record) = given_up else {
+        let Some(record) = given_up else {
             let text = "the message was not given up by the checks";
             return Err(Error::new(Cause::MessageNotFound, text));
         };
         let to_update = Permission::topic(Action::Update, real_topic(&record));
         request.caller().require(to_update)?;
         request.record_change(&to_update.to_string());
+        match self.reopen(record).await? {
+            Some(_) => Ok(()),
+            None => Err(Error::new(
+                Cause::Conflict,
+                "its transaction has been ended since, or is already being checked again",
+            )),
+        }
+    }
+
+    /// Stores the record of a given-up half message as a pending one, and returns its offset in the half queue. Returns
+    /// `None` if the transaction has been ended or opened again since it was given up.
+    pub(super) async fn reopen(&self, mut record: MessageRecord) -> Result<Option<u64>, Error> {
+        let node = &self.node;
         check_disk(node, record.body.len())?;
         record.topic = TRANSACTION_HALF_TOPIC.to_owned();
         record.queue_id = 0;
@@ -58,14 +72,11 @@ impl TransactionService {
         let immunity_ms = immunity_ms(&record.properties).unwrap_or(0);
         let command = EncodedCommand::prepare(tags_code, immunity_ms, &record).map_err(illegal)?;
         match node.proposer.propose(command).await? {
-            Reply::Rejected {
-                reason: Reject::NotPending,
-            } => Err(Error::new(
-                Cause::Conflict,
-                "its transaction has been ended since, or is already being checked again",
-            )),
-            Reply::Rejected { reason } => Err(Error::rejected(reason, &record.topic)),
-            _ => Ok(()),
+            Reply::Appended { queue_offset, .. } => Ok(Some(queue_offset)),
+            Reply::Rejected { reason } if reason != Reject::NotPending => {
+                Err(Error::rejected(reason, &record.topic))
+            }
+            _ => Ok(None),
         }
     }
 }

@@ -28,6 +28,10 @@ pub struct Layout {
     /// The number of queues by broker name.
     pub queues: BTreeMap<String, u32>,
     pub phase: Phase,
+    /// When these queues replaced others. It serves only warnings, and is recorded from feature level 19 on. Unit: ms
+    /// since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resized_ms: Option<u64>,
 }
 
 impl Layout {
@@ -36,6 +40,7 @@ impl Layout {
             number,
             queues,
             phase,
+            resized_ms: None,
         }
     }
 

@@ -197,6 +197,18 @@ impl QueueIndex {
         self.read_kept(queue, from_offset, units_max)
     }
 
+    /// Returns the unit before the first one of a queue, if a floor has deleted its message and the log still has it.
+    #[doc(hidden)]
+    pub fn last_deleted(&self, queue: QueueNo) -> Result<Option<IndexUnit>, StoreError> {
+        let Some(offset) = self.bounds(queue).0.checked_sub(1) else {
+            return Ok(None);
+        };
+        if offset < self.own_bounds(queue).0 {
+            return Ok(None);
+        }
+        Ok(self.read_own(queue, offset, 1)?.pop())
+    }
+
     /// Like [`Self::read`], without regard to floors and packs.
     fn read_own(
         &self,

@@ -114,12 +114,14 @@ impl Judge<'_> {
                     TraceOutcome::new(TraceState::TransactionOpen, text)
                 }
                 None if property(PROPERTY_DEDUP_KEY).is_some() => {
-                    let text = "Its producer has rolled it back, or it repeats another message with its DEDUP_KEY.";
+                    let text =
+                        "It was rolled back, or it repeats another message with its DEDUP_KEY.";
                     TraceOutcome::new(TraceState::RolledBack, text)
                 }
-                None => {
-                    TraceOutcome::new(TraceState::RolledBack, "Its producer has rolled it back.")
-                }
+                None => TraceOutcome::new(
+                    TraceState::RolledBack,
+                    "Its producer or an administrator has rolled it back.",
+                ),
             },
             TRANSACTION_CHECK_MAX_TOPIC => {
                 let text = "No producer has decided, and the broker has stopped asking. No consumer gets it.";
