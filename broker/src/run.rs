@@ -338,7 +338,7 @@ async fn serve_until(
     // It serves the calls that other brokers relay, also without a port.
     let gateway = raftmq_grpc::start(
         Arc::clone(&broker),
-        Arc::clone(&net),
+        broker.tls.outgoing_uninterrupted(&plain_net),
         clients_leaving.clone(),
     );
     let grpc = grpc.open(&net).await?;

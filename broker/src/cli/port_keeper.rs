@@ -35,7 +35,7 @@ pub(crate) async fn run(args: PortKeeperArgs) -> io::Result<()> {
     let keep = async {
         match args.listen_port {
             true => port_keeper::run_for_listen_port(door, Arc::new(TcpNet), &args.socket).await,
-            false => port_keeper::run(door, Arc::new(TcpNet), args.relay_to).await,
+            false => port_keeper::run_at(door, &args.socket, Arc::new(TcpNet), args.relay_to).await,
         }
     };
     tokio::select! {

@@ -1,12 +1,12 @@
 //! Warns of what limits a replay from a time: deleted messages, and the resize of an ordered topic.
 
 use raftmq_client::Start;
+use raftmq_host::clock::iso_utc;
 use raftmq_remoting::body::ReplayLimits;
 use raftmq_remoting::request;
 use raftmq_telemetry::advice::{replay_is_incomplete, replay_is_unordered};
 
 use crate::context::Context;
-use crate::moment::Moment;
 use crate::output::note;
 
 /// RocketMQ and releases before 0.6.0 tell of no limits. An error is left to the replay itself, which asks the same brokers.
@@ -28,13 +28,13 @@ pub(crate) async fn warn_of_limits(
         let told = answered.and_then(|answered| answered.success()?.body());
         limits.add(told.unwrap_or_default());
     }
-    // Times are printed in whole seconds, so they are rounded up. Whoever asks for the oldest message expects no older one.
+    // Whoever asks for the oldest message expects no older one.
     if let Some(until_ms) = limits.deleted_until_ms.filter(|_| start != Start::First) {
-        let text = replay_is_incomplete(topic, Moment(until_ms.saturating_add(1_000)));
+        let text = replay_is_incomplete(topic, iso_utc(until_ms));
         note(&format!("warning: {text}"));
     }
     if let Some(resized_ms) = limits.resized_ms {
-        let text = replay_is_unordered(topic, Moment(resized_ms.saturating_add(1_000)));
+        let text = replay_is_unordered(topic, iso_utc(resized_ms));
         note(&format!("warning: {text}"));
     }
 }

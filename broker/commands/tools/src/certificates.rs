@@ -51,7 +51,8 @@ pub struct IssueArgs {
     /// Name of the two files, and common name of the certificate.
     #[arg(value_parser = parse_name)]
     name: String,
-    /// Renew this certificate: the new one gets its identity and all its hosts, and those of --host too.
+    /// Renew this certificate: the new one gets its identity and all its hosts, those of its last renewal in --dir,
+    /// and those of --host.
     #[arg(long, value_name = "OLD.crt", conflicts_with_all = ["cluster", "broker_name", "node"])]
     like: Option<PathBuf>,
     /// Name or IP address at which clients reach the server. May be given several times.
@@ -141,11 +142,19 @@ fn make_certificate(args: &IssueArgs) -> Result<String, CertificateError> {
         .map(holder_of)
         .transpose()?
         .unwrap_or_default();
+    let renewed = args
+        .like
+        .as_ref()
+        .and_then(|_| last_renewal(&args.dir, &like));
     let uri = group
         .map(|(cluster, name)| GroupName::new(cluster, name).uri(args.node))
         .or(like.uri);
-    let added = args.host.iter().filter(|host| !like.hosts.contains(host));
-    let hosts = Vec::from_iter(like.hosts.iter().chain(added).cloned());
+    let mut hosts = like.hosts;
+    for host in renewed.iter().flat_map(|one| &one.hosts).chain(&args.host) {
+        if !hosts.contains(host) {
+            hosts.push(host.clone());
+        }
+    }
     let names: Vec<String> = uri.iter().chain(&hosts).cloned().collect();
     let subject = Subject {
         common_name: like.common_name.as_ref().unwrap_or(&args.name),
@@ -163,6 +172,21 @@ fn make_certificate(args: &IssueArgs) -> Result<String, CertificateError> {
         true => format!("{written} for a client"),
         false => format!("{written} for {}", names.join(", ")),
     })
+}
+
+/// Returns the newest certificate in the folder with the identity of `old`. People renew from the file that they began with,
+/// which lacks the hosts that were added since.
+fn last_renewal(dir: &Path, old: &Holder) -> Option<Holder> {
+    let files = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path());
+    let certificates = files.filter(|path| path.extension().is_some_and(|one| one == "crt"));
+    let renewals = certificates.filter_map(|path| {
+        let holder = holder_of(&path).ok()?;
+        let written = fs::metadata(&path).ok()?.modified().ok()?;
+        (holder.common_name == old.common_name && holder.uri == old.uri)
+            .then_some((written, holder))
+    });
+    let (_, newest) = renewals.max_by_key(|(written, holder)| (*written, holder.hosts.len()))?;
+    Some(newest)
 }
 
 fn holder_of(path: &Path) -> Result<Holder, CertificateError> {

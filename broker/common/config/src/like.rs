@@ -15,12 +15,16 @@ const OWN: [&str; 5] = [
     "tls.server.keyPassword",
 ];
 /// Keys whose values fit one broker name only.
-const OF_ONE_NAME: [&str; 4] = [
+const OF_ONE_NAME: [&str; 5] = [
     "dLegerGroup",
+    "leaderPort",
     "leaderServiceAddress",
     "preferredLeaderId",
     "remotingAccessAddr",
 ];
+
+/// Ports that may differ between members, but to which one address leads at whichever of them is the leader.
+const BEHIND_ONE_ADDRESS: [&str; 2] = ["leaderPort", "remotingListenPort"];
 
 /// The file of a new machine, with the settings of a running broker.
 #[doc(hidden)]
@@ -57,8 +61,8 @@ impl Inherited {
             }
             // Without it, the authorities of the system would be trusted.
             let is_trust = key.ends_with(".trustCertPath") && own.get(key).is_none();
-            let is_shared =
-                is_trust || is_shared(key) && (is_same_name || !OF_ONE_NAME.contains(&key));
+            let is_shared = (is_trust || is_shared(key) || BEHIND_ONE_ADDRESS.contains(&key))
+                && (is_same_name || !OF_ONE_NAME.contains(&key));
             if is_shared {
                 taken.push(entry.clone());
             } else if own.get(key).is_none() {

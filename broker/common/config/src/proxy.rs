@@ -51,6 +51,30 @@ impl ProxyConfig {
 }
 
 impl BrokerConfig {
+    /// Returns the hosts by which clients reach whichever member leads. The certificate of each member must name them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shared_hosts(&self) -> Vec<String> {
+        let addresses = [
+            self.proxy.access_address(),
+            self.addresses.leader_service_address.clone(),
+        ];
+        let hosts = addresses.iter().flatten().filter_map(|address| {
+            let (host, _) = address.rsplit_once(':')?;
+            Some(host.trim_matches(['[', ']']).to_owned())
+        });
+        let mut hosts = Vec::from_iter(hosts);
+        hosts.dedup();
+        hosts
+    }
+
+    /// Whether `remotingAccessAddr` is set, even if that has no effect.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn names_access_address(&self) -> bool {
+        self.proxy.address.is_some()
+    }
+
     /// Only warns, because a file that RocketMQ's broker and proxy have shared may have these keys with any value.
     pub(super) fn check_access_port(&self, report: &mut Report<'_>) {
         let mut listeners = self.listeners().into_iter();

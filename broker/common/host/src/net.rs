@@ -37,6 +37,8 @@ mod sockets;
 mod taken;
 
 pub use self::hosts::is_absent_host;
+#[doc(hidden)]
+pub use self::hosts::is_unlisted_host;
 pub use self::peer::{ClaimCheck, PeerSecurity, Retirement, with_peer_security};
 pub use self::sockets::{SocketLink, SocketListener};
 #[doc(hidden)]

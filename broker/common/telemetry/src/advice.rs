@@ -16,7 +16,7 @@ pub fn shell_word(value: impl Display) -> String {
 #[doc(hidden)]
 pub fn replay_is_incomplete(topic: &str, until: impl Display) -> String {
     format!(
-        "older messages of {topic} are already deleted, so the replay is complete only from {until}. If the brokers have an \
+        "older messages of {topic} are already deleted, so the replay is complete only after {until}. If the brokers have an \
          archive, it may have the rest: see \"Restore a topic\" in the manual"
     )
 }
@@ -26,7 +26,7 @@ pub fn replay_is_incomplete(topic: &str, until: impl Display) -> String {
 pub fn replay_is_unordered(topic: &str, resized: impl Display) -> String {
     format!(
         "the ordered topic {topic} was resized at {resized}, so newer messages of a key can overtake older ones in this \
-         replay. Begin after that time, or see \"Replay an ordered topic\" in the manual"
+         replay. Begin at that time, or see \"Replay an ordered topic\" in the manual"
     )
 }
 

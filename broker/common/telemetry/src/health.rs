@@ -6,6 +6,7 @@
 //! ```
 //! Everything here is plain data, and [`judge`] is a pure function. It needs no leader and no catalog.
 
+mod entrances;
 mod finding;
 mod groups;
 mod members;
@@ -18,6 +19,7 @@ mod vitals;
 use std::borrow::Borrow;
 
 pub use self::{
+    entrances::Entrance,
     finding::{Cause, Finding, Scope, Verdict},
     groups::GroupTrouble,
     members::{MemberView, NameView},

@@ -63,9 +63,13 @@ impl Holder {
     #[must_use]
     pub fn of(pem: &str) -> Option<Self> {
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
-        let (_, parsed) = parse_x509_certificate(&der)
-            .ok()
-            .filter(|(_, parsed)| !parsed.is_ca())?;
+        let (_, parsed) = parse_x509_certificate(&der).ok()?;
+        Self::of_der(&der).filter(|_| !parsed.is_ca())
+    }
+
+    /// Reads any certificate. A server may have a self-signed one, which is that of a CA too.
+    pub(crate) fn of_der(der: &[u8]) -> Option<Self> {
+        let (_, parsed) = parse_x509_certificate(der).ok()?;
         let common_name = parsed.subject().iter_common_name().next();
         let mut holder = Self {
             common_name: common_name

@@ -55,6 +55,8 @@ pub(crate) struct OutgoingNet {
     pub(crate) net: Arc<dyn Net>,
     pub(crate) config: Reloading<ClientConfig>,
     pub(crate) dials_tls: watch::Receiver<bool>,
+    /// False if the owners of plain connections end them by themselves.
+    pub(crate) interrupts: bool,
 }
 
 impl Net for OutgoingNet {
@@ -65,6 +67,9 @@ impl Net for OutgoingNet {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         if *self.dials_tls.borrow() {
             return Box::pin(connect(&*self.net, self.config.current(), address));
+        }
+        if !self.interrupts {
+            return self.net.connect(address);
         }
         let mut dials_tls = self.dials_tls.clone();
         let switched_on = async move {

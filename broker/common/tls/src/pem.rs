@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
 
 use crate::TlsError;
+use crate::issue::Holder;
 
 /// Largest file. The bundle of all public authorities has a quarter of a megabyte.
 const FILE_BYTES_MAX: usize = 4 << 20;
@@ -91,6 +92,8 @@ pub(crate) struct Summary {
     /// Validity of the certificate that expires first. Unit: s since 1970.
     pub(crate) not_before: i64,
     pub(crate) not_after: i64,
+    /// The names and addresses in its first certificate.
+    pub(crate) hosts: Vec<String>,
 }
 
 impl PemFiles {
@@ -218,9 +221,11 @@ impl Content<'_> {
         let first = periods.into_iter().min();
         let (not_after, not_before) =
             first.ok_or_else(|| self.error("contains no certificate in PEM format"))?;
+        let holder = all.first().and_then(|der| Holder::of_der(der));
         Ok((
             all,
             Summary {
+                hosts: holder.map(|holder| holder.hosts).unwrap_or_default(),
                 file: self.file.clone(),
                 digest: self.digest(),
                 not_before,

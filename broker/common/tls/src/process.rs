@@ -147,11 +147,34 @@ impl Tls {
     /// Returns the network for calls to name servers and to the client ports of other brokers.
     #[must_use]
     pub fn outgoing(&self, net: &Arc<dyn Net>) -> Arc<dyn Net> {
+        Arc::new(self.outgoing_net(net))
+    }
+
+    /// Like [`Self::outgoing`], but a plain connection lasts when TLS is switched on. Its owner ends it at a good moment,
+    /// once [`Self::dials_tls`] says so.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn outgoing_uninterrupted(&self, net: &Arc<dyn Net>) -> Arc<dyn Net> {
         Arc::new(OutgoingNet {
+            interrupts: false,
+            ..self.outgoing_net(net)
+        })
+    }
+
+    fn outgoing_net(&self, net: &Arc<dyn Net>) -> OutgoingNet {
+        OutgoingNet {
             net: Arc::clone(net),
             config: self.client.clone(),
             dials_tls: self.dials_tls.subscribe(),
-        })
+            interrupts: true,
+        }
+    }
+
+    /// Whether new outgoing connections use TLS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn dials_tls(&self) -> bool {
+        *self.dials_tls.borrow()
     }
 
     /// Waits up to `idle` for the first byte of a client, and completes its handshake if it begins one. Returns `None`

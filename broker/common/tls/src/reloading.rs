@@ -149,6 +149,7 @@ impl<T: Send + Sync + 'static> Reloading<T> {
     fn observe(&self, metrics: &TlsMetrics, failure: Option<&TlsError>) {
         for summary in &self.0.loaded.load().summaries {
             metrics.certificate(summary.file.key, summary.not_before, summary.not_after);
+            metrics.hosts(summary.file.key, &summary.hosts);
         }
         for file in self.0.files.iter() {
             let is_failing = failure.is_some_and(|failure| match failure {

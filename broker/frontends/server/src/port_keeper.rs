@@ -6,9 +6,12 @@
 //! each one to another member of the group, which ends it gracefully after a while. A restarted broker gets
 //! the sockets back.
 //!
+//! It keeps the access port too, whose clients go to the same port of another member (`access_port.rs`).
+//!
 //! A keeper of `listenPort` does the same for the broker's own address, until clients have a new route. The broker starts it
 //! and tells it the members (`listen_port.rs`).
 
+pub(crate) mod access_port;
 mod backlog;
 mod listen_port;
 mod preamble;
@@ -89,15 +92,27 @@ pub fn run(
     net: Arc<dyn Net>,
     members: Vec<String>,
 ) -> BoxFuture<'static, io::Result<()>> {
-    Box::pin(keep_ports(door, net, members))
+    Box::pin(keep_ports(door, None, net, members))
+}
+
+/// Like [`run`], for a `door` that is at `socket`. Beside that, the broker notes which of its ports is the access port.
+#[doc(hidden)]
+pub fn run_at<'a>(
+    door: SocketListener,
+    socket: &'a Path,
+    net: Arc<dyn Net>,
+    members: Vec<String>,
+) -> BoxFuture<'a, io::Result<()>> {
+    Box::pin(keep_ports(door, Some(socket), net, members))
 }
 
 async fn keep_ports(
     door: SocketListener,
+    socket: Option<&Path>,
     net: Arc<dyn Net>,
     members: Vec<String>,
 ) -> io::Result<()> {
-    let relays = Relays::new(net, Members::Hosts(members.into()));
+    let mut relays = Relays::new(net, Members::Hosts(members.into()));
     let mut sockets = Vec::new();
     loop {
         let link = tokio::select! {
@@ -107,6 +122,7 @@ async fn keep_ports(
         };
         tracing::info!("a broker holds the ports");
         sockets = share(&door, link, sockets).await?;
+        relays.access_port = socket.and_then(access_port::read);
         tracing::info!(
             ports = sockets.len(),
             "the broker has ended; relaying its clients to other members"
@@ -197,7 +213,7 @@ async fn share(
 /// Where clients are relayed to.
 #[derive(Clone)]
 enum Members {
-    /// Any member, at the port above the one that the client has used.
+    /// Any member, at the port above the one that the client has used, or at the same access port.
     Hosts(Arc<[String]>),
     /// The leader of this group among these.
     Addresses(Arc<str>, Arc<[String]>),
@@ -208,6 +224,7 @@ enum Members {
 struct Relays {
     net: Arc<dyn Net>,
     members: Members,
+    access_port: Option<u16>,
     places: Arc<Semaphore>,
     /// Notified when no member was found for a client.
     in_vain: Arc<Notify>,
@@ -218,6 +235,7 @@ impl Relays {
         Self {
             net,
             members,
+            access_port: None,
             places: Arc::new(Semaphore::new(RELAYS_MAX)),
             in_vain: Arc::default(),
         }
@@ -236,14 +254,25 @@ impl Relays {
 
     async fn accept(&self, socket: &TcpListener) -> io::Result<()> {
         let own = socket.local_addr()?.port();
-        let port = own.saturating_add(MEMBER_PORT_DISTANCE);
+        let is_access_port = self.access_port == Some(own);
+        let port = if is_access_port {
+            own
+        } else {
+            own.saturating_add(MEMBER_PORT_DISTANCE)
+        };
         let mut listener = relay_listener_of(socket.try_clone()?)?;
         loop {
             let place = Arc::clone(&self.places).acquire_owned().await;
             let accepted = listener.accept().await?;
             let relays = self.clone();
             tokio::spawn(async move {
-                relays.relay(accepted.stream, accepted.peer, port).await;
+                let client = match is_access_port {
+                    true => access_port::unless_keeper(accepted.stream).await,
+                    false => Some(accepted.stream),
+                };
+                if let Some(client) = client {
+                    relays.relay(client, accepted.peer, port).await;
+                }
                 drop(place);
             });
         }

@@ -160,6 +160,13 @@ async fn members_of(
     }
 }
 
+/// Whether several brokers of a name are listed under one address, as at an access port. A request reaches only one of them.
+async fn has_shared_address(context: &mut Context, broker: &str) -> Result<bool, CliError> {
+    let listed = context.cluster.info().await?.broker_addr_table.get(broker);
+    let addresses = Vec::from_iter(listed.iter().flat_map(|data| data.broker_addrs.values()));
+    Ok(addresses.len() > 1 && addresses.iter().all(|one| *one == addresses[0]))
+}
+
 /// Returns the broker names of the cluster, also those that are down.
 async fn all_names(context: &mut Context) -> Result<BTreeSet<String>, CliError> {
     let survey = context.survey(&BrokerArgs::in_cluster(None)).await?;
@@ -186,7 +193,23 @@ pub(super) async fn of_brokers(args: &ConfigArgs) -> Result<(), CliError> {
         name => BTreeSet::from([name.to_owned()]),
     };
     for name in names {
-        let (listed, unlisted) = members_of(&mut context, &name).await?;
+        let (listed, mut unlisted) = members_of(&mut context, &name).await?;
+        if listed.len() == 1
+            && !unlisted.is_empty()
+            && has_shared_address(&mut context, &name).await?
+        {
+            let why = format!("the brokers of {name} have one address here, {}", listed[0]);
+            let advice = "run this with the name servers' own addresses";
+            if args.keys.changes().is_some() {
+                return Err(CliError::Failed(format!(
+                    "nothing was changed, because {why}, which reaches only one of them; {advice}"
+                )));
+            }
+            note(&format!(
+                "warning: {why}, so only one of them is shown; {advice}"
+            ));
+            unlisted.clear();
+        }
         let ids = node_names(unlisted.iter().filter_map(|id| id.parse::<u64>().ok()));
         if listed.is_empty() {
             missing.push(name);

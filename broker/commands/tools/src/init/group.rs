@@ -51,8 +51,8 @@ impl Group {
     pub(super) fn files(&self, machine: &Machine, folder: &Path) -> Result<[File; 5], InitError> {
         let inherited = self.inherited(machine, folder)?;
         let properties = inherited.map_or_else(|| self.properties(machine, folder), |one| one.text);
-        BrokerConfig::parse(&properties, "broker.conf")?;
-        let issued = self.certificate(machine)?;
+        let (config, _) = BrokerConfig::parse(&properties, "broker.conf")?;
+        let issued = self.certificate(machine, &config.shared_hosts())?;
         let own = [
             ("broker.conf", properties, PRIVATE),
             ("inner.json", self.inner_user.clone(), PRIVATE),
@@ -78,16 +78,23 @@ impl Group {
         self.name_servers.split(';').any(|address| address == own)
     }
 
-    fn certificate(&self, Machine { number, host }: &Machine) -> Result<Issued, IssueError> {
+    fn certificate(
+        &self,
+        Machine { number, host }: &Machine,
+        shared: &[String],
+    ) -> Result<Issued, IssueError> {
         // A port keeper relays clients to another member, and routes may have an address instead of the name.
         let others = self
             .machines
             .iter()
             .map(|other| &other.host)
             .filter(|other| *other != host);
+        let mut hosts = Vec::from_iter([host].into_iter().chain(others).cloned());
+        let shared = Vec::from_iter(shared.iter().filter(|one| !hosts.contains(one)).cloned());
+        hosts.extend(shared);
         let subject = Subject {
             common_name: &format!("n{number}"),
-            hosts: &Vec::from_iter([host].into_iter().chain(others).cloned()),
+            hosts: &hosts,
             uri: Some(GroupName::new(&self.cluster, &self.broker_name).uri(Some(number + 1))),
         };
         issue::certificate(&self.authority, subject, DAY * self.days)

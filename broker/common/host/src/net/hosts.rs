@@ -37,6 +37,17 @@ pub fn is_absent_host(error: &io::Error) -> bool {
     matches!(error.get_ref(), Some(inner) if inner.is::<Absent>())
 }
 
+/// Returns whether there is a hosts file with entries, and none is for the host of this `host:port`.
+#[doc(hidden)]
+pub async fn is_unlisted_host(address: &str) -> bool {
+    let Some(HostsFile(path)) = HostsFile::for_address(address) else {
+        return false;
+    };
+    let text = blocking(move || std::fs::read_to_string(path)).await;
+    let text = text.ok().and_then(Result::ok).unwrap_or_default();
+    !text.trim().is_empty() && addresses_in(&text, address).is_some_and(|found| found.is_empty())
+}
+
 /// What the file says about a name.
 #[derive(Debug, Default)]
 struct Listed {

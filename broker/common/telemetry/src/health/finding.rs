@@ -76,11 +76,13 @@ impl Scope {
             | "QuotaRefusing"
             | "SubscriptionsDiffer"
             | "TransactionsHang" => Some(Self::Applications),
-            "ArchiveDamaged"
+            "AccessPortMissing"
+            | "ArchiveDamaged"
             | "ArchiveGap"
             | "ArchiveLagging"
             | "CatalogWaits"
             | "CertificateExpiring"
+            | "CertificateLacksHost"
             | "CertificateReloadFailing"
             | "FilesRemoved"
             | "MessagesLost"
@@ -131,6 +133,8 @@ pub enum Cause {
     MessagesSkipped,
     ModelsDiffer,
     TransactionsHang,
+    AccessPortMissing,
+    CertificateLacksHost,
 }
 
 impl Cause {

@@ -184,6 +184,9 @@ pub(super) fn judge(survey: &NameSurvey, witnesses: Witnesses) -> (NameView, Vec
     judge
         .findings
         .extend(settings::findings(&survey.name, &judge.members));
+    judge
+        .findings
+        .extend(super::entrances::findings(&survey.name, &judge.members));
     let Judge {
         members,
         mut findings,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, GroupTrouble, QuotaTrouble, TransactionTrouble};
+use super::{Entrance, Finding, GroupTrouble, QuotaTrouble, TransactionTrouble};
 use crate::{problem::Problem, status::RaftStatus};
 
 /// Brokers of other releases may tell less.
@@ -59,6 +59,9 @@ pub struct Vitals {
     pub settings: BTreeMap<String, String>,
     /// The same for the value in force, so that spellings that mean the same have one digest. Since release 0.6.0.
     pub settings_in_force: BTreeMap<String, String>,
+    /// What it offers to clients that reach the leader by one address. Since release 0.6.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub entrance: Option<Entrance>,
     /// The quotas that keep refusing its clients.
     pub quota_troubles: Vec<QuotaTrouble>,
     /// If they were asked for, its busy intervals of the last minutes: the number of each, the messages stored and

@@ -1,5 +1,10 @@
 //! Metrics of certificates and of TLS connections.
 
+use std::{
+    net::IpAddr,
+    sync::{Arc, Mutex, PoisonError},
+};
+
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Registry, core::Collector as _};
 
 use super::{OpenConnection, counter_by, gauge, labelled_gauge};
@@ -16,6 +21,8 @@ pub struct TlsMetrics {
     reload_failing: IntGaugeVec,
     plain_connections: IntGauge,
     refusals_total: IntCounterVec,
+    /// The hosts in the certificate for clients, once one is loaded.
+    server_hosts: Arc<Mutex<Option<Vec<String>>>>,
 }
 
 /// For a process that exports no metrics.
@@ -29,6 +36,7 @@ impl TlsMetrics {
     pub(super) fn register(registry: &Registry) -> Self {
         let by_file = |name, help| labelled_gauge(registry, name, help, &["key"]);
         Self {
+            server_hosts: Arc::default(),
             expiry: by_file(
                 "tls_certificate_expiry_timestamp_seconds",
                 "Earliest expiry of the certificates in a file, since 1970.",
@@ -62,6 +70,28 @@ impl TlsMetrics {
         self.lifetime
             .with_label_values(&[key])
             .set(not_after.saturating_sub(not_before));
+    }
+
+    /// Records the names and addresses that the certificate in a file is for.
+    #[doc(hidden)]
+    pub fn hosts(&self, key: &str, hosts: &[String]) {
+        if key == "tls.server.certPath" {
+            *self
+                .server_hosts
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = Some(hosts.to_vec());
+        }
+    }
+
+    /// Whether the certificate for clients is valid for a host; `None` without such a certificate.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn certifies(&self, host: &str) -> Option<bool> {
+        let names = self
+            .server_hosts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        Some(names.as_ref()?.iter().any(|name| is_name_of(name, host)))
     }
 
     /// Records the result of the latest attempt to read a file.
@@ -117,5 +147,37 @@ impl TlsMetrics {
 
     pub fn refused(&self, reason: &str) {
         self.refusals_total.with_label_values(&[reason]).inc();
+    }
+}
+
+/// Whether a name in a certificate stands for a host. A wildcard stands for one label.
+fn is_name_of(name: &str, host: &str) -> bool {
+    if let Ok(address) = host.parse::<IpAddr>() {
+        return name.parse() == Ok(address);
+    }
+    let host = host.trim_end_matches('.');
+    match (name.strip_prefix("*."), host.split_once('.')) {
+        (Some(domain), Some((_, rest))) => domain.eq_ignore_ascii_case(rest),
+        _ => name.eq_ignore_ascii_case(host),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_for_its_names_its_addresses_and_one_label_under_a_wildcard() {
+        let metrics = TlsMetrics::default();
+        metrics.hosts("raftTlsCertPath", &["a".to_owned()]);
+        assert_eq!(metrics.certifies("a"), None);
+        let names = ["MQ.example", "*.wild.example", "2001:db8::1"];
+        metrics.hosts("tls.server.certPath", &names.map(str::to_owned));
+        for host in ["mq.example", "a.wild.example", "2001:DB8:0::1"] {
+            assert_eq!(metrics.certifies(host), Some(true), "{host}");
+        }
+        for host in ["a.mq.example", "wild.example", "a.b.wild.example", "::1"] {
+            assert_eq!(metrics.certifies(host), Some(false), "{host}");
+        }
     }
 }

@@ -96,8 +96,7 @@ impl Reset {
         for (_, one) in told.await.into_iter().flat_map(|told| told.answers) {
             limits.add(one);
         }
-        // Times are shown in whole seconds, so they are rounded up.
-        let time = |time_ms: u64| format!("{} UTC", Time(time_ms.saturating_add(1_000)));
+        let time = |time_ms| Time(time_ms).machine();
         let deleted = limits
             .deleted_until_ms
             .filter(|_| target != Target::Earliest);

@@ -51,7 +51,7 @@ impl HttpTls {
 
     fn allows_plain_text(&self, path: &str) -> bool {
         match path {
-            "/livez" | "/readyz" => true,
+            "/leader" | "/livez" | "/readyz" => true,
             "/metrics" if !self.covers_metrics => true,
             _ => self.tls.mode() != TlsMode::Enforcing,
         }

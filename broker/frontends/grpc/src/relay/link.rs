@@ -2,6 +2,9 @@
 //!
 //! A link carries calls only after the other end has answered a ping, so a call to a dead machine is known to have done
 //! nothing. It goes on pinging, because long polls are silent, and closes when it has been unused for a while.
+//!
+//! When TLS is switched on, a plain link takes no new calls, and closes once the others are answered. Breaking it would lose
+//! the messages of a waiting receive until their invisible time is over.
 
 use std::{
     collections::BTreeMap,
@@ -81,12 +84,13 @@ impl Links {
             .filter(|(until, _)| *until <= Some(now))?;
         if let Some(link) = links
             .iter()
-            .find(|link| link.address == *address && link.has_room())
+            .find(|link| link.address == *address && link.has_room() && !link.is_outdated(broker))
         {
             return Some(Arc::clone(link));
         }
         let link = Arc::new(Link {
             address: address.clone(),
+            is_plain: !broker.tls.dials_tls(),
             state: Mutex::default(),
             wake: Notify::new(),
         });
@@ -99,6 +103,8 @@ impl Links {
 #[derive(Debug)]
 pub(super) struct Link {
     address: String,
+    /// Whether it was opened before TLS was switched on.
+    is_plain: bool,
     state: Mutex<State>,
     /// Wakes the writer.
     wake: Notify,
@@ -191,6 +197,10 @@ impl Link {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn is_outdated(&self, broker: &Broker) -> bool {
+        self.is_plain && broker.tls.dials_tls()
+    }
+
     fn has_room(&self) -> bool {
         let state = self.state();
         !state.is_closed && state.waiting.len() < CALLS_MAX
@@ -272,8 +282,9 @@ impl Link {
                 used = Instant::now();
             }
             if pinged.elapsed() >= PING_INTERVAL {
+                let is_needless = used.elapsed() >= IDLE_TIMEOUT || self.is_outdated(broker);
                 let mut state = self.state();
-                if state.waiting.is_empty() && used.elapsed() >= IDLE_TIMEOUT {
+                if state.waiting.is_empty() && is_needless {
                     state.is_closed = true;
                     return Ok(());
                 }

@@ -400,10 +400,7 @@ async fn asked_to_end<P: Future<Output = ()>>(
     let stopped = async {
         // A dropped sender means the same as a stop.
         let _ = stopping.wait_for(|stop| *stop).await;
-        connection
-            .farewell
-            .before_stop(connection.throttle.is_paused())
-            .await;
+        super::farewell::before_stop(connection).await;
     };
     tokio::select! {
         biased;

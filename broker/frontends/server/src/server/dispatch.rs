@@ -28,7 +28,7 @@ use raftmq_shared::{
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Connection, InFlight};
+use super::{Connection, InFlight, leaders_view, origin::Origin};
 use crate::handler::{self, send};
 
 /// How long a request may wait for a leader and its response. RocketMQ clients give up a send after 3 s.
@@ -209,7 +209,15 @@ fn spawn(
             caller,
             context: Context::of_channel(Arc::clone(&connection) as _),
         };
-        if let Some(response) = handle(&broker, &request, since).await {
+        let is_outside = connection
+            .origin
+            .as_ref()
+            .is_some_and(Origin::is_access_port);
+        let response = match is_outside && leaders_view::is_wanted(&broker, &request.command) {
+            true => Box::pin(view_of_leader(&broker, &request, since)).await,
+            false => handle(&broker, &request, since).await,
+        };
+        if let Some(response) = response {
             respond(&broker, &connection, &request.command, &response);
         }
         drop(in_flight);
@@ -345,10 +353,28 @@ async fn handle(
     request: &Request,
     since: Instant,
 ) -> Option<RemotingCommand> {
-    let code = RequestCode(request.command.code);
-    if !code.needs_leader() {
-        return Some(handler::handle(broker, request).await);
+    match RequestCode(request.command.code).needs_leader() {
+        true => at_leader(broker, request, since).await,
+        false => Some(handler::handle(broker, request).await),
     }
+}
+
+async fn view_of_leader(
+    broker: &Arc<Broker>,
+    request: &Request,
+    since: Instant,
+) -> Option<RemotingCommand> {
+    let response = at_leader(broker, request, since).await?;
+    Some(leaders_view::completed(broker, request, response).await)
+}
+
+/// Has the leader handle a request, and waits for one if there is none.
+async fn at_leader(
+    broker: &Arc<Broker>,
+    request: &Request,
+    since: Instant,
+) -> Option<RemotingCommand> {
+    let code = RequestCode(request.command.code);
     let limit = if request.command.is_oneway() {
         ONEWAY_HOLD_TIMEOUT
     } else {

@@ -7,7 +7,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use raftmq_host::{
     budget::{Holder, NoRoom},
-    net::resolve,
+    net::resolve_all,
 };
 use raftmq_namesrv::{Attempt, NameServer};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
@@ -36,11 +36,17 @@ impl Origin {
             }
             OutsidePort::Access(access) => access.address_for(broker, client),
         };
-        let message_host = match leader {
-            Some(address) => timeout(RESOLVE_TIMEOUT, resolve(&address)).await,
+        let found = match leader {
+            Some(address) => timeout(RESOLVE_TIMEOUT, resolve_all(&address)).await,
             None => return Self::new(port, None),
         };
-        Self::new(port, message_host.ok().and_then(Result::ok))
+        // An id with another IP version has another length, and Go's clients read the offset at a fixed place.
+        let is_v4 = |address: &SocketAddr| address.ip().to_canonical().is_ipv4();
+        let mut found = found.ok().and_then(Result::ok).into_iter().flatten();
+        Self::new(
+            port,
+            found.find(|one| is_v4(one) == is_v4(&broker.node.store_host)),
+        )
     }
 }
 

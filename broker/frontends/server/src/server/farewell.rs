@@ -9,6 +9,10 @@
 //! Go consumers pull again the moment they have a result, and do not notice that the connection has ended with that
 //! pull unanswered: they wait 30 s for it, and then pause for 3 s. So their last pulls are refused, also when the broker
 //! stops. That leaves only the pause, after which they connect again.
+//!
+//! A Java consumer can miss the end of a connection too, if one of its threads replaces the connection while another has just
+//! sent a pull on it. That pull then waits 30 s. A stopping broker provokes this, because it answers all waiting pulls at once.
+//! So where the address leads on to another member, it first answers the next pulls with `GO_AWAY`.
 
 use std::{
     sync::{
@@ -45,6 +49,9 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// Maximum number of checks for this silence.
 const SILENCES_MAX: u32 = 5;
 
+/// How often a stopping broker looks, every [`HOLD_MIN`], whether a consumer has gone.
+const LOOKS_BEFORE_STOP: u32 = 10;
+
 /// State of a connection that is about to end.
 #[derive(Debug, Default)]
 pub(super) struct Farewell {
@@ -57,6 +64,10 @@ pub(super) struct Farewell {
     understands: AtomicBool,
     /// The client is a Go consumer.
     pulls_blindly: AtomicBool,
+    /// The client has pulled.
+    pulls: AtomicBool,
+    /// The client has used an address that follows the leader.
+    seeks_leader: AtomicBool,
     /// Number of requests answered with `GO_AWAY`.
     sent_away: AtomicUsize,
     /// The connection was relayed by a port keeper.
@@ -76,8 +87,11 @@ impl Farewell {
             let response = RemotingCommand::response_to(command, ResponseCode::GO_AWAY);
             return Some(response.with_remark("another broker leads: connect again"));
         }
-        if command.language == LanguageCode::GO && command.code == RequestCode::PULL_MESSAGE.0 {
-            self.pulls_blindly.store(true, Ordering::Relaxed);
+        if command.code == RequestCode::PULL_MESSAGE.0 {
+            self.pulls.store(true, Ordering::Relaxed);
+            if command.language == LanguageCode::GO {
+                self.pulls_blindly.store(true, Ordering::Relaxed);
+            }
         }
         if RequestCode(command.code) == RequestCode::HEART_BEAT {
             let mut heartbeat = self
@@ -105,13 +119,9 @@ impl Farewell {
         })
     }
 
-    /// Returns when a stopping broker may stop reading: a pull that is on its way must still get its refusal, and
-    /// what a quota has held back must be read.
-    pub(super) async fn before_stop(&self, is_throttled: bool) {
-        if is_throttled || self.pulls_blindly.load(Ordering::Relaxed) {
-            self.begin(true);
-            sleep(HOLD_MAX).await;
-        }
+    /// Records that the client has used an address that follows the leader.
+    pub(super) fn note_leader_address(&self) {
+        self.seeks_leader.store(true, Ordering::Relaxed);
     }
 
     /// Records that the connection was relayed by a port keeper.
@@ -163,6 +173,28 @@ impl Farewell {
             .unwrap_or_else(PoisonError::into_inner);
         let left = BEFORE_HEARTBEAT.checked_sub((*heartbeat)?.elapsed());
         left.filter(|left| !left.is_zero())
+    }
+}
+
+/// Returns when a stopping broker may stop reading: a pull that is on its way must still get its refusal or its `GO_AWAY`, and
+/// what a quota has held back must be read.
+pub(super) async fn before_stop(connection: &Connection) {
+    let farewell = &connection.farewell;
+    let is_set = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
+    let can_move = is_set(&farewell.understands) && is_set(&farewell.seeks_leader);
+    if can_move && is_set(&farewell.pulls) {
+        farewell.begin(true);
+        let mut told = 0;
+        for _ in 0..LOOKS_BEFORE_STOP {
+            sleep(HOLD_MIN).await;
+            let before = std::mem::replace(&mut told, farewell.sent_away.load(Ordering::Relaxed));
+            if told > 0 && told == before && connection.is_quiet() {
+                break;
+            }
+        }
+    } else if connection.throttle.is_paused() || is_set(&farewell.pulls_blindly) {
+        farewell.begin(true);
+        sleep(HOLD_MAX).await;
     }
 }
 

@@ -8,6 +8,7 @@ mod dispatch;
 mod external;
 mod farewell;
 mod forwarded;
+mod leaders_view;
 mod logins;
 mod misplaced;
 mod opening;

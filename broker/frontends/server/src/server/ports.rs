@@ -1,5 +1,5 @@
 //! Client ports besides `listenPort`: those of external listeners, the access port, and those for clients that look for
-//! the leader. They open and close with the configuration. A port keeper shares the latter.
+//! the leader. They open and close with the configuration. A port keeper shares the latter, and the access port.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -146,6 +146,8 @@ async fn keep_open(broker: Arc<Broker>, net: Arc<dyn Net>, mut stopping: watch::
                 }
             }
         }
+        let access = open.keys().find(|(_, purpose)| *purpose == Purpose::Access);
+        keeper.note_access_port(access.map(|(address, _)| address.port()));
         keeper.give(open.values()).await;
         tokio::select! {
             biased;
@@ -199,7 +201,7 @@ async fn listen(
     purpose: &Purpose,
     keeper: &mut Keeper,
 ) -> io::Result<(Box<dyn Listener>, Option<TcpListener>)> {
-    let is_kept = matches!(purpose, Purpose::Further(port) if port.for_leader);
+    let is_kept = !matches!(purpose, Purpose::Further(port) if !port.for_leader);
     if !is_kept || keeper.path.is_none() {
         return Ok((net.bind(address).await?, None));
     }
@@ -267,6 +269,14 @@ impl Keeper {
         let has_port = |socket: &TcpListener| socket.local_addr().is_ok_and(|is| is.port() == port);
         let at = self.kept.iter().position(has_port)?;
         Some(self.kept.swap_remove(at))
+    }
+
+    fn note_access_port(&self, port: Option<u16>) {
+        if let Some(path) = self.path.as_ref().filter(|_| self.link.is_some())
+            && let Err(error) = crate::port_keeper::access_port::write(path, port)
+        {
+            tracing::warn!(%error, "the port keeper will not be able to relay the clients of the access port");
+        }
     }
 
     /// Shares the open sockets with the port keeper, replacing all previous ones.

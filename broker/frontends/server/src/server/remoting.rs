@@ -172,6 +172,9 @@ async fn serve_client(
         if is_relayed {
             connection.farewell.note_relay();
         }
+        if elsewhere.is_some() {
+            connection.farewell.note_leader_address();
+        }
         let misplaced = async {
             misplaced::until_misplaced(broker, &connection, elsewhere).await;
             farewell::quiet_moment(&connection, || broker.node.is_cut_off()).await;

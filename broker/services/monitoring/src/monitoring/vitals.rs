@@ -5,10 +5,11 @@ use std::{
     time::Duration,
 };
 
+use raftmq_config::TlsMode;
 use raftmq_node::{access::Authorized, node::losses::Waiter};
 use raftmq_remoting::version;
 use raftmq_telemetry::{
-    health::{Cause, Finding, Verdict, Vitals, Waiting, span},
+    health::{Cause, Entrance, Finding, Verdict, Vitals, Waiting, span},
     problem::Reason,
     status::ArchiveStatus,
 };
@@ -57,6 +58,7 @@ impl MonitoringService {
         (vitals.settings, vitals.quota_troubles) =
             (config.digests(), self.watched.quotas.troubles());
         vitals.settings_in_force = config.digests_in_force();
+        vitals.entrance = Some(self.entrance());
         vitals.findings = self.check_disk(&vitals, log.damaged_places);
         vitals
             .findings
@@ -115,6 +117,22 @@ impl MonitoringService {
             .map(|one| [one.at, one.stored, one.pulled, one.p50_us, one.p99_us])
             .collect();
         vitals
+    }
+
+    fn entrance(&self) -> Entrance {
+        let (config, mut entrance) = (self.node.config(), Entrance::default());
+        entrance.access_port = config.proxy.port();
+        entrance.has_access_address = config.names_access_address();
+        if config.tls.mode != TlsMode::Disabled {
+            let certified =
+                |host: String| Some((host.clone(), self.node.metrics.tls.certifies(&host)?));
+            entrance.certified = config
+                .shared_hosts()
+                .into_iter()
+                .filter_map(certified)
+                .collect();
+        }
+        entrance
     }
 
     /// Counts the brokers in sync that a `SYNC_MASTER` lacks.
