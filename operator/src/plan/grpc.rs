@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::Step;
 use super::group::Finding;
-use super::listeners::{awaits_balancer, balancer_host, host_port};
+use super::listeners::{awaits_balancer, balancer_host, host_port, is_of_kind};
 use super::objects::other_owner;
 use crate::build;
 use crate::crd::{GroupStatus, GrpcListener, GrpcListenerStatus, ListenerKind};
@@ -32,6 +32,7 @@ pub(super) fn statuses(
     let status = |listener: &GrpcListener| GrpcListenerStatus {
         name: listener.name.clone(),
         endpoint: service(cluster, listener, world)
+            .filter(|service| is_of_kind(service, listener.kind))
             .and_then(|service| outside(listener, service, &nodes)),
     };
     cluster.spec.grpc_listeners.iter().map(status).collect()

@@ -29,7 +29,7 @@ struct Entrance<'a> {
 
 impl<'a> Entrance<'a> {
     fn of(group: &GroupId, listener: &'a Listener, world: &World) -> Self {
-        let service = service(group, listener, world);
+        let service = service(group, listener, world).filter(|one| is_of_kind(one, listener.kind));
         let (field, balancer) = match listener.kind {
             ListenerKind::NodePort => ("nodePort", None),
             ListenerKind::LoadBalancer => ("port", service.and_then(balancer_host)),
@@ -78,6 +78,11 @@ pub(super) fn host_port(host: &str, port: u16) -> String {
 fn service<'a>(group: &GroupId, listener: &Listener, world: &'a World) -> Option<&'a Value> {
     let key = ("Service".to_owned(), group.external(&listener.name));
     world.children.get(&key)
+}
+
+/// Whether a Service has the ports of this kind of listener. A load balancer has node ports too.
+pub(super) fn is_of_kind(service: &Value, kind: ListenerKind) -> bool {
+    kind == ListenerKind::NodePort || service["spec"]["type"] != ListenerKind::NodePort.name()
 }
 
 /// Returns the address that a load balancer was given.

@@ -149,24 +149,84 @@ fn a_load_balancer_is_waited_for_and_goes_with_its_listener() {
     assert_eq!(scene.keys(&json!({})), [PORT]);
 }
 
-#[test]
-fn a_group_keeps_its_port_until_nothing_is_left_of_it() {
-    let (mut status, world) = (RaftClusterStatus::default(), World::default());
-    // The last `removed` groups are no longer in the specification.
-    let mut ports = |names: &str, removed: usize, port: u16| {
+/// The shared listener alone, from one pass to the next.
+#[derive(Default)]
+struct Listener {
+    status: RaftClusterStatus,
+    world: World,
+    /// The API server refuses a Service with this port.
+    taken: Option<i32>,
+}
+
+impl Listener {
+    /// Returns the ports in the status after two passes. Each letter is a group, and the last `removed` ones are no longer in
+    /// the specification.
+    fn ports(&mut self, names: &str, removed: usize, port: u16) -> Value {
         let groups = Vec::from_iter(names.chars().map(|name| json!({"name": name})));
-        let spec = json!({"groups": groups, "sharedListener": {"port": port}});
+        let spec = json!({"groups": groups, "sharedListener": {"port": port, "host": "mq"}});
         let mut cluster = validated(spec).unwrap();
         cluster.former = cluster.groups.split_off(names.len() - removed);
-        status.shared_listener =
-            crate::plan::access::status(diagnostics::input(&cluster, &status, &world));
-        json!(status.shared_listener)["ports"].clone()
-    };
+        for _ in 0..2 {
+            let input = diagnostics::input(&cluster, &self.status, &self.world);
+            let service = crate::plan::access::service(input).unwrap();
+            self.status.shared_listener = crate::plan::access::status(input);
+            let mut ports = service
+                .spec
+                .iter()
+                .flat_map(|spec| spec.ports.iter().flatten());
+            if ports.all(|one| Some(one.port) != self.taken) {
+                self.world
+                    .children
+                    .insert(key("Service", "orders-shared"), json!(service));
+            }
+        }
+        json!(self.status.shared_listener)["ports"].clone()
+    }
+}
+
+#[test]
+fn a_group_keeps_its_port_until_nothing_is_left_of_it() {
+    let mut listener = Listener::default();
+    let mut ports = |names, removed, port| listener.ports(names, removed, port);
     assert_eq!(ports("mbc", 0, 1), json!({"m": 1, "b": 2, "c": 3}));
     assert_eq!(ports("mcb", 0, 1), json!({"m": 1, "b": 2, "c": 3}));
     assert_eq!(ports("mdcb", 1, 1), json!({"m": 1, "b": 2, "c": 3, "d": 4}));
     assert_eq!(ports("mdce", 0, 1), json!({"m": 1, "e": 2, "c": 3, "d": 4}));
     assert_eq!(ports("md", 0, 11), json!({"m": 11, "d": 14}));
+    listener.world.children.clear();
+    assert_eq!(listener.ports("md", 0, 11), json!({"m": 11, "d": 14}));
+}
+
+#[test]
+fn a_port_that_the_service_does_not_get_is_named_nowhere() {
+    let mut listener = Listener {
+        taken: Some(2),
+        ..Listener::default()
+    };
+    assert_eq!(listener.ports("m", 0, 2), Value::Null);
+    assert_eq!(json!(listener.status.shared_listener), json!({}));
+    for (names, port) in [("m", 1), ("mb", 1), ("m", 2)] {
+        assert_eq!(
+            listener.ports(names, 0, port),
+            json!({"m": 1}),
+            "{names} {port}"
+        );
+        assert_eq!(json!(listener.status.shared_listener)["address"], "mq:1");
+    }
+    listener.taken = None;
+    assert_eq!(listener.ports("mb", 0, 1), json!({"m": 1, "b": 2}));
+}
+
+#[test]
+fn no_port_goes_straight_from_one_group_to_another() {
+    let mut listener = Listener::default();
+    let mut ports = |names, port| listener.ports(names, 0, port);
+    for port in [5, 6, 4] {
+        assert_eq!(ports("mb", port), json!({"m": 5, "b": 6}), "{port}");
+    }
+    assert_eq!(ports("mbc", 6), json!({"m": 5, "b": 6, "c": 7}));
+    assert_eq!(ports("mbc", 20), json!({"m": 20, "b": 21, "c": 22}));
+    assert_eq!(ports("mbc", 6), json!({"m": 6, "b": 7, "c": 8}));
 }
 
 #[test]
