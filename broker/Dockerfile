@@ -31,7 +31,8 @@ RUN --mount=type=cache,id=raftmq-crates,target=/usr/local/cargo/registry,sharing
 FROM scratch AS prebuilt
 COPY raftmq /raftmq
 
-FROM ${BINARY} AS binary
+# Buildah 1.28 overlooks the default of ARG when it chooses the stages to build, so it is repeated here.
+FROM ${BINARY:-build} AS binary
 
 # The base image has no certificate authorities, which a bucket behind HTTPS needs. They are copied, not installed, so
 # that an image for another architecture needs no emulator.

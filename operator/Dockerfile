@@ -27,7 +27,8 @@ RUN --mount=type=cache,id=raftmq-crates,target=/usr/local/cargo/registry,sharing
 FROM scratch AS prebuilt
 COPY raftmq-operator /raftmq-operator
 
-FROM ${BINARY} AS binary
+# Buildah 1.28 overlooks the default of ARG when it chooses the stages to build, so it is repeated here.
+FROM ${BINARY:-build} AS binary
 
 FROM debian:bookworm-slim
 COPY --from=binary --chmod=0755 /raftmq-operator /usr/local/bin/raftmq-operator
