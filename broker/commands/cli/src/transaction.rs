@@ -8,6 +8,7 @@ use raftmq_remoting::body::{Decision, TransactionSelection};
 
 use self::decide::DecideArgs;
 use self::list::ListArgs;
+pub(crate) use self::list::is_undecided;
 use crate::completion;
 use crate::error::CliError;
 

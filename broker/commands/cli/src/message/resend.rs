@@ -19,6 +19,7 @@ use crate::context::{ConnectArgs, Context};
 use crate::error::CliError;
 use crate::output::{Report, Table, note, or_nothing};
 use crate::produce::SentMessage;
+use crate::transaction::is_undecided;
 
 /// Timeout for a consumer to process a message. The broker gives up after 10 s.
 const CONSUME_TIMEOUT: Duration = Duration::from_secs(12);
@@ -46,7 +47,16 @@ pub struct ResendArgs {
 
 pub(super) async fn run(args: &ResendArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
-    let (broker, message) = find::by_id(&mut context, &args.topic, &args.id).await?;
+    let (broker, message) = match find::by_id(&mut context, &args.topic, &args.id).await {
+        Ok(found) => found,
+        Err(_) if is_undecided(&mut context, &args.topic, &args.id).await => {
+            return Err(CliError::Failed(format!(
+                "this is an undecided transaction; `raftmq transaction commit {}` delivers its message",
+                shell_word(&args.id)
+            )));
+        }
+        Err(error) => return Err(error),
+    };
     if let (Some(group), Some(client)) = (&args.group, &args.client) {
         let taken = hand_over(&mut context, &broker, &message, (group, client)).await?;
         return context.print(&taken);

@@ -159,7 +159,7 @@ fn conclude(outcomes: &[Outcome]) -> Result<(), CliError> {
     }
     if !with(Some(Decided::NoProducer)).is_empty() {
         note(
-            "warning: a transaction without a producer stays open, and is checked when one connects. A Java producer connects with its first send",
+            "warning: where no producer was reached, the transaction stays open, and is checked later. A Java producer connects with its first send",
         );
     }
     let failed = with(None).len();

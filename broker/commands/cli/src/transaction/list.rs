@@ -121,6 +121,21 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), CliError> {
     args.listing.print(listed).await
 }
 
+/// Whether a broker name has an undecided transaction with this id. One that does not tell is passed over in silence.
+pub(crate) async fn is_undecided(context: &mut Context, topic: &str, id: &str) -> bool {
+    let (mut selection, mut found) = (TransactionSelection::default(), Found::default());
+    (selection.topic, selection.ids, selection.with_new) =
+        (topic.to_owned(), vec![id.to_owned()], true);
+    let brokers = context.brokers_of_topic(topic, &BrokerArgs::all()).await;
+    for broker in brokers.unwrap_or_default() {
+        found
+            .add(context, &broker, selection.clone(), usize::MAX)
+            .await
+            .ok();
+    }
+    !found.transactions.is_empty()
+}
+
 /// Takes at most `most` transactions from each broker name, and warns of all that it cannot see. Fails if no name tells.
 pub(super) async fn find(
     context: &mut Context,

@@ -82,7 +82,7 @@ pub struct GroupTotals {
     pub oldest: Option<(u64, u64)>,
     /// Its topics, each with its lag and its number of queues. Only if one group is asked for.
     pub by_topic: Vec<(String, u64, usize)>,
-    /// How often it retries a message, and whether it may consume. Only if one group is asked for.
+    /// How often it retries a message, and whether it may consume. Before release 0.6.0, only if one group is asked for.
     pub settings: Option<(i32, bool)>,
     /// Messages that were deleted before it had read them.
     pub lost: u64,

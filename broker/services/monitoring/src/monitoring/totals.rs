@@ -55,6 +55,8 @@ impl MonitoringService {
             for row in &mut rows {
                 row.lost = lost.get(&row.name).copied().unwrap_or(0);
                 row.members = this.sessions.member_count(&row.name);
+                row.settings = (this.node.machine.state().group(&row.name))
+                    .map(|config| (config.retry_max_times, config.consume_enable));
                 if is_single {
                     add_details(&this.node.machine, row, &viewer)?;
                     let topics = row.by_topic.iter().map(|(topic, ..)| topic.as_str());
@@ -83,8 +85,6 @@ fn add_details(
     caller: &Caller,
 ) -> Result<(), StoreError> {
     row.oldest = oldest(machine, &row.name)?;
-    let config = machine.state().group(&row.name).cloned();
-    row.settings = config.map(|config| (config.retry_max_times, config.consume_enable));
     let (topics, mut counted) = (lag::topics_of(machine, &row.name).into_iter(), 0);
     for topic in topics.filter(|topic| caller.may(Permission::topic(Action::Get, topic))) {
         let (lag, queues) = lag_in(machine, &row.name, &topic);
