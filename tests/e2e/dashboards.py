@@ -31,6 +31,8 @@ EMPTY = {
     LEADERLESS: "every broker name has a leader",
     '"reason", "DiskFull"': "no broker has a problem",
     "ALERTS": "no alert fires",
+    "raftmq_group_paused": "no group is paused",
+    "raftmq_transactions_hanging": "no transaction hangs",
     "broker:raftmq_raft_new_leader:timestamp": "no leader has changed",
     "restorable_until_timestamp_seconds > 0": "there is no archive",
     "raftmq_tls_": "there are no certificates",

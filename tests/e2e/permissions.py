@@ -19,6 +19,7 @@ CLUSTER = "Cluster:E2eCluster"
 LIST_STARTS, LIST_NAMES, FORGET_NAME, EXCHANGE_CATALOG, CATALOG, TRANSFER_LEADER = range(21106, 21112)
 TOPIC_USAGE, PURGE_TOPIC, TRACE, LIST_MESSAGES, GROUP_TOTALS, REDRIVE, FIND_GROUP = range(21112, 21119)
 DELETE_OFFSETS, VITALS, TOPIC_TOTALS, DESCRIBE_FILTERS, REPLAY_SKIPPED = range(21119, 21124)
+LIST_TRANSACTIONS, DECIDE_TRANSACTION = range(21124, 21126)
 
 PUBLISH = {TOPIC: "Pub"}
 CONSUME = {TOPIC: "Sub", GROUP: "Sub"}
@@ -54,8 +55,11 @@ def heartbeat(*topics):
 # The brokers check transactions at once, unless a message says otherwise.
 PATIENT = stock.HALF_PROPERTIES + "CHECK_IMMUNITY_TIME_IN_SECONDS\x012000000000\x02"
 HALF = Request(310, stock.short_fields(sysFlag=4, properties=PATIENT), b"half")
+DUE_HALF = Request(310, stock.short_fields(sysFlag=4, properties=stock.HALF_PROPERTIES.replace("TagA", "$T")), b"half")
+# The sender is asked, and does not answer.
 GIVEN_UP = (
-    Request(310, stock.short_fields(sysFlag=4, properties=stock.HALF_PROPERTIES.replace("TagA", "$T")), b"half"),
+    heartbeat(),
+    DUE_HALF,
     Request(11, stock.pull_fields(topic="TRANS_CHECK_MAX_TIME_TOPIC", subscription="$T")),
 )
 SECOND = Request(17, stock.topic_fields("$T2"))
@@ -122,6 +126,12 @@ BY_PHYSICAL_OFFSET = [
         "not online",
     ),
     Row(Request(323, {"msgId": "$I", "topic": "$T2"}), {TOPIC: "Update"}, GIVEN_UP),
+    *(
+        Row(Request(DECIDE_TRANSACTION, {"topic": "$T", "offset": "$S", "decision": one}), {TOPIC: "Update"}, (HALF,))
+        for one in ("check", "commit", "rollback")
+    ),
+    # A caller is shown those of the topics that it may read.
+    Row(Request(LIST_TRANSACTIONS, {}, {"topic": "$T"}), {}, (HALF,)),
 ]
 
 INSPECTING = [

@@ -13,6 +13,8 @@ import remoting
 pytestmark = pytest.mark.e2e
 
 PULL_NOT_FOUND = 19
+# Transactions that may wait for an absent producer.
+WAITING_MAX = 4096
 
 
 def entries(brokers):
@@ -21,17 +23,18 @@ def entries(brokers):
     return brokers.status("n1")["appliedIndex"]
 
 
-def test_abandoned_transactions_are_given_up_together():
+def test_abandoned_transactions_beyond_those_that_may_wait_are_given_up_together():
     count = 1000
     settings = {**crowd.SETTINGS, "transactionCheckMax": 1}
     with crowd.single_broker(settings) as brokers, remoting.Connection(brokers.addresses()[0], 30) as connection:
-        crowd.store_halves(connection, ["gone"] * count)
+        crowd.store_halves(connection, ["gone"] * (WAITING_MAX + count))
         before = entries(brokers)
         crowd.set_transaction_timeout(connection, 1)
         ended = "raftmq_transactions_ended_total"
         e2e.await_that("all to be given up", 60, lambda: brokers.metric("n1", ended) == count)
         assert entries(brokers) - before <= count // 10
         assert 0 < brokers.log_of("n1").read_text().count("gave up on half messages") <= count // 100
+        assert brokers.metric("n1", "raftmq_transactions_pending") == WAITING_MAX
 
 
 @pytest.mark.parametrize("hindrance", ["it reads nothing", "its member is paused"])
@@ -58,7 +61,7 @@ def test_no_transaction_is_given_up_before_its_producer_at_a_follower_is_asked(h
                 asked.add(producer.read()[0]["extFields"]["tranStateTableOffset"])
 
 
-def test_transactions_without_a_producer_are_given_up_once_every_member_has_said_so():
+def test_surplus_transactions_without_a_producer_are_given_up_once_every_member_has_said_so():
     with configured.running_brokers({**crowd.SETTINGS, "transactionCheckMax": 1}) as brokers:
         leader = brokers.await_leader()
         follower = next(name for name in brokers.all_nodes if name != leader)
@@ -66,7 +69,7 @@ def test_transactions_without_a_producer_are_given_up_once_every_member_has_said
         address = brokers.all_nodes[leader]["address"]
         remoting.create_topic(address, crowd.TOPIC, 4)
         with remoting.Connection(address, 30) as admin:
-            crowd.store_halves(admin, ["gone"] * 10)
+            crowd.store_halves(admin, ["gone"] * (WAITING_MAX + 10))
             crowd.set_transaction_timeout(admin, 1)
         ended = "raftmq_transactions_ended_total"
         # Time for a leader that takes a refused connection for an answer to give them up.

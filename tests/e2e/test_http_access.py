@@ -67,6 +67,7 @@ CALLS = {
 
 # Rights beside VIEW, query or form, and the status with these rights.
 RESET = "group=billing&topic=orders&to=earliest"
+CHECK = "broker=E2eBroker&topic=orders&at={half}&decision=check"
 LEAVE = (["Update Group:payroll", "Update Topic:wages"], "group=payroll&topic=wages")
 LISTS = ["/", "/members", "/topics", "/groups", "/waiting", "/name-servers", "/configuration", "/monitoring", "/users"]
 ROUTES = {
@@ -100,6 +101,8 @@ ROUTES = {
     "GET /dead-letters/export": ([READ_DEAD], "group=billing", 200),
     "POST /dead-letters/resend": ([READ_DEAD, "Sub Group:billing"], "group=billing&at={dead}", 303),
     "POST /dead-letters/redrive": ([READ_DEAD, "Sub Group:billing"], "group=billing", 200),
+    "GET /transaction": ([READ], CHECK, 200),
+    "POST /transaction": (["Update Topic:orders"], CHECK, 303),
     # There is no such user.
     "POST /users/change": ([MANAGE], "step=disable&name=missing", 404),
     "POST /name-servers/put": ([MANAGE], "namespace=n&key=k&value=v", 303),
@@ -194,7 +197,9 @@ def group(authority):
         remoting.commit_offset(leader["address"], "billing", "wages", 0, 0, credentials=ROOT)
         at = store_messages(leader["address"], "orders", ["billing", "payroll"])
         dead = re.search(r"at=(\d+)", fetch(leader, "/dead-letters?group=billing", ROOT).text)[1]
-        brokers.offsets = {"at": at, "dead": dead}
+        half = remoting.send_fields("orders", "TRAN_MSG\1true\2PGROUP\1shop\2UNIQ_KEY\1AB\2", sysFlag=4)
+        sent, _ = remoting.ask(leader["address"], remoting.SEND_MESSAGE, half, b"half", credentials=ROOT)
+        brokers.offsets = {"at": at, "dead": dead, "half": remoting.read_id(sent["extFields"]["msgId"])[1]}
         yield brokers
         for name in brokers.all_nodes:
             assert_no_secret(brokers.log_of(name).read_text())

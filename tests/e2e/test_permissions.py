@@ -154,10 +154,24 @@ def test_only_a_publisher_is_asked_about_a_transaction(address, action):
     with Scene(address) as scene, remoting.Connection(address, TIMEOUT, credentials=user) as producer:
         heartbeat = scene.fill(json.dumps(permissions.heartbeat().body)).encode()
         assert producer.call(remoting.HEART_BEAT, {}, heartbeat)[0]["code"] == 0
+        scene.prepare(permissions.HALF)
+        await_applied(address)
+        check = stock.Request(permissions.DECIDE_TRANSACTION, {"topic": "$T", "offset": "$S", "decision": "check"})
+        assert json.loads(scene.ask(check, ROOT)[1]) == ("asked" if action == "Pub" else "noProducer")
+        # The broker gives this one up after a check of a publisher, so by then it has chosen among the producers.
         for request in permissions.GIVEN_UP:
             scene.prepare(request)
         producer.write(remoting.HEART_BEAT, {}, heartbeat)
         assert producer.read()[0]["code"] == (CHECK_TRANSACTION if action == "Pub" else 0)
+
+
+def test_a_transaction_is_listed_and_decided_by_the_rights_of_its_own_topic(address):
+    user = new_user(address, {permissions.SECOND_TOPIC: "All", permissions.CLUSTER: "Get"})
+    with Scene(address, (permissions.SECOND, permissions.HALF)) as scene:
+        _, body = scene.ask(stock.Request(permissions.LIST_TRANSACTIONS, {}, {"withNew": True}), user)
+        assert json.loads(body)["hidden"] > 0 and scene.fill("$T").encode() not in body
+        commit = stock.Request(permissions.DECIDE_TRANSACTION, {"topic": "$T2", "offset": "$S", "decision": "commit"})
+        assert "no such transaction" in scene.ask(commit, user)[0]["remark"]
 
 
 def test_the_retries_of_a_pop_take_the_rights_of_its_topic_and_group(address):

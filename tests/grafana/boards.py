@@ -327,6 +327,15 @@ def topics() -> Dashboard:
     def largest(title: str, expression: str, legend: str, unit: str = "short") -> Panel:
         return graph(title, Query(f"topk(15, {expression})", legend), unit=unit)
 
+    def lag(title: str, expression: str, unit: str = "short") -> Panel:
+        paused = f"on ({group}) {of_group('raftmq_group_paused')}"
+        return graph(
+            title,
+            Query(f"topk(15, {expression} unless {paused})", GROUP_IN_TOPIC),
+            Query(f"topk(15, {expression} and {paused})", GROUP_IN_TOPIC + " (paused)"),
+            unit=unit,
+        )
+
     def on_their_way(metric: str, kind: str) -> Query:
         # All members of a broker name have the same messages, but those that are behind count wrongly.
         series = in_cluster(metric)
@@ -349,8 +358,8 @@ def topics() -> Dashboard:
             count("Retries in an hour", f"sum(increase({retries}[1h]))", {None: "green"}),
         ],
         [
-            largest("Oldest unconsumed message", of_both(LAG_SECONDS), GROUP_IN_TOPIC, "s"),
-            largest("Unconsumed messages", of_both(lag_messages), GROUP_IN_TOPIC),
+            lag("Oldest unconsumed message", of_both(LAG_SECONDS), "s"),
+            lag("Unconsumed messages", of_both(lag_messages)),
         ],
         [
             largest("Stored a second", of_topic("topic:raftmq_topic_stored_messages:rate5m"), topic_name),

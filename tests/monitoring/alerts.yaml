@@ -302,6 +302,24 @@ tests:
               description: They are kept in the topic %DLQ%new until they expire.
               runbook: broker/docs/monitoring.md#raftmqdeadletters
 
+  - name: the transactions of a producer group are one alert, through a failover and until they are decided
+    interval: 30s
+    input_series:
+      - {series: 'raftmq_transactions_hanging{raftmq_cluster="c", broker="a", instance="1", producer_group="shop", topic="T"}', values: '2x3 stale'}
+      - {series: 'raftmq_transactions_hanging{raftmq_cluster="c", broker="a", instance="2", producer_group="shop", topic="T"}', values: '_x6 2x3 stale'}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: RaftmqTransactionsHang
+        exp_alerts:
+          - &hanging
+            exp_labels: {severity: warning, raftmq_cluster: c, producer_group: shop}
+            exp_annotations:
+              summary: producer group shop of c does not decide its transactions
+              description: Consumers do not get their messages, which are gone when they expire.
+              runbook: broker/docs/monitoring.md#raftmqtransactionshang
+      - {eval_time: 150s, alertname: RaftmqTransactionsHang, exp_alerts: [*hanging]}
+      - {eval_time: 8m, alertname: RaftmqTransactionsHang, exp_alerts: []}
+
   - name: of three releases of the operator one has nobody who holds its lease, and one does not answer
     interval: 30s
     input_series:

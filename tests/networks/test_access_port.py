@@ -1,6 +1,7 @@
 """What the access port answers, and requests that have reached the wrong broker name."""
 
 import json
+import signal
 import socket
 
 import pytest
@@ -16,7 +17,8 @@ pytestmark = pytest.mark.e2e
 
 PUT_KV, CLUSTER_INFO, SHORT_SEND, HEARTBEAT, PRODUCERS, WIPE = 100, 106, 310, 34, 204, 205
 END_TRANSACTION = 37
-SYSTEM_ERROR, NOT_SUPPORTED = 1, 3
+SYSTEM_ERROR, NOT_SUPPORTED, GO_AWAY = 1, 3, 1500
+SUSPEND_WITH_EXPRESSION = 6
 
 
 @pytest.fixture(scope="module")
@@ -86,6 +88,63 @@ def test_tools_see_a_consumer_that_is_connected_only_to_a_follower(cluster):
         for connection in (first, second):
             assert connection.call(HEARTBEAT, {}, beat)[0]["code"] == 0
             e2e.await_that("one member", SOON, lambda: cluster.result("group lag tunnelled")["members"] == 1)
+
+
+def test_tools_at_a_follower_see_a_consumer_that_is_connected_only_to_the_leader(cluster):
+    ports = open_ports(cluster["a"])
+    del ports[cluster["a"].await_leader()]
+    cluster.run("group create inside")
+    with Client(cluster["a"]) as client:
+        client.heartbeat("inside", ["T"])
+        for address in ports.values():
+            await_route(address, "T", {"a": {address}, "b": route(address, "T")["b"]})
+            assert cluster.result(f"group lag inside -n {address}")["members"] == 1
+            assert "are running" in cluster.run(f"consume T --group inside -n {address}", 1).stderr
+
+
+def test_a_change_that_would_reach_only_one_broker_is_refused(cluster):
+    address = open_ports(cluster["a"])["n1"]
+    await_route(address, "T", {"a": {address}, "b": route(address, "T")["b"]})
+    assert "nothing was changed" in cluster.run(f"cluster config * --set maxMessageSize=123456 -n {address}", 1).stderr
+    assert "123456" not in cluster.run("cluster config *").stdout
+    assert "only one of them is shown" in cluster.run(f"cluster config a -n {address}").stderr
+
+
+def test_ids_keep_their_length_if_the_access_address_has_another_ip_version(cluster):
+    address = open_ports(cluster["b"], "[::1]:9")["n1"]
+    e2e.await_that("the route", SOON, lambda: route(address, "T")["b"] == {"[::1]:9"})
+    header, _ = remoting.ask(address, remoting.SEND_MESSAGE, remoting.send_fields("T", ""), b"one", SOON)
+    assert len(header["extFields"]["msgId"]) == 32
+
+
+def test_health_names_a_member_without_the_port():
+    with names.running("a", members=3) as cluster:
+        open_ports(cluster["a"], "127.0.0.9:3")
+        keys = "remotingListenPort=0\nremotingAccessAddr=127.0.0.9:3\n"
+        (cluster["a"].folder / "n3.conf").write_text(cluster["a"].properties("n3") + keys)
+
+        def problems():
+            found = json.loads(cluster.command("health -o json").stdout or "{}").get("problems", [])
+            return [(one["reason"], one["members"]) for one in found]
+
+        e2e.await_that("the problem", SOON, lambda: problems() == [("AccessPortMissing", ["n3"])])
+        cluster.run("health", code=1)
+
+
+def test_a_stopping_broker_sends_a_java_consumer_away_before_it_closes():
+    with configured.running_brokers({}) as brokers, Client(brokers) as client:
+        client.topic("T")
+        leader = brokers.await_leader()
+        pull = queue("g", "T", 0) | {"queueOffset": 0, "maxMsgNums": 1, "subscription": "*"}
+        pull |= {"sysFlag": SUSPEND_WITH_EXPRESSION, "suspendTimeoutMillis": 15000}
+        with remoting.Connection(open_ports(brokers, "127.0.0.9:3")[leader], SOON) as consumer:
+            consumer.write(remoting.PULL_MESSAGE, pull | {"suspendTimeoutMillis": 1}, language="JAVA", version=513)
+            consumer.answer()
+            consumer.write(remoting.PULL_MESSAGE, pull, language="JAVA", version=513)
+            brokers.signal([leader], signal.SIGTERM)
+            while consumer.answer()[0]["code"] != GO_AWAY:
+                consumer.write(remoting.PULL_MESSAGE, pull, language="JAVA", version=513)
+        assert brokers.processes.pop(leader).wait(SOON) == 0
 
 
 def test_a_producer_that_waits_for_a_reply_is_known_before_its_heartbeat(cluster):

@@ -181,3 +181,23 @@
     `raftmq health` exited with 1 while a leader refused all sends, because it had no quorum without full followers. `raftmq admin`
     changed the voters although the group then had no room for its backlog.
   reason: The first said that clients were served. The second deleted unconsumed messages without consent; `--force` still allows it.
+
+- release: 0.5.0
+  wrong: >-
+    The checks of a transaction counted although no producer got them, so it was given up while its producer was away.
+    `raftmq health` was silent about such transactions.
+  reason: >-
+    The producer had committed its own work, and its message was dropped. So the tests in `test_crowd.py` that expect transactions to
+    be given up now connect a producer that does not answer, or have more transactions than may wait.
+
+- release: 0.5.0
+  wrong: >-
+    `raftmq consume --group` read and committed beside running gRPC consumers of the group. Through an access port,
+    `raftmq cluster config --set` changed one broker before it failed.
+  reason: The first took the application's messages, and the manual promised a refusal. The second left the brokers with different settings.
+
+- release: 0.5.0
+  wrong: >-
+    The status and the routes named a port of the shared listener that its Service did not have. A change of `sharedListener.port`
+    could give one Raft group the port that routes still named for another.
+  reason: Clients sent to another cluster, or mixed up the offsets of two broker names. Such a change now waits, and says why.

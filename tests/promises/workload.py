@@ -235,7 +235,11 @@ def store_transactions(client: Client) -> None:
     client.ask(Code.UPDATE_CONFIG, b"transactionCheckMax=1")
     soon: dict[str, object] = {"TRAN_MSG": "true", "PGROUP": client.name, "CHECK_IMMUNITY_TIME_IN_SECONDS": 1}
     client.send("transaction given up", soon, sysFlag=PREPARED)
-    e2e.await_that("a transaction to be given up", e2e.LEADER_TIMEOUT, lambda: given_up() > before)
+    # Only a check that a producer gets counts. This one does not answer.
+    with remoting.Connection(client.deployment.leader(client.group), e2e.LEADER_TIMEOUT) as producer:
+        beat = {"clientID": "silent", "producerDataSet": [{"groupName": client.name}], "consumerDataSet": []}
+        producer.call(remoting.HEART_BEAT, {}, json.dumps(beat).encode())
+        e2e.await_that("a transaction to be given up", e2e.LEADER_TIMEOUT, lambda: given_up() > before)
 
 
 def store_pops(client: Client) -> None:

@@ -412,6 +412,15 @@ groups:
           description: They are kept in the topic %DLQ%{{ $labels.group }} until they expire.
           runbook: broker/docs/monitoring.md#raftmqdeadletters
 
+      # Only leaders have the metric, and a new one has it with its first scrape.
+      - alert: RaftmqTransactionsHang
+        expr: max by (namespace, raftmq_cluster, producer_group) (max_over_time(raftmq_transactions_hanging[2m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "producer group {{ $labels.producer_group }} of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.raftmq_cluster }} does not decide its transactions"
+          description: Consumers do not get their messages, which are gone when they expire.
+          runbook: broker/docs/monitoring.md#raftmqtransactionshang
+
       # A rolling release of a new filter ends within this time.
       - alert: RaftmqSubscriptionsDiffer
         expr: max by (namespace, raftmq_cluster, group) (raftmq_group_subscriptions_differ) > 0
