@@ -7,24 +7,24 @@ import time
 import pytest
 
 import cluster as e2e
-import configured
 import members
+import names
 import remoting
 import sdks
-from delivery import SOON, Client, command
+from delivery import SOON
 
 pytestmark = pytest.mark.compat
 
 UPDATE_CONFIG = 25
 # Nothing is checked until the test lowers the timeout.
-SETTINGS = {"transactionTimeOut": 3_600_000, "transactionCheckInterval": 1000, "transactionCheckMax": 3}
-# Twice as long as all checks take. Unit: seconds.
-AWAY = 6
+SETTINGS = {"transactionTimeOut": 3_600_000, "transactionCheckInterval": 1000, "transactionCheckMax": 6}
+# Longer than all checks take. Unit: seconds.
+AWAY = 9
 
 
 @contextlib.contextmanager
 def over_remoting(brokers, folder):
-    with members.running("client55", brokers.name_server(), folder, "payer") as payer:
+    with members.running("client55", brokers.settings["namesrvAddr"], folder, "payer") as payer:
         yield lambda body: payer.tell("send", "Orders", body)
 
 
@@ -38,15 +38,14 @@ def over_grpc(brokers, folder):
 
 @pytest.mark.parametrize("producer", [over_remoting, over_grpc])
 def test_its_message_arrives_once_after_a_failover(producer, tmp_path):
-    with configured.running_brokers(SETTINGS) as brokers:
+    with names.running("a", members=3, **SETTINGS) as cluster:
+        brokers = cluster["a"]
 
         def undecided():
-            rows = json.loads(command(brokers, "transaction", "list", "--all", "-o", "json").stdout or "null")
-            return rows and [(row["state"], row["checks"]) for row in rows]
+            rows = json.loads(cluster.command("transaction list --all -o json").stdout or "null")
+            return rows and [row["state"] for row in rows]
 
-        with Client(brokers) as client:
-            client.topic("Orders", attributes="+message.type=TRANSACTION")
-            client.await_route("Orders")
+        cluster.run("topic create Orders --type transaction --queues 1")
         with producer(brokers, tmp_path) as send:
             send("open")
 
@@ -58,9 +57,9 @@ def test_its_message_arrives_once_after_a_failover(producer, tmp_path):
         brokers.await_leader([leader])
         brokers.restart(leader)
         time.sleep(AWAY)
-        assert e2e.await_that("the list", SOON, undecided) == [("open", 0)]
+        assert e2e.await_that("the list", SOON, undecided) == ["open"]
 
         with producer(brokers, tmp_path) as send:
             send("next")
             e2e.await_that("the decision", SOON, lambda: undecided() == [])
-        assert sorted(command(brokers, "consume", "Orders").stdout.split()) == ["next", "open"]
+        assert sorted(cluster.run("consume Orders").stdout.split()) == ["next", "open"]

@@ -78,7 +78,7 @@ class Group(configured.Brokers):
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        (self.external_port,) = configured.free_ports(1)
+        self.external_port, self.access_port = configured.free_ports(2)
         port = remoting.split(self.all_nodes["n1"]["address"])[1]
         self.leader_port, self.kept = port - 1, f"127.0.0.3:{port - 1}"
         # Keepers need members that have the same ports.
@@ -93,6 +93,7 @@ class Group(configured.Brokers):
             "raftBindAddress": "127.0.0.1",
             "httpBindAddress": "127.0.0.1",
             "leaderPort": self.leader_port,
+            "remotingListenPort": self.access_port,
             "portKeeper": self.folder / f"{name}.keeper",
             "externalListeners": f"outside:{self.external_port}={host}:{self.external_port}",
             "namesrvAddr": self.name_server(),
@@ -124,6 +125,8 @@ def group(ca):
         brokers.tls = ca.context(brokers.client)
         brokers.n1 = brokers.all_nodes["n1"]
         command = [e2e.binary(), "port-keeper", "--socket", brokers.folder / "n3.keeper", "--relay-to", "127.0.0.1"]
+        # As on Kubernetes, its own machine is among the members.
+        command += ["--relay-to", "127.0.0.3"]
         with subprocess.Popen(command, preexec_fn=e2e.end_with_parent) as keeper:
             try:
                 e2e.await_that("the port keeper", PATIENCE, (brokers.folder / "n3.keeper").exists)
@@ -247,8 +250,8 @@ def test_tls_and_the_address_pass_through_a_port_keeper(group):
     user = remoting.create_user(group.n1["address"], "near", "secret-of-near", {}, **root)
     remoting.grant(group.n1["address"], "near", {"Cluster:*": "Get"}, source_ips=[CLIENT], **root)
 
-    def answer_to(source):
-        with From(source, group.kept, group.tls) as client:
+    def answer_to(source, address=group.kept):
+        with From(source, address, group.tls) as client:
             client.credentials = user
             client.call(RELAY, {"client": f"{CLIENT}:1"})
             return client.call(GET_CONFIG, {})[0]["code"]
@@ -257,6 +260,8 @@ def test_tls_and_the_address_pass_through_a_port_keeper(group):
     try:
         e2e.await_that("access from the allowed address", PATIENCE, lambda: answer_to(CLIENT) == 0)
         assert answer_to("127.0.0.8") == remoting.NO_PERMISSION
+        access_port = f"127.0.0.3:{group.access_port}"
+        assert [answer_to(source, access_port) for source in (CLIENT, "127.0.0.8")] == [0, remoting.NO_PERMISSION]
         with remoting.Connection(group.kept, PATIENCE) as plain, pytest.raises(CLOSED):
             plain.call(GET_CONFIG, {})
     finally:

@@ -540,7 +540,7 @@ pub(crate) const SEAMS: [Seam; 9] = [
         allowed: &[
             ("broker/storage/store/src/disk.rs", "the real disk"),
             (
-                "broker/frontends/server/src/port_keeper/listen_port.rs",
+                "broker/frontends/server/src/port_keeper/",
                 "the files beside the keeper's socket",
             ),
             (

@@ -27,6 +27,13 @@ impl TlsMode {
             Self::Enforcing => "enforcing",
         }
     }
+
+    /// Whether clients can use TLS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn serves_tls(self) -> bool {
+        self != Self::Disabled
+    }
 }
 
 impl Field for TlsMode {

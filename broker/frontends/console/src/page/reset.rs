@@ -16,6 +16,7 @@ use axum::{
 };
 use futures::future::join_all;
 use raftmq_auth::{Action, Permission};
+use raftmq_host::clock::iso_utc;
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{ConsumeStats, ReplayLimits, TopicStatsTable},
@@ -35,7 +36,7 @@ use crate::{
         groups::{self, Move, Progress, Target},
         largest,
     },
-    text::{Time, sentence},
+    text::sentence,
 };
 
 /// Form for a reset, both for the preview and for the reset itself.
@@ -96,14 +97,13 @@ impl Reset {
         for (_, one) in told.await.into_iter().flat_map(|told| told.answers) {
             limits.add(one);
         }
-        let time = |time_ms| Time(time_ms).machine();
         let deleted = limits
             .deleted_until_ms
             .filter(|_| target != Target::Earliest);
-        let deleted = deleted.map(|until| replay_is_incomplete(&self.topic, time(until)));
+        let deleted = deleted.map(|until| replay_is_incomplete(&self.topic, iso_utc(until)));
         let resized = limits
             .resized_ms
-            .map(|at| replay_is_unordered(&self.topic, time(at)));
+            .map(|at| replay_is_unordered(&self.topic, iso_utc(at)));
         deleted
             .iter()
             .chain(&resized)

@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use raftmq_config::TlsMode;
 use raftmq_node::{access::Authorized, node::losses::Waiter};
 use raftmq_remoting::version;
 use raftmq_telemetry::{
@@ -123,7 +122,7 @@ impl MonitoringService {
         let (config, mut entrance) = (self.node.config(), Entrance::default());
         entrance.access_port = config.proxy.port();
         entrance.has_access_address = config.names_access_address();
-        if config.tls.mode != TlsMode::Disabled {
+        if config.tls.mode.serves_tls() {
             let certified =
                 |host: String| Some((host.clone(), self.node.metrics.tls.certifies(&host)?));
             entrance.certified = config

@@ -10,7 +10,7 @@ use raftmq_catalog::catalog::CatalogService;
 use raftmq_groups::offsets::OffsetService;
 use raftmq_maintenance::archive::ArchiveService;
 use raftmq_node::{in_sync::InSync, quotas::QuotaService, registry::Registry};
-use raftmq_produce::transactions::HangWatch;
+use raftmq_produce::transactions::{HangWatch, Hanging};
 use raftmq_telemetry::health::{Cause, Finding, GroupTrouble, TransactionTrouble};
 use tokio::time::{Instant, sleep};
 
@@ -117,7 +117,7 @@ impl MonitoringService {
             node.note_silent_voters();
             let began = Instant::now();
             if let Some(hanging) = transactions.look(node).await {
-                self.last_look.lock().transactions = hanging;
+                self.last_look.lock().transactions = hanging.iter().map(trouble_of).collect();
             }
             let troubles = groups.look(node, &self.sessions).await;
             if troubles.is_some() {
@@ -207,4 +207,11 @@ impl MonitoringService {
         }
         findings
     }
+}
+
+fn trouble_of(hanging: &Hanging) -> TransactionTrouble {
+    let mut trouble = TransactionTrouble::new(&hanging.producer_group, &hanging.topic);
+    (trouble.open, trouble.given_up) = (hanging.open, hanging.given_up);
+    trouble.seconds = hanging.seconds;
+    trouble
 }

@@ -7,7 +7,6 @@ use futures::future::BoxFuture;
 use raftmq_node::node::{Node, losses::REPORTED_MS};
 use raftmq_remoting::properties::PROPERTY_PRODUCER_GROUP;
 use raftmq_store::StoreError;
-use raftmq_telemetry::health::TransactionTrouble;
 
 use super::{
     checks::first_check_ms,
@@ -22,6 +21,18 @@ const LOOKED_AT_MAX: usize = 8_192;
 const READ_BYTES_MAX: usize = 16 << 20;
 /// Most pairs of a producer group and a topic that are reported.
 const TROUBLES_MAX: usize = 200;
+
+/// The transactions of one producer group in one topic that hang.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Hanging {
+    pub producer_group: String,
+    pub topic: String,
+    pub open: u64,
+    pub given_up: u64,
+    /// Age of the oldest open one.
+    pub seconds: u64,
+}
 
 /// A record that may belong to a transaction that hangs.
 struct Candidate {
@@ -46,10 +57,7 @@ pub struct HangWatch(Arc<BTreeMap<u64, Sender>>);
 
 impl HangWatch {
     /// Returns the troubles, those with the most transactions first; `None` if the disk is too busy or fails.
-    pub fn look<'a>(
-        &'a mut self,
-        node: &'a Arc<Node>,
-    ) -> BoxFuture<'a, Option<Vec<TransactionTrouble>>> {
+    pub fn look<'a>(&'a mut self, node: &'a Arc<Node>) -> BoxFuture<'a, Option<Vec<Hanging>>> {
         Box::pin(async move {
             let open = overdue(node);
             let has_given_up = node
@@ -138,7 +146,7 @@ fn troubles(
     node: &Node,
     candidates: &[Candidate],
     senders: &BTreeMap<u64, Sender>,
-) -> Vec<TransactionTrouble> {
+) -> Vec<Hanging> {
     let (now_ms, mut found) = (node.clock.now_ms(), BTreeMap::new());
     for candidate in candidates {
         let Some(sender) = senders.get(&candidate.physical_offset) else {
@@ -152,9 +160,11 @@ fn troubles(
             continue;
         }
         let (group, topic) = (&sender.producer_group, &sender.topic);
-        let trouble = found
-            .entry((group, topic))
-            .or_insert_with(|| TransactionTrouble::new(group, topic));
+        let trouble = found.entry((group, topic)).or_insert_with(|| Hanging {
+            producer_group: group.clone(),
+            topic: topic.clone(),
+            ..Hanging::default()
+        });
         match candidate.opened_ms {
             Some(time_ms) => {
                 trouble.open += 1;

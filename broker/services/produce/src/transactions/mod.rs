@@ -22,7 +22,11 @@ use raftmq_groups::clients::session::Sessions;
 use raftmq_node::{in_sync::InSync, node::Node, stats::Stats};
 
 #[doc(hidden)]
-pub use self::{decide::DecideTransaction, hanging::HangWatch, list::ListTransactions};
+pub use self::{
+    decide::DecideTransaction,
+    hanging::{HangWatch, Hanging},
+    list::ListTransactions,
+};
 pub use self::{
     end::{EndTransaction, PreparedEnd, Resolution},
     for_leader::{CheckForLeader, CheckResult, TransactionPeers},
