@@ -181,8 +181,9 @@ def test_clients_without_a_valid_certificate_are_refused(group, ca):
 
 def test_only_probes_and_metrics_stay_in_plain_text(group):
     address = group.n1["httpAddress"]
-    for path in "/livez", "/readyz", "/leader", "/metrics":
+    for path in "/livez", "/readyz", "/metrics":
         assert http_get(address, path)[0] == http_get(address, path, group.tls)[0] == 200
+    assert http_get(group.all_nodes[group.await_leader()]["httpAddress"], "/leader")[0] == 200
     for path in "/status", "/", "/unknown", "/livez/../status":
         assert http_get(address, path) == (403, "this port requires TLS (tls.server.mode=enforcing)\n")
     assert json.loads(http_get(address, "/status", group.tls)[1])["ready"]

@@ -99,6 +99,7 @@ def test_tools_at_a_follower_see_a_consumer_that_is_connected_only_to_the_leader
         for address in ports.values():
             await_route(address, "T", {"a": {address}, "b": route(address, "T")["b"]})
             assert cluster.result(f"group lag inside -n {address}")["members"] == 1
+            assert len(cluster.result(f"cluster replicas a -n {address}")["followers"]) == 2
             assert "are running" in cluster.run(f"consume T --group inside -n {address}", 1).stderr
 
 
@@ -107,7 +108,9 @@ def test_a_change_that_would_reach_only_one_broker_is_refused(cluster):
     await_route(address, "T", {"a": {address}, "b": route(address, "T")["b"]})
     assert "nothing was changed" in cluster.run(f"cluster config * --set maxMessageSize=123456 -n {address}", 1).stderr
     assert "123456" not in cluster.run("cluster config *").stdout
-    assert "only one of them is shown" in cluster.run(f"cluster config a -n {address}").stderr
+    assert "nothing was changed" in cluster.run(f"cluster clean --yes -n {address}", 1).stderr
+    for view in ("config a", "list", "namesrv-config"):
+        assert "only one of them is shown" in cluster.command(f"cluster {view} -n {address}").stderr, view
 
 
 def test_ids_keep_their_length_if_the_access_address_has_another_ip_version(cluster):
@@ -129,6 +132,25 @@ def test_health_names_a_member_without_the_port():
 
         e2e.await_that("the problem", SOON, lambda: problems() == [("AccessPortMissing", ["n3"])])
         cluster.run("health", code=1)
+
+
+def test_health_compares_the_access_addresses_of_broker_names():
+    with names.running("a", "b") as cluster:
+
+        def await_notes(expected):
+            def found():
+                view = json.loads(cluster.command("health -o json").stdout or "{}")
+                return [(one["reason"], one["broker"]) for one in view.get("notes", [])]
+
+            e2e.await_that(str(expected), SOON, lambda: found() == expected)
+
+        open_ports(cluster["a"], "127.0.0.9:3")
+        await_notes([("AccessAddressMissing", "b")])
+        cluster.run("health")
+        open_ports(cluster["b"], "127.0.0.9:3")
+        await_notes([("AccessAddressShared", name) for name in "ab"])
+        open_ports(cluster["b"], "127.0.0.9:4")
+        await_notes([])
 
 
 def test_a_stopping_broker_sends_a_java_consumer_away_before_it_closes():

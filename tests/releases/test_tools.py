@@ -1,7 +1,10 @@
 """Tools leave the messages of a running group alone, and say what limits a replay."""
 
 import itertools
+import json
+import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -88,6 +91,40 @@ def test_a_resize_has_a_preview_and_a_replay_across_it_a_warning(cluster):
     e2e.await_that("a warning", SOON, lambda: UNORDERED in cluster.run(f"consume {name} --from {before}").stderr)
     assert UNORDERED in cluster.run(f"group reset {name} {name} --to earliest").stderr
     assert UNORDERED not in cluster.run(f"group reset {name} {name} --to {moment()}").stderr
+
+
+def test_an_ordered_topic_is_replayed_in_two_parts_that_each_keep_a_key_in_one_queue(tmp_path):
+    (tmp_path / "archive").mkdir()
+    settings = {"archiveUrl": f"file://{tmp_path}/archive", "archiveIntervalMillis": 200}
+    with names.running("a", "b", **settings) as cluster, ThreadPoolExecutor() as pool:
+        name, sent = create(cluster, "--type fifo --attribute resize.wait=1s"), []
+
+        def read(line):
+            found = [json.loads(one) for one in cluster.run(f"consume {line} -o json").stdout.splitlines()]
+            places = {(one["body"].split()[0], one["broker"], one["queue"]) for one in found}
+            assert len(places) == len({key for key, *_ in places}), places
+            return [one["body"] for one in found]
+
+        with messaging.Client(cluster["a"].all_nodes["n1"]["grpcAddress"]) as producer:
+
+            def send_round():
+                for key in "abcdefg":
+                    body = f"{key} {len(sent)}"
+                    if messaging.code(producer.send(messaging.message(name, body.encode(), message_group=key))) == "OK":
+                        sent.append(body)
+
+            cluster.run(f"group delete {name} --yes")
+            e2e.await_that("the first sends", SOON, lambda: send_round() or len(sent) > 20)
+            resize = pool.submit(cluster.run, f"topic resize {name} --queues 3")
+            e2e.await_that("the resize", SOON, lambda: send_round() or resize.done())
+            resize.result()
+            send_round()
+
+        (resized,) = re.findall(r"\d{4}-\S+Z", cluster.run(f"consume {name}").stderr)
+        source, end = f"restore -c {cluster['a'].folder}/n1.conf --topic {name} --all-brokers", f"--to {resized}"
+        e2e.await_that("the archive", SOON, lambda: cluster.command(f"{source} --into All --append").returncode == 0)
+        cluster.run(f"{source} --into Old {end}")
+        assert sorted(read("Old") + read(f"{name} --from {resized}")) == sorted(sent)
 
 
 def test_a_pause_is_shown_beside_the_lag(cluster):

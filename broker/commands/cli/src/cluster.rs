@@ -8,6 +8,7 @@ mod diff;
 mod forget;
 mod kv;
 mod list;
+mod one_address;
 mod producers;
 mod replicas;
 
@@ -189,7 +190,13 @@ async fn clean(args: &CleanArgs) -> Result<(), CliError> {
     let mut context = args.connect.context()?;
     let request = RemotingCommand::request(RequestCode::DELETE_EXPIRED_COMMITLOG);
     let mut errors = Vec::new();
-    for broker in context.broker_names(&args.brokers).await? {
+    let brokers = context.broker_names(&args.brokers).await?;
+    for broker in &brokers {
+        if let Some(why) = one_address::describe(&mut context, broker).await? {
+            return Err(one_address::refusal(&why));
+        }
+    }
+    for broker in brokers {
         let info = context.cluster.info().await?.broker_addr_table.get(&broker);
         // Each replica deletes for itself.
         let addresses: Vec<String> = info

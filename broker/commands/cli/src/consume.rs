@@ -128,7 +128,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<(), CliError> {
             let holders = holders(&mut context, args, &brokers).await?;
             Some(Progress::of(group, &args.topic, brokers, holders))
         }
-        None if matches!(args.from, Start::Time(_)) => {
+        None if matches!(args.from, Start::First | Start::Time(_)) => {
             warn_of_limits(&mut context, &brokers, (&args.topic, args.queue), args.from).await;
             None
         }

@@ -9,6 +9,7 @@ use raftmq_remoting::{RemotingCommand, RequestCode, config_text};
 use raftmq_telemetry::health::node_names;
 use serde::Serialize;
 
+use super::one_address;
 use crate::brokers::BrokerArgs;
 use crate::completion;
 use crate::context::{ConnectArgs, Context};
@@ -160,13 +161,6 @@ async fn members_of(
     }
 }
 
-/// Whether several brokers of a name are listed under one address, as at an access port. A request reaches only one of them.
-async fn has_shared_address(context: &mut Context, broker: &str) -> Result<bool, CliError> {
-    let listed = context.cluster.info().await?.broker_addr_table.get(broker);
-    let addresses = Vec::from_iter(listed.iter().flat_map(|data| data.broker_addrs.values()));
-    Ok(addresses.len() > 1 && addresses.iter().all(|one| *one == addresses[0]))
-}
-
 /// Returns the broker names of the cluster, also those that are down.
 async fn all_names(context: &mut Context) -> Result<BTreeSet<String>, CliError> {
     let survey = context.survey(&BrokerArgs::in_cluster(None)).await?;
@@ -196,18 +190,12 @@ pub(super) async fn of_brokers(args: &ConfigArgs) -> Result<(), CliError> {
         let (listed, mut unlisted) = members_of(&mut context, &name).await?;
         if listed.len() == 1
             && !unlisted.is_empty()
-            && has_shared_address(&mut context, &name).await?
+            && let Some(why) = one_address::describe(&mut context, &name).await?
         {
-            let why = format!("the brokers of {name} have one address here, {}", listed[0]);
-            let advice = "run this with the name servers' own addresses";
             if args.keys.changes().is_some() {
-                return Err(CliError::Failed(format!(
-                    "nothing was changed, because {why}, which reaches only one of them; {advice}"
-                )));
+                return Err(one_address::refusal(&why));
             }
-            note(&format!(
-                "warning: {why}, so only one of them is shown; {advice}"
-            ));
+            one_address::warn(&why);
             unlisted.clear();
         }
         let ids = node_names(unlisted.iter().filter_map(|id| id.parse::<u64>().ok()));
@@ -259,7 +247,8 @@ pub(super) async fn of_brokers(args: &ConfigArgs) -> Result<(), CliError> {
 }
 
 pub(super) async fn of_name_servers(args: &NamesrvConfigArgs) -> Result<(), CliError> {
-    let context = args.connect.context()?;
+    let mut context = args.connect.context()?;
+    one_address::warn_of_any(&mut context).await;
     let name_servers = context.cluster.name_servers();
     if let Some(changes) = args.keys.changes() {
         let request = RemotingCommand::request(RequestCode::UPDATE_NAMESRV_CONFIG);

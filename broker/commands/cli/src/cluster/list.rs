@@ -7,7 +7,7 @@ use raftmq_remoting::{RemotingCommand, RequestCode};
 use raftmq_telemetry::health::{Contact, NameSurvey, judge, node_name};
 use serde::Serialize;
 
-use super::{ListArgs, StatusArgs};
+use super::{ListArgs, StatusArgs, one_address};
 use crate::brokers::BrokerArgs;
 use crate::context::Context;
 use crate::error::CliError;
@@ -102,6 +102,7 @@ impl Report for Brokers {
 pub(super) async fn list(args: &ListArgs) -> Result<(), CliError> {
     let listed = async |context: &mut Context| {
         let survey = context.survey_with_refusals(&BrokerArgs::all()).await?;
+        one_address::warn_of_any(context).await;
         let rows = survey.names.iter().flat_map(|name| {
             name.contacts
                 .iter()

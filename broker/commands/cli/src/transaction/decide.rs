@@ -80,6 +80,11 @@ pub(super) async fn run(args: &DecideArgs, decision: Decision) -> Result<(), Cli
             found.new
         ));
     }
+    if found.transactions.is_empty() {
+        note(
+            "No undecided transaction was selected. `raftmq message trace TOPIC KEY` shows how one has ended.",
+        );
+    }
     let undone = |transaction| Outcome {
         transaction,
         result: None,

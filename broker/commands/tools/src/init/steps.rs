@@ -45,7 +45,22 @@ impl Joining<'_> {
         } else if self.member.is_some() && self.lost.is_none() {
             text += "\n3. Copy its dLegerPeers into the files of the group's other brokers. That needs no restart.";
         }
-        text
+        text + self.for_outside_clients()
+    }
+
+    /// Says what outside clients need, if the running broker has a `remotingAccessAddr`.
+    fn for_outside_clients(&self) -> &'static str {
+        let is_it = |key: &String| key == "remotingAccessAddr";
+        match &self.inherited {
+            Some(like) if like.left_out.iter().any(is_it) => {
+                "\n\nBefore the first start, give this broker name a port of its own at your load balancer, and set that as its\n\
+                 remotingAccessAddr. Otherwise outside remoting consumers do not get its messages."
+            }
+            Some(like) if like.taken.iter().any(|entry| is_it(&entry.key)) => {
+                "\n\nIf a load balancer leads to the access port, give it the new addresses."
+            }
+            _ => "",
+        }
     }
 
     /// Says which of the running brokers' keys the new files have.

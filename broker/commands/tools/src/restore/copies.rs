@@ -1,6 +1,6 @@
 //! Sends copies of stored messages to a topic of one broker name, in the order of their queues.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use raftmq_client::{ClientError, Cluster, Pull, Queue, SendHeader, Start, is_stored, put_topic};
@@ -189,20 +189,41 @@ impl Copies {
             .max(original.write_queue_nums)
             .max(queue_id + 1);
         if queues > self.queues {
-            let config = TopicConfig {
-                topic_name: self.topic.clone(),
-                perm: PERM_READ | PERM_WRITE,
-                read_queue_nums: queues,
-                write_queue_nums: queues,
-                ..original.clone()
-            };
-            self.cluster
-                .ask_leader(&self.broker, &put_topic(&config))
-                .await?
-                .success()?;
+            self.put(&self.broker.clone(), original, queues).await?;
             self.queues = queues;
         }
         Ok(())
+    }
+
+    /// Creates an ordered topic under the other broker names of its layout. Once it has a message, only a resize could add them.
+    pub(super) async fn provide_elsewhere(
+        &mut self,
+        original: &TopicConfig,
+        layout: &BTreeMap<String, u32>,
+    ) {
+        for (broker, queues) in layout {
+            // The restore of that name meets the same error, and reports it.
+            if *broker != self.broker {
+                self.put(broker, original, *queues).await.ok();
+            }
+        }
+    }
+
+    async fn put(
+        &mut self,
+        broker: &str,
+        original: &TopicConfig,
+        queues: u32,
+    ) -> Result<(), ClientError> {
+        let config = TopicConfig {
+            topic_name: self.topic.clone(),
+            perm: PERM_READ | PERM_WRITE,
+            read_queue_nums: queues,
+            write_queue_nums: queues,
+            ..original.clone()
+        };
+        let answered = self.cluster.ask_leader(broker, &put_topic(&config)).await?;
+        answered.success().map(drop)
     }
 
     /// Sends the first messages of a queue, and returns their number, which is at least 1.

@@ -233,6 +233,7 @@ pub(super) async fn run(
         copies,
         note,
         path: &path,
+        has_all_names: args.topic.all_brokers,
         found: Found {
             present,
             ..Found::default()
@@ -393,6 +394,8 @@ struct Found {
     bytes: usize,
     /// The newest settings of the topic, which may be gone at the end.
     config: Option<TopicConfig>,
+    /// Its queues by broker name, if it is ordered.
+    layout: BTreeMap<String, u32>,
     delayed: Delayed,
     dropped: u64,
     present: Present,
@@ -407,6 +410,8 @@ struct Work<'a> {
     note: Note,
     path: &'a Path,
     found: Found,
+    /// Whether the same command restores the other broker names too.
+    has_all_names: bool,
 }
 
 impl Work<'_> {
@@ -481,6 +486,11 @@ impl Work<'_> {
             .filter(|topic| found.config.as_ref() != Some(&topic.config))
         {
             found.config = Some(topic.config.clone());
+        }
+        if let Some(layout) =
+            (state.catalog.layout(self.topic)).filter(|one| one.queues != found.layout)
+        {
+            found.layout.clone_from(&layout.queues);
         }
         match step {
             Replayed::Entry(time_ms) => {
@@ -593,7 +603,13 @@ impl Work<'_> {
         let queue_id = queue & !DROPPED;
         self.note.save(self.path)?;
         if self.note.is_own {
+            let is_new = self.copies.queues() == 0;
             self.copies.provide(config, queue_id).await?;
+            if is_new && self.has_all_names {
+                self.copies
+                    .provide_elsewhere(config, &self.found.layout)
+                    .await;
+            }
         }
         while !messages.is_empty() {
             let (sent, rest) = messages.split_at(self.copies.send_some(queue_id, messages).await?);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Finding, MemberView, Verdict};
+use super::{Cause, Finding, MemberView, NameView, Verdict};
 use crate::advice::shell_word;
 
 /// What one broker offers.
@@ -19,6 +19,8 @@ pub struct Entrance {
     pub access_port: Option<u16>,
     /// Whether it has a `remotingAccessAddr`.
     pub has_access_address: bool,
+    /// That address with its port, if it is in use.
+    pub access_address: Option<String>,
     /// For each host that leads to the leader, whether its certificate names that host. Empty without TLS.
     pub certified: BTreeMap<String, bool>,
 }
@@ -35,6 +37,51 @@ pub(super) fn findings(broker: &str, members: &[MemberView]) -> Vec<Finding> {
     let hosts = BTreeSet::from_iter(told.iter().flat_map(|(_, one)| one.certified.keys()));
     let of_hosts = hosts.into_iter().filter_map(|host| of_host(host, &told));
     of_port(broker, &told).into_iter().chain(of_hosts).collect()
+}
+
+/// Compares the access addresses of the broker names, because a remoting client needs one for each name that has its topic.
+/// These are only notes: a name may be meant for inside clients, and gRPC clients reach all names through any address.
+pub(super) fn of_names(names: &[NameView]) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for name in names {
+        let Some(own) = address_of(name) else {
+            continue;
+        };
+        let others = names
+            .iter()
+            .filter(|one| one.cluster == name.cluster && one.broker != name.broker);
+        let mut others = others.filter_map(|one| Some((&one.broker, address_of(one)??)));
+        let advice = "give it a port of its own at the load balancer, and set that as its remotingAccessAddr";
+        let finding = match own {
+            Some(own) => others.find(|(_, address)| *address == own).map(|(other, _)| {
+                let message = format!("has the same remotingAccessAddr as {other}, so remoting clients get the own addresses of both");
+                Finding::new(Cause::AccessAddressShared, message, advice)
+            }),
+            None => others.next().map(|(other, _)| {
+                let message = format!(
+                    "has no remotingAccessAddr, unlike {other}, so outside remoting consumers do not get its messages"
+                );
+                Finding::new(Cause::AccessAddressMissing, message, advice)
+            }),
+        };
+        found.extend(finding.map(|finding| Finding {
+            broker: Some(name.broker.clone()),
+            severity: Verdict::Healthy,
+            ..finding
+        }));
+    }
+    found
+}
+
+/// Returns the access address of the leader; `None` if that does not tell whether it has one.
+fn address_of(name: &NameView) -> Option<Option<&str>> {
+    Some(
+        name.leader_vitals()?
+            .entrance
+            .as_ref()?
+            .access_address
+            .as_deref(),
+    )
 }
 
 /// Returns the names of the members that have something, and of those that lack it.

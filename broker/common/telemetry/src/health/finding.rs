@@ -76,7 +76,9 @@ impl Scope {
             | "QuotaRefusing"
             | "SubscriptionsDiffer"
             | "TransactionsHang" => Some(Self::Applications),
-            "AccessPortMissing"
+            "AccessAddressMissing"
+            | "AccessAddressShared"
+            | "AccessPortMissing"
             | "ArchiveDamaged"
             | "ArchiveGap"
             | "ArchiveLagging"
@@ -133,6 +135,8 @@ pub enum Cause {
     MessagesSkipped,
     ModelsDiffer,
     TransactionsHang,
+    AccessAddressMissing,
+    AccessAddressShared,
     AccessPortMissing,
     CertificateLacksHost,
 }

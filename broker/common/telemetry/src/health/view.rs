@@ -276,6 +276,7 @@ pub fn judge(survey: &Survey) -> View {
     });
     problems.extend(groups::findings(troubles));
     problems.extend(hanging);
+    problems.extend(super::entrances::of_names(&brokers));
     let told = brokers.iter().flat_map(NameView::vitals);
     problems.extend(quotas::findings(told.flat_map(|one| &one.quota_troubles)));
     // The problems of a node, and the findings of earlier releases, come without a scope.

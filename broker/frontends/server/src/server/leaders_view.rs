@@ -21,6 +21,7 @@ pub(super) fn is_wanted(broker: &Broker, command: &RemotingCommand) -> bool {
         _ if broker.is_serving() || broker.node.has_lost_master() => false,
         RequestCode::GET_ALL_PRODUCER_INFO
         | RequestCode::GET_BROKER_CONSUME_STATS
+        | RequestCode::GET_BROKER_HA_STATUS
         | RequestCode::GET_CONSUME_STATS
         | RequestCode::GET_CONSUMER_CONNECTION_LIST
         | RequestCode::GET_PRODUCER_CONNECTION_LIST

@@ -122,6 +122,7 @@ impl MonitoringService {
         let (config, mut entrance) = (self.node.config(), Entrance::default());
         entrance.access_port = config.proxy.port();
         entrance.has_access_address = config.names_access_address();
+        entrance.access_address = config.proxy.access_address();
         if config.tls.mode.serves_tls() {
             let certified =
                 |host: String| Some((host.clone(), self.node.metrics.tls.certifies(&host)?));
