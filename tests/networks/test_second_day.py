@@ -44,7 +44,8 @@ def test_the_outside_name_and_the_port_outlast_renewals_and_a_replacement():
         def await_findings(problems, notes):
             def found():
                 view = cluster.health()
-                return [[(one["reason"], one["members"]) for one in view.get(kind, [])] for kind in ("problems", "notes")]
+                both = (view["problems"], view.get("notes", []))
+                return [[(one["reason"], one["members"]) for one in kind] for kind in both]
 
             e2e.await_that(f"{problems} and {notes}", SOON, lambda: found() == [problems, notes])
 

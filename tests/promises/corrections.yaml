@@ -188,13 +188,13 @@
     `raftmq health` was silent about such transactions.
   reason: >-
     The producer had committed its own work, and its message was dropped. So the tests in `test_crowd.py` that expect transactions to
-    be given up now connect a producer that does not answer, or have more transactions than may wait.
+    be given up have more transactions than may wait, and other tests connect a producer that does not answer.
 
 - release: 0.5.0
   wrong: >-
     `raftmq consume --group` read and committed beside running gRPC consumers of the group. Through an access port,
-    `raftmq cluster config --set` changed one broker before it failed.
-  reason: The first took the application's messages, and the manual promised a refusal. The second left the brokers with different settings.
+    `raftmq cluster config --set` changed one broker before it failed, and `raftmq cluster clean` reported all and reached one.
+  reason: The first took the application's messages, and the manual promised a refusal. The others left the brokers in different states.
 
 - release: 0.5.0
   wrong: >-

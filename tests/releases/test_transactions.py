@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import json
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -38,10 +39,15 @@ class Shop:
         self.cluster, self.name = cluster, f"shop{next(NUMBERS)}"
         cluster.run(f"topic create {self.name} --queues 2")
 
+    @contextlib.contextmanager
     def producer(self, broker, decision=None):
         brokers = self.cluster[broker]
         address = brokers.all_nodes[brokers.await_leader()]["address"]
-        return contextlib.closing(Producer(address, self.name, lambda _: decision))
+        with contextlib.closing(Producer(address, self.name, lambda _: decision)) as producer:
+            yield producer
+            producer.connection.socket.shutdown(socket.SHUT_RDWR)
+        listing = "cluster producers -o json"
+        e2e.await_that("it to be gone", SOON, lambda: f'"{self.name}"' not in self.cluster.run(listing).stdout)
 
     def abandon(self, broker, *more):
         """Begins a transaction through a connection that is no producer's. Returns its id."""

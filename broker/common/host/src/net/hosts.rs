@@ -37,15 +37,23 @@ pub fn is_absent_host(error: &io::Error) -> bool {
     matches!(error.get_ref(), Some(inner) if inner.is::<Absent>())
 }
 
-/// Returns whether there is a hosts file with entries, and none is for the host of this `host:port`.
+/// Returns whether the hosts file has the domain of this `host:port`, but not the host. On Kubernetes, that is a Service and a
+/// pod that is gone.
 #[doc(hidden)]
 pub async fn is_unlisted_host(address: &str) -> bool {
     let Some(HostsFile(path)) = HostsFile::for_address(address) else {
         return false;
     };
     let text = blocking(move || std::fs::read_to_string(path)).await;
-    let text = text.ok().and_then(Result::ok).unwrap_or_default();
-    !text.trim().is_empty() && addresses_in(&text, address).is_some_and(|found| found.is_empty())
+    lacks_host_of_its_domain(&text.ok().and_then(Result::ok).unwrap_or_default(), address)
+}
+
+fn lacks_host_of_its_domain(text: &str, address: &str) -> bool {
+    let has = |address| addresses_in(text, address).is_some_and(|found| !found.is_empty());
+    !has(address)
+        && address
+            .split_once('.')
+            .is_some_and(|(_, domain)| has(domain))
 }
 
 /// What the file says about a name.
@@ -207,5 +215,14 @@ mod tests {
             let found = prefer(after(ms, first), after(1, second)).await;
             assert_eq!(found.map_err(|error| error.kind()), expected);
         }
+    }
+
+    #[test]
+    fn only_a_host_in_a_listed_domain_is_known_to_be_gone() {
+        let text = "10.0.0.1 a-0.peers.ns.svc peers.ns.svc\n";
+        assert!(lacks_host_of_its_domain(text, "a-1.peers.ns.svc:9876"));
+        assert!(!lacks_host_of_its_domain(text, "a-0.peers.ns.svc:9876"));
+        assert!(!lacks_host_of_its_domain(text, "names.example:9876"));
+        assert!(!lacks_host_of_its_domain("", "a-1.peers.ns.svc:9876"));
     }
 }

@@ -97,13 +97,12 @@ impl NamePeers for NameServers {
 }
 
 /// On Kubernetes there are names for nine name servers, most of which do not exist. A DNS without an upstream server fails
-/// for those, or is silent, instead of saying so. Only a name server that has answered before gets the benefit of that doubt,
-/// and only until the operator has taken its pod out of the hosts file.
+/// for those, or is silent, instead of saying so. Only a name server that has answered before gets the benefit of that doubt.
 pub(super) async fn has_no_address(address: &str, was_seen: bool) -> bool {
     match tokio::time::timeout(RESOLVE_TIMEOUT, raftmq_host::net::resolve_all(address)).await {
         Ok(Ok(_)) => false,
         Ok(Err(error)) if is_unknown_name(&error) => true,
-        _ => !was_seen || raftmq_host::net::is_unlisted_host(address).await,
+        _ => !was_seen,
     }
 }
 

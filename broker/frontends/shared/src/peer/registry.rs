@@ -51,6 +51,10 @@ impl NameServers {
         if !was_seen && absent().contains(address) {
             return false;
         }
+        // While DNS fails, the name of a removed pod still resolves to its last address.
+        if raftmq_host::net::is_unlisted_host(address).await {
+            return false;
+        }
         let is_absent = super::names::has_no_address(address, was_seen).await;
         if is_absent {
             absent().insert(address.to_owned());
