@@ -79,7 +79,7 @@ fn all_producers(of_leader: &[u8], own: &[u8]) -> Option<bytes::Bytes> {
         clients.retain(|one| known.iter().all(|other| other.client_id != one.client_id));
         known.append(&mut clients);
     }
-    Some(body::encode(&all).into())
+    Some(body::encode(&all))
 }
 
 fn producers_of_group(of_leader: &[u8], own: &[u8]) -> Option<bytes::Bytes> {
@@ -88,5 +88,5 @@ fn producers_of_group(of_leader: &[u8], own: &[u8]) -> Option<bytes::Bytes> {
     let known = &mut all.connection_set;
     clients.retain(|one| known.iter().all(|other| other.client_id != one.client_id));
     known.append(&mut clients);
-    Some(body::encode(&all).into())
+    Some(body::encode(&all))
 }
