@@ -102,6 +102,7 @@ fn well_formed(code: RequestCode) -> RemotingCommand {
     let mut request = RemotingCommand::request(code)
         .with_ext("topicFilterType", "SINGLE_TAG")
         .with_ext("subject", "User:T")
+        .with_ext("decision", "commit")
         .with_ext("extraInfo", "0 1 1 0 0 tested 0 0")
         .with_ext("msgId", message_id::encode(([127, 0, 0, 1], 1).into(), 0));
     for (fields, value) in [(NAMES, "T"), (NUMBERS, "0")] {
