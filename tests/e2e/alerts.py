@@ -34,6 +34,7 @@ SETTINGS = {
 }
 
 TOPIC, GROUP = "orders", "billing"
+UPDATE_CONFIG, DECIDE_TRANSACTION = 25, 21125
 SEND_BACK = 36
 
 # How much longer than its rule says an alert may take, for brokers to notice and Prometheus to scrape on a busy
@@ -251,9 +252,22 @@ def failed_renewal(trial):
     ca.issue("server")
 
 
+@contextlib.contextmanager
+def abandoned_transaction(trial):
+    """a producer leaves a transaction open"""
+    address = trial.leader()["address"]
+    remoting.ask(address, UPDATE_CONFIG, body=b"transactionCheckMax=1\ntransactionCheckInterval=1000")
+    half = remoting.send_fields(TOPIC, "TRAN_MSG\1true\2PGROUP\1shop\2", sysFlag=4)
+    sent, _ = remoting.ask(address, remoting.SEND_MESSAGE, half, b"half")
+    yield time.monotonic()
+    _, offset = remoting.read_id(sent["extFields"]["msgId"])
+    remoting.ask(address, DECIDE_TRANSACTION, {"topic": TOPIC, "offset": offset, "decision": "rollback"})
+
+
 # The causes and the alerts they fire. An alert that another cause also fires is tested after that one has ended.
 CAUSES = [
     (given_up, ["RaftmqDeadLetters"]),
+    (abandoned_transaction, ["RaftmqTransactionsHang"]),
     (different_tags, ["RaftmqSubscriptionsDiffer"]),
     (failed_renewal, ["RaftmqCertificateExpiring", "RaftmqCertificateReloadFailing"]),
     (one_killed, ["RaftmqMemberLost"]),
