@@ -91,21 +91,23 @@ def test_tools_see_a_consumer_that_is_connected_only_to_a_follower(cluster):
 
 
 def test_tools_at_a_follower_see_a_consumer_that_is_connected_only_to_the_leader(cluster):
+    open_ports(cluster["b"])
     ports = open_ports(cluster["a"])
     del ports[cluster["a"].await_leader()]
     cluster.run("group create inside")
     with Client(cluster["a"]) as client:
         client.heartbeat("inside", ["T"])
         for address in ports.values():
-            await_route(address, "T", {"a": {address}, "b": route(address, "T")["b"]})
+            await_route(address, "T", {"a": {address}, "b": own_addresses(cluster["b"])})
             assert cluster.result(f"group lag inside -n {address}")["members"] == 1
             assert len(cluster.result(f"cluster replicas a -n {address}")["followers"]) == 2
             assert "are running" in cluster.run(f"consume T --group inside -n {address}", 1).stderr
 
 
 def test_a_change_that_would_reach_only_one_broker_is_refused(cluster):
+    open_ports(cluster["b"])
     address = open_ports(cluster["a"])["n1"]
-    await_route(address, "T", {"a": {address}, "b": route(address, "T")["b"]})
+    await_route(address, "T", {"a": {address}, "b": own_addresses(cluster["b"])})
     assert "nothing was changed" in cluster.run(f"cluster config * --set maxMessageSize=123456 -n {address}", 1).stderr
     assert "123456" not in cluster.run("cluster config *").stdout
     assert "nothing was changed" in cluster.run(f"cluster clean --yes -n {address}", 1).stderr
