@@ -9,10 +9,10 @@ use crate::source::SourceFile;
 const PAGE: &str = "broker/docs/errors.md";
 /// Crates that answer clients.
 const SERVERS: [&str; 5] = [
-    "broker/frontends/admin/src/",
-    "broker/frontends/frontend/src/",
+    "broker/frontends/remoting-admin/src/",
+    "broker/frontends/http/src/",
     "broker/frontends/namesrv/src/",
-    "broker/frontends/server/src/",
+    "broker/frontends/remoting-clients/src/",
     "broker/frontends/shared/src/",
 ];
 const NAME: &str = "ResponseCode::";
@@ -74,7 +74,7 @@ fn codes_of_row(line: &str) -> Vec<(i32, &str)> {
 fn an_answer_that_the_page_does_not_explain_is_found() {
     let page = |text| SourceFile::planted(PAGE, text);
     let code = SourceFile::planted(
-        "broker/frontends/frontend/src/a.rs",
+        "broker/frontends/http/src/a.rs",
         "Refusal::new(ResponseCode::SYSTEM_BUSY, x)\nok(ResponseCode::SUCCESS, ResponseCode(3))\n",
     );
     let problems = |text| check_answers(&[page(text), code.clone()]).len();

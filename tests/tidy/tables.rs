@@ -248,7 +248,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 39] = [
         ],
     ),
     (
-        "broker/frontends/admin",
+        "broker/frontends/remoting-admin",
         &[
             "raftmq-auth",
             "raftmq-config",
@@ -260,7 +260,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 39] = [
         ],
     ),
     (
-        "broker/frontends/server",
+        "broker/frontends/remoting-clients",
         &[
             "raftmq-admin",
             "raftmq-auth",
@@ -275,7 +275,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 39] = [
         ],
     ),
     (
-        "broker/frontends/frontend",
+        "broker/frontends/http",
         &[
             "raftmq-api",
             "raftmq-auth",
@@ -426,8 +426,8 @@ pub(crate) const BANNED_WORDS: [(&[&str], &[&str], &str); 6] = [
     ),
     (
         &[
-            "broker/frontends/admin/",
-            "broker/frontends/server/src/handler/",
+            "broker/frontends/remoting-admin/",
+            "broker/frontends/remoting-clients/src/handler/",
         ],
         &["machine", "proposer", "cold_reads", "consensus"],
         "a handler decodes, calls a service and encodes: data is reached only through an authorized operation",
@@ -504,7 +504,7 @@ pub(crate) const SEAMS: [Seam; 9] = [
     },
     Seam {
         name: "machine",
-        within: "broker/frontends/server/",
+        within: "broker/frontends/remoting-clients/",
         allowed: &[],
     },
     Seam {
@@ -514,9 +514,9 @@ pub(crate) const SEAMS: [Seam; 9] = [
     },
     Seam {
         name: "machine",
-        within: "broker/frontends/frontend/",
+        within: "broker/frontends/http/",
         allowed: &[(
-            "broker/frontends/frontend/src/console/mod.rs",
+            "broker/frontends/http/src/console/mod.rs",
             "the console reads the state itself",
         )],
     },
@@ -540,7 +540,7 @@ pub(crate) const SEAMS: [Seam; 9] = [
         allowed: &[
             ("broker/storage/store/src/disk.rs", "the real disk"),
             (
-                "broker/frontends/server/src/port_keeper/",
+                "broker/frontends/remoting-clients/src/port_keeper/",
                 "the files beside the keeper's socket",
             ),
             (
@@ -668,7 +668,12 @@ fn no_crate_may_use_one_of_a_higher_layer() {
             .position(|layer| folder.starts_with(&format!("broker/{layer}/")))
     };
     let folder_of = |package: &str| {
-        let ending = package.replace("raftmq-", "/");
+        let ending = match package {
+            "raftmq-admin" => "/remoting-admin".to_owned(),
+            "raftmq-frontend" => "/http".to_owned(),
+            "raftmq-server" => "/remoting-clients".to_owned(),
+            _ => package.replace("raftmq-", "/"),
+        };
         CRATES
             .iter()
             .find(|(folder, _)| folder.ends_with(&ending))
