@@ -3,11 +3,9 @@
 //!
 //! `Option<Vec<u8>>` is the input decoded and encoded again, or `None` if it was rejected.
 
-use raftmq_filter::Selector;
-
 pub use raftmq_auth::fuzzing::{acl_body, credentials, plain_acl};
 pub use raftmq_config::fuzzing::{java_options, java_properties, raft_peers};
-pub use raftmq_frontend::port_keeper::Preamble;
+use raftmq_filter::Selector;
 pub use raftmq_grpc::fuzzing as grpc;
 pub use raftmq_namesrv::fuzzing::{
     kv_config, namesrv_requests, register_body, register_body_example,
@@ -15,6 +13,7 @@ pub use raftmq_namesrv::fuzzing::{
 pub use raftmq_replica::fuzzing::{
     checkpoint_sections, raft_connection, raft_frame, raft_frame_examples,
 };
+pub use raftmq_server::port_keeper::Preamble;
 pub use raftmq_tls::{fuzz_pem, fuzz_pem_example};
 
 /// Whether a text is an SQL92 selector. A valid one is also matched against messages whose properties all

@@ -26,7 +26,14 @@ mod waiting;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::Router;
-use raftmq_service::access::Authorizer;
+use raftmq_frontend::console;
+use raftmq_maintenance::retention::disk_space;
+use raftmq_node::{access::Authorizer, node::Node};
+use raftmq_server::server::{self, ForwardedRequests, serve_further_ports};
+use raftmq_shared::{
+    broker::{Broker, BrokerParts},
+    peer::PeerClient,
+};
 use raftmq_store::{Disk, PinnedDisk};
 use raftmq_tls::Tls;
 use tokio::{
@@ -49,14 +56,6 @@ pub use self::{
     error::RunError,
     survivor::{open_other_survivor, open_survivor},
 };
-use raftmq_frontend::{
-    broker::{Broker, BrokerParts},
-    console,
-    peer::PeerClient,
-    server::{self, ForwardedRequests, serve_further_ports},
-};
-use raftmq_service::{node::Node, storage::disk_space};
-
 use crate::{
     clock::Clock,
     config::{BrokerConfig, NamesrvConfig},

@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::Args;
-use raftmq_frontend::port_keeper;
+use raftmq_server::port_keeper;
 use raftmq_tools::shutdown_signal;
 
 use crate::net::{SocketLink, SocketListener, TcpNet};

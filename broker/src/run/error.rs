@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr, path::PathBuf};
 
-use raftmq_service::membership::ha::RoleError;
+use raftmq_maintenance::membership::ha::RoleError;
 use raftmq_store::StoreError;
 
 use crate::namesrv::NamesrvError;

@@ -4,7 +4,7 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, Either, OptionFuture, select};
-use raftmq_frontend::port_keeper::ListenPortKeeper;
+use raftmq_server::port_keeper::ListenPortKeeper;
 use tokio::time::{Instant, sleep};
 
 use super::RunError;

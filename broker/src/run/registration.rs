@@ -3,9 +3,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_frontend::{broker::Broker, peer::name_holder::until_name_is_ours};
+use raftmq_catalog::settings::BrokerName;
 use raftmq_remoting::body::{RegisterBrokerBody, TopicConfigSerializeWrapper};
-use raftmq_service::settings::BrokerName;
+use raftmq_shared::{broker::Broker, peer::name_holder::until_name_is_ours};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},

@@ -4,9 +4,9 @@ use std::{io, sync::Arc};
 
 use futures::future::join_all;
 use raftmq_archive::{ArchiveError, DiskLimits, Progress, Source, Target, restore_within};
-use raftmq_frontend::peer::discovery::look_at;
 use raftmq_host::clock::utc;
 use raftmq_replica::layout::checkpoint_folder;
+use raftmq_shared::peer::discovery::look_at;
 use raftmq_store::{Disk, Identity, Restoring, StoreError, check_restored, has_data};
 
 use super::RunError;

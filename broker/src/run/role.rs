@@ -24,7 +24,7 @@ mod votes;
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
-use raftmq_service::membership::{
+use raftmq_maintenance::membership::{
     MembershipService,
     ha::{
         HaRole, Reasons, Relation, RoleKeeper,
@@ -34,6 +34,7 @@ use raftmq_service::membership::{
         relation,
     },
 };
+use raftmq_shared::peer::discovery::NetDiscovery;
 use raftmq_store::{
     Disk, Identity, SavedRole, StoreError, check_log_present, discard_log, is_setting_aside,
     read_formation, set_aside,
@@ -44,8 +45,6 @@ use tokio::{
 };
 
 pub(super) use self::rivals::begin;
-use raftmq_frontend::peer::discovery::NetDiscovery;
-
 use self::votes::{check_port, check_vote};
 use super::{
     RunError, open_survivor,

@@ -4,9 +4,9 @@
 use std::{io, path::Path, sync::Arc};
 
 use futures::future::join_all;
-use raftmq_frontend::peer::discovery::look_at;
+use raftmq_maintenance::membership::ha::{Relation, relation};
 use raftmq_replica::survivor::{Place, SurvivingLog, Survivor};
-use raftmq_service::membership::ha::{Relation, relation};
+use raftmq_shared::peer::discovery::look_at;
 use raftmq_store::{Disk, FORMAT_VERSION, Identity, LogConfig, Recovery, StoreError};
 use raftmq_tools::Survivors;
 

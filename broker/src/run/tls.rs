@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftmq_frontend::broker::Broker;
+use raftmq_shared::broker::Broker;
 use raftmq_tls::Tls;
 
 use super::RunError;

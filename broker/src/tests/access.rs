@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use raftmq_node::access::{Action, Authorizer, Caller, Listener, Permission, Resource};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, message_id};
-use raftmq_service::access::{Action, Authorizer, Caller, Listener, Permission, Resource};
 
 use super::console::{PATIENCE, Served, sending};
 

@@ -10,8 +10,8 @@ use std::{
 };
 
 use raftmq_host::framing::frame_io::FrameClient;
+use raftmq_node::access::Authorizer;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body, properties::Properties};
-use raftmq_service::access::Authorizer;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     sync::watch,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-pub use raftmq_service::monitoring::report::{Election, Lag, Question, Repair, Report, Sample};
+pub use raftmq_monitoring::monitoring::report::{Election, Lag, Question, Repair, Report, Sample};
 use raftmq_telemetry::health::{node_name, node_names};
 use serde::{Deserialize, Serialize};
 

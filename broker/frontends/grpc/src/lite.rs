@@ -4,15 +4,12 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use raftmq_consume::pop::lite::{OffsetOption, SyncAction, SyncSubscription};
+use raftmq_node::{access::Permission, leader::Repeat};
 use raftmq_proto::v2::{
     self, Code, LiteSubscriptionAction as Action, SyncLiteSubscriptionRequest,
     SyncLiteSubscriptionResponse,
     offset_option::{OffsetType, Policy},
-};
-use raftmq_service::{
-    access::Permission,
-    leader::Repeat,
-    pop::lite::{OffsetOption, SyncAction, SyncSubscription},
 };
 use raftmq_state::lite::{GroupSettings, SubscriberId};
 

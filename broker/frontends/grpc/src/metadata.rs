@@ -4,11 +4,11 @@ use std::{fmt, net::SocketAddr, sync::Arc};
 
 use http::HeaderMap;
 use raftmq_auth::{Secret, mqv2::Authorization};
-use raftmq_proto::v2::Code;
-use raftmq_service::{
+use raftmq_node::{
     access::{Caller, Identity, Listener},
     error::Error,
 };
+use raftmq_proto::v2::Code;
 use raftmq_shared::broker::Broker;
 
 use crate::{status::Failure, validation::ensure};

@@ -10,19 +10,19 @@ use std::{
 };
 
 use futures::future::join_all;
+use raftmq_consume::pop::{AckMessage, ChangeInvisibleTime, Receipt};
+use raftmq_node::{
+    access::Caller,
+    error::{Cause, Error},
+    leader::Repeat,
+};
+use raftmq_produce::produce::{Redelivery, SendBack};
 use raftmq_proto::v2::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry,
     ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse, Code,
     ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse, Status,
 };
 use raftmq_remoting::pop::ReceiptHandle;
-use raftmq_service::{
-    access::Caller,
-    error::{Cause, Error},
-    leader::Repeat,
-    pop::{AckMessage, ChangeInvisibleTime, Receipt},
-    produce::{Redelivery, SendBack},
-};
 use raftmq_shared::broker::Broker;
 use raftmq_state::lite;
 

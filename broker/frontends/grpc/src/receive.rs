@@ -6,10 +6,14 @@ mod rotation;
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
+use raftmq_consume::pop::{
+    Expression, Polled, PopMessages, Popped, PoppedQueue, Queues, Start, lite::PopLite,
+};
 use raftmq_host::{
     budget::{Holder, NoRoom, Permit},
     process::random_number,
 };
+use raftmq_node::{access::Permission, context::Context, error::Error, leader::Repeat};
 use raftmq_proto::v2::{
     ChangeInvisibleDurationRequest, Code, FilterExpression, FilterType, Message,
     ReceiveMessageRequest, Resource,
@@ -17,13 +21,6 @@ use raftmq_proto::v2::{
 use raftmq_remoting::{
     message::{MessageView, views},
     properties::PROPERTY_LITE_TOPIC,
-};
-use raftmq_service::{
-    access::Permission,
-    context::Context,
-    error::Error,
-    leader::Repeat,
-    pop::{Expression, Polled, PopMessages, Popped, PoppedQueue, Queues, Start, lite::PopLite},
 };
 use raftmq_state::lite::GroupSettings;
 use tokio::{

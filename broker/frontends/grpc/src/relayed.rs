@@ -11,15 +11,15 @@ use raftmq_host::{
     framing::intake::REQUEST_COST_BYTES,
     net::Net,
 };
+use raftmq_node::{
+    access::{Operation, Permission},
+    error::Error,
+};
 use raftmq_proto::v2::{
     AckMessageRequest, ChangeInvisibleDurationRequest, Code, EndTransactionRequest,
     ForwardMessageToDeadLetterQueueRequest, RecallMessageRequest, SyncLiteSubscriptionRequest,
 };
 use raftmq_remoting::{RemotingCommand, ResponseCode};
-use raftmq_service::{
-    access::{Operation, Permission},
-    error::Error,
-};
 use raftmq_shared::{
     broker::Broker,
     grpc_relay::{RelayHandler, Sender, WAIT_ID, attempt_of, set_attempt},

@@ -5,16 +5,16 @@ mod known_types;
 use std::sync::Arc;
 
 use raftmq_host::budget::{Holder, NoRoom, Permit};
+use raftmq_node::{
+    access::{Action, Operation, Permission},
+    error::Error,
+    leader::Repeat,
+};
 use raftmq_proto::v2::{
     self, Assignment, Code, Endpoints, MessageQueue, MessageType, QueryAssignmentRequest,
     QueryAssignmentResponse, QueryRouteRequest, QueryRouteResponse, Resource,
 };
 use raftmq_remoting::body::{PERM_READ, PERM_WRITE, QueueData};
-use raftmq_service::{
-    access::{Action, Operation, Permission},
-    error::Error,
-    leader::Repeat,
-};
 
 use crate::{
     call::Call,

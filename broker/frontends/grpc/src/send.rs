@@ -6,6 +6,12 @@ use raftmq_host::{
     budget::{Holder, NoRoom, Permit},
     process::random_number,
 };
+use raftmq_node::{
+    access::{Action, Permission},
+    error::{Cause, Error},
+    leader::Repeat,
+};
+use raftmq_produce::produce::{Preparation, ProduceService, SendMessage, Sent, Stored};
 use raftmq_proto::v2::{
     Code, Message, MessageType, SendMessageRequest, SendMessageResponse, SendResultEntry,
 };
@@ -14,12 +20,6 @@ use raftmq_remoting::{
     name,
     properties::{PROPERTY_DEDUP_KEY, find_property},
     tags::java_string_hash,
-};
-use raftmq_service::{
-    access::{Action, Permission},
-    error::{Cause, Error},
-    leader::Repeat,
-    produce::{Preparation, ProduceService, SendMessage, Sent, Stored},
 };
 use tokio::{
     sync::oneshot,

@@ -1,7 +1,7 @@
 //! The protocol's own status, which travels in the response. To gRPC, a refused call is a success.
 
+use raftmq_node::error::{Cause, Error};
 use raftmq_proto::v2::{Code, Status};
-use raftmq_service::error::{Cause, Error};
 
 /// Why a call has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,14 +2,14 @@
 
 use std::{fmt, sync::Arc};
 
-use raftmq_proto::v2::{
-    Code, EndTransactionRequest, EndTransactionResponse, TransactionResolution, TransactionSource,
-};
-use raftmq_service::{
+use raftmq_node::{
     access::{Action, Permission},
     error::Cause,
     leader::Repeat,
-    transactions::{EndTransaction, Resolution},
+};
+use raftmq_produce::transactions::{EndTransaction, Resolution};
+use raftmq_proto::v2::{
+    Code, EndTransactionRequest, EndTransactionResponse, TransactionResolution, TransactionSource,
 };
 
 use crate::{

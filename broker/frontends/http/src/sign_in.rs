@@ -10,7 +10,7 @@ use raftmq_auth::Credentials;
 use raftmq_config::AuthMode;
 use raftmq_console::SignInError;
 use raftmq_host::lobby::Pass;
-use raftmq_service::{
+use raftmq_node::{
     access::{Caller, Identity, Listener},
     error::{Cause, Error},
 };

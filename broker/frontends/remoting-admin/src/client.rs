@@ -3,6 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use raftmq_groups::clients::{
+    ConsumeDirectly, DescribeConsumers, DescribeProducers, GetPositions, GetRunningInfo,
+    ListProducers, session::Client,
+};
+use raftmq_node::access::{Authorized, Caller};
 use raftmq_remoting::{
     LanguageCode, RemotingCommand, ResponseCode,
     body::{
@@ -10,11 +15,6 @@ use raftmq_remoting::{
         ProducerInfo, ProducerTableInfo,
     },
     message_id,
-};
-use raftmq_service::access::{Authorized, Caller};
-use raftmq_service::clients::{
-    ConsumeDirectly, DescribeConsumers, DescribeProducers, GetPositions, GetRunningInfo,
-    ListProducers, session::Client,
 };
 use raftmq_shared::{broker::Broker, peer::clients::at_other_members, relay};
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use raftmq_catalog::metadata::{DeleteGroups, DeleteOffsets, GetGroup, ListGroups, PutGroups};
 use raftmq_remoting::{
     RequestCode, ResponseCode,
     body::{self, SubscriptionGroupConfig},
 };
-use raftmq_service::metadata::{DeleteGroups, DeleteOffsets, GetGroup, ListGroups, PutGroups};
 use raftmq_shared::{broker::Broker, peer::clients::at_other_members};
 use serde::Deserialize;
 

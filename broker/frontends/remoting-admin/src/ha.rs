@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
+use raftmq_maintenance::membership::{GetMaster, GetReplication};
+use raftmq_monitoring::monitoring::ViewCluster;
 use raftmq_remoting::body;
-use raftmq_service::{
-    membership::{GetMaster, GetReplication},
-    monitoring::ViewCluster,
-};
 use raftmq_shared::{
     broker::Broker,
     peer::{

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use raftmq_service::pop::lite::{
+use raftmq_consume::pop::lite::{
     DispatchGroup, GetClient, GetLag, GetLiteTopic, GetOverview, GetParent, LiteLag,
 };
 use raftmq_shared::broker::Broker;

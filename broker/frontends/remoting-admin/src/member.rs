@@ -3,8 +3,8 @@
 use std::{future::ready, sync::Arc};
 
 use futures::{FutureExt as _, future::BoxFuture};
+use raftmq_node::access::Caller;
 use raftmq_remoting::{RemotingCommand, RequestCode};
-use raftmq_service::access::Caller;
 use raftmq_shared::{
     broker::Broker,
     peer::{clients, log, members, membership, offsets, pops, reply, report, trace, transactions},

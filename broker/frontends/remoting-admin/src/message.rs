@@ -1,10 +1,10 @@
 //! Single messages: 33 VIEW_MESSAGE_BY_ID and 321 QUERY_CONSUME_QUEUE.
 
+use raftmq_consume::messages::{ReadConsumeQueue, ViewMessage};
 use raftmq_remoting::{
     ResponseCode,
     body::{self, ConsumeQueueData, QueryConsumeQueue},
 };
-use raftmq_service::messages::{ReadConsumeQueue, ViewMessage};
 use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};

@@ -1,12 +1,10 @@
 //! RaftMQ's own requests about the broker names of a cluster, and their catalog.
 
+use raftmq_catalog::catalog::{AskCatalog, Exchange};
+use raftmq_groups::offsets::{ForgetName, ListNames};
+use raftmq_maintenance::membership::TransferLeader;
+use raftmq_node::access::Identity;
 use raftmq_remoting::{ResponseCode, body};
-use raftmq_service::{
-    access::Identity,
-    cluster::{AskCatalog, Exchange},
-    membership::TransferLeader,
-    offsets::{ForgetName, ListNames},
-};
 use raftmq_shared::{broker::Broker, peer::envelope};
 
 use super::{Handled, Refusal, Request, success};

@@ -1,12 +1,12 @@
 //! The offsets of whole consumer groups: 43 GET_ALL_CONSUMER_OFFSET, 314 CLONE_GROUP_OFFSET, and their starts.
 
 use bytes::Bytes;
+use raftmq_groups::offsets::{CloneOffsets, ListOffsets, OffsetRow};
 use raftmq_remoting::{
     RequestCode,
     body::{self, DataVersion},
     message::body_crc,
 };
-use raftmq_service::offsets::{CloneOffsets, ListOffsets, OffsetRow};
 use raftmq_shared::{broker::Broker, peer::registry::BODY_CRC};
 
 use super::{Handled, Refusal, Request, answer::Answer, success};

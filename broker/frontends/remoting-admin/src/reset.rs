@@ -1,11 +1,11 @@
 //! 222 INVOKE_BROKER_TO_RESET_OFFSET: resets a group to a time or an offset. RaftMQ's own requests show and replay the
 //! messages that it has skipped.
 
+use raftmq_groups::offsets::{DescribeFilters, ReplaySkipped, ResetOffsets};
 use raftmq_remoting::{
     ExtFields,
     body::{self, ResetOffsetBody},
 };
-use raftmq_service::offsets::{DescribeFilters, ReplaySkipped, ResetOffsets};
 use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use raftmq_maintenance::retention::{GetUsage, PurgeTopic, Removal};
 use raftmq_remoting::{ResponseCode, body};
-use raftmq_service::storage::{GetUsage, PurgeTopic, Removal};
 use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};

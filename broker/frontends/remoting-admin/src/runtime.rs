@@ -3,14 +3,12 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use prometheus::core::Collector;
+use raftmq_monitoring::monitoring::{Backlog, Flows, RuntimeInfo, TimerLag, ViewCluster};
+use raftmq_node::stats::{Rates, Summary};
 use raftmq_remoting::{
     RequestCode, ResponseCode,
     body::{self, DataVersion, KvTable},
     version,
-};
-use raftmq_service::{
-    monitoring::{Backlog, Flows, RuntimeInfo, TimerLag, ViewCluster},
-    stats::{Rates, Summary},
 };
 use raftmq_shared::broker::Broker;
 use serde::Serialize;

@@ -1,11 +1,11 @@
 //! The broker's settings: 26 reads and 25 changes the configuration; 306, 316 and 329 ask for cleaning.
 
+use raftmq_catalog::settings::{Clean, GetConfig, UpdateConfig};
 use raftmq_config::Properties;
 use raftmq_remoting::{
     RequestCode, ResponseCode,
     body::{self, DataVersion},
 };
-use raftmq_service::settings::{Clean, GetConfig, UpdateConfig};
 use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};

@@ -3,17 +3,17 @@
 
 pub(super) mod lists;
 
+use raftmq_monitoring::monitoring::{
+    GetCounter, GetOwnCounter, GetProgress, GetSubscription, GetTopicStats, ListGroupsOfTopic,
+    ListTopicsOfGroup, TopicProgress,
+};
+use raftmq_node::access::{Action, Permission};
 use raftmq_remoting::{
     RequestCode, ResponseCode,
     body::{
         self, GroupList, MessageQueue, OffsetWrapper, SubscriptionData, TopicList, TopicOffset,
         TopicStatsTable,
     },
-};
-use raftmq_service::access::{Action, Permission};
-use raftmq_service::monitoring::{
-    GetCounter, GetOwnCounter, GetProgress, GetSubscription, GetTopicStats, ListGroupsOfTopic,
-    ListTopicsOfGroup, TopicProgress,
 };
 use raftmq_shared::broker::Broker;
 use serde::Serialize;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use raftmq_catalog::metadata::{
+    AttributeChange, DeleteTopics, GetTopic, ListSystemTopics, ListTopics, Page, PutTopics,
+    TopicChange,
+};
 use raftmq_remoting::{
     ExtFields, RequestCode, ResponseCode,
     body::{self, TopicConfig, TopicList},
-};
-use raftmq_service::metadata::{
-    AttributeChange, DeleteTopics, GetTopic, ListSystemTopics, ListTopics, Page, PutTopics,
-    TopicChange,
 };
 use raftmq_shared::broker::Broker;
 use serde::Deserialize;

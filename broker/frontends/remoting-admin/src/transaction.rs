@@ -1,10 +1,10 @@
 //! RaftMQ's own requests about transactions: the list of the undecided ones, and the decision about one.
 
+use raftmq_produce::transactions::{DecideTransaction, ListTransactions};
 use raftmq_remoting::{
     ResponseCode,
     body::{self, Decision},
 };
-use raftmq_service::transactions::{DecideTransaction, ListTransactions};
 use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};

@@ -4,11 +4,9 @@ use raftmq_auth::{
     Invalid, User,
     wire::{AclInfo, UserInfo, subject_of, user_of},
 };
+use raftmq_catalog::users::{CreateUser, DeleteAcl, DeleteUser, ListUsers, PutAcl, UpdateUser};
+use raftmq_node::error::{Cause, Error};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
-use raftmq_service::{
-    error::{Cause, Error},
-    users::{CreateUser, DeleteAcl, DeleteUser, ListUsers, PutAcl, UpdateUser},
-};
 use raftmq_shared::broker::Broker;
 use serde::Serialize;
 

@@ -15,17 +15,17 @@ use raftmq_host::{
     budget::{self, Account, Budget},
     lobby::Lobby,
 };
+use raftmq_maintenance::membership::ha::RoleKeeper;
 use raftmq_namesrv::{NameServer, Routes, Told};
-use raftmq_remoting::{RemotingCommand, RequestCode};
-use raftmq_replica::{long_poll::LongPoll, proposer::Proposer, raft::Consensus};
-use raftmq_service::{
-    ServiceParts, Services,
+use raftmq_node::{
     access::{Authorizer, Caller, Identity, Listener},
     error::Error,
-    membership::ha::RoleKeeper,
     node::Node,
-    produce::ProduceService,
 };
+use raftmq_produce::produce::ProduceService;
+use raftmq_remoting::{RemotingCommand, RequestCode};
+use raftmq_replica::{long_poll::LongPoll, proposer::Proposer, raft::Consensus};
+use raftmq_service::{ServiceParts, Services};
 use raftmq_telemetry::metrics::Metrics;
 use raftmq_tls::Tls;
 

@@ -9,13 +9,13 @@
 use std::borrow::Cow;
 
 use raftmq_auth::signature;
-use raftmq_remoting::RemotingCommand;
-use raftmq_replica::raft::ForwardError;
-use raftmq_service::{
+use raftmq_node::{
     access::{Caller, Identity, Listener},
     leader::Attempt,
     node::Node,
 };
+use raftmq_remoting::RemotingCommand;
+use raftmq_replica::raft::ForwardError;
 use tokio::time::Instant;
 
 const LEVEL: u8 = 4;

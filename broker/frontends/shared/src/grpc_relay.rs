@@ -10,8 +10,8 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 use raftmq_host::budget::Account;
+use raftmq_node::access::Caller;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_service::access::Caller;
 use raftmq_tls::Admitted;
 use tokio::{sync::oneshot, time::Instant};
 

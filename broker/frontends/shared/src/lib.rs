@@ -1,7 +1,7 @@
 //! What the front ends share: the [`broker::Broker`] with its services, the encoding of refusals, and requests between
 //! brokers.
 //!
-//! Use it through `raftmq_frontend`. Hidden items are for the other front ends alone, and may change in any release.
+//! Hidden items are for the crates of this repository alone, and may change in any release.
 
 mod answer_counters;
 pub mod broker;

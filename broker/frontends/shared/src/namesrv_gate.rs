@@ -1,11 +1,11 @@
 //! Applies the users and policies of a broker to its embedded name server.
 
 use raftmq_namesrv::{Attempt, Gate, Requirement, describe_change};
-use raftmq_remoting::{RemotingCommand, RequestCode};
-use raftmq_service::{
+use raftmq_node::{
     access::{Action, Identity, Listener, Operation, Permission},
     error::Error,
 };
+use raftmq_remoting::{RemotingCommand, RequestCode};
 
 use crate::{broker::Broker, refusal::Refusal};
 

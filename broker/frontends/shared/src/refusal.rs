@@ -3,15 +3,15 @@
 use std::borrow::Cow;
 
 use raftmq_host::budget::NoRoom;
+use raftmq_node::{
+    error::{Cause, Error},
+    node::Node,
+};
 use raftmq_remoting::{
     HeaderError, LanguageCode, RemotingCommand, RequestCode, ResponseCode, body::BodyError,
     code::version,
 };
 use raftmq_replica::proposer::SubmitError;
-use raftmq_service::{
-    error::{Cause, Error},
-    node::Node,
-};
 
 const LEADER_GONE: &str =
     "the leader went away, outcome unknown: the request may or may not have been carried out";

@@ -1,8 +1,8 @@
 //! The frames of what one client sends to another through the broker: replies, and reports for administrators.
 
 use raftmq_auth::signature;
+use raftmq_node::channel::{Attributes, ReplyMessage, Report};
 use raftmq_remoting::{ExtFields, LanguageCode, RemotingCommand, RequestCode, ResponseCode};
-use raftmq_service::channel::{Attributes, ReplyMessage, Report};
 
 pub fn attributes(fields: &ExtFields) -> Attributes {
     let mut fields = fields.clone();

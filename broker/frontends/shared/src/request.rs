@@ -1,11 +1,11 @@
 //! A remoting request on its way through a handler.
 
 use futures::future::BoxFuture;
-use raftmq_remoting::{RemotingCommand, ResponseCode, body};
-use raftmq_service::{
+use raftmq_node::{
     access::{Authorized, Caller, Operation},
     context::Context,
 };
+use raftmq_remoting::{RemotingCommand, ResponseCode, body};
 use serde::de::DeserializeOwned;
 
 use crate::refusal::Refusal;

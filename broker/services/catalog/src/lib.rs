@@ -1,7 +1,7 @@
 //! What administrators define: topics, consumer groups, users and settings, and the catalog through which broker names
 //! share them.
 //!
-//! Use it through `raftmq_service`. Hidden items are for the other services alone, and may change in any release.
+//! Hidden items are for the crates of this repository alone, and may change in any release.
 
 pub mod catalog;
 pub mod metadata;

@@ -1,6 +1,6 @@
 //! Consumer groups: their connected clients, their offsets, and their locks on queues.
 //!
-//! Use it through `raftmq_service`. Hidden items are for the other services alone, and may change in any release.
+//! Hidden items are for the crates of this repository alone, and may change in any release.
 
 pub mod clients;
 pub mod locks;

@@ -1,5 +1,5 @@
 //! What a broker reports about itself and its consumer groups.
 //!
-//! Use it through `raftmq_service`. Hidden items are for the other services alone, and may change in any release.
+//! Hidden items are for the crates of this repository alone, and may change in any release.
 
 pub mod monitoring;

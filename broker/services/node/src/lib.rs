@@ -1,7 +1,7 @@
 //! What all services share: the [`node::Node`] with its state and log, access control, errors and quotas, and the ways
 //! to the leader, to clients and to the name servers.
 //!
-//! Use it through `raftmq_service`. Hidden items are for the other services alone, and may change in any release.
+//! Hidden items are for the crates of this repository alone, and may change in any release.
 
 pub mod access;
 #[doc(hidden)]

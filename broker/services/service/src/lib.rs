@@ -4,7 +4,8 @@
 //! [`node::Node`] and the few other parts that it needs. An operation is a method that takes an [`access::Authorized`]
 //! request, and returns a typed result or an [`error::Error`].
 //!
-//! The services are in the crates beside this one, which puts them together and is the one way to them for front ends.
+//! The services are in the crates beside this one, which puts them together. It re-exports them under the names of
+//! release 0.4.0, for callers outside of this repository. Our own code imports the crates themselves.
 //!
 //! No service knows frames, response codes or sockets. They reach clients through [`channel::ClientChannel`], and
 //! other members through a small trait for each subject. Of `raftmq_remoting` they use only what the log stores or

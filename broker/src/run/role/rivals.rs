@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_service::membership::ha::{
+use raftmq_maintenance::membership::ha::{
     HaRole, Relation, RoleKeeper,
     find::{self, Discovery, Master, Other, Silence},
     relation,

@@ -8,6 +8,7 @@ use axum::{
 };
 use bytes::Bytes;
 use futures::stream;
+use raftmq_consume::messages::{guarding_topic, listed};
 use raftmq_remoting::{
     RemotingCommand, ResponseCode,
     body::{MessageSelection, TraceOutcome},
@@ -16,7 +17,6 @@ use raftmq_remoting::{
     properties::PROPERTY_TAGS,
     request,
 };
-use raftmq_service::messages::{guarding_topic, listed};
 use serde::Deserialize;
 
 use super::{

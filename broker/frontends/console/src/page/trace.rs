@@ -9,6 +9,7 @@ use axum::{
     response::Response,
 };
 use raftmq_auth::{Action, Permission};
+use raftmq_consume::messages::real_topic;
 use raftmq_remoting::{
     body::{MessageTrace, TraceEvent, TraceOutcome, Traces},
     message::MessageRecord,
@@ -16,7 +17,6 @@ use raftmq_remoting::{
     properties::PROPERTY_REAL_TOPIC,
     request,
 };
-use raftmq_service::messages::real_topic;
 use serde::Deserialize;
 
 use super::{

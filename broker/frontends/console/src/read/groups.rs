@@ -1,8 +1,8 @@
 //! Consumer groups and their lag.
 
+use raftmq_monitoring::monitoring::queue_totals;
 use raftmq_remoting::body::{QueueTotals, SubscriptionGroupConfig};
 use raftmq_replica::lag;
-use raftmq_service::monitoring::queue_totals;
 use raftmq_state::level::LEVEL_TRACE;
 use raftmq_store::StoreError;
 

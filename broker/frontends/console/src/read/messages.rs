@@ -1,7 +1,7 @@
 //! Formats the bodies of messages.
 
+use raftmq_consume::messages::{still_compressed, text_of};
 use raftmq_remoting::{compression, message::MessageRecord};
-use raftmq_service::messages::{still_compressed, text_of};
 
 use crate::text::Size;
 
@@ -179,8 +179,8 @@ mod tests {
 
     use bytes::Bytes;
     use flate2::{Compression, write::ZlibEncoder};
+    use raftmq_consume::messages::listed;
     use raftmq_remoting::{properties::PROPERTY_KEYS, sys_flag};
-    use raftmq_service::messages::listed;
 
     use super::*;
 

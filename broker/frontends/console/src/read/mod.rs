@@ -11,8 +11,8 @@ pub(crate) mod trace;
 pub(crate) mod waiting;
 
 use raftmq_auth::{Action, Permission};
+use raftmq_consume::messages::guarding_topic;
 use raftmq_remoting::message::MessageRecord;
-use raftmq_service::messages::guarding_topic;
 
 use crate::access::Access;
 

@@ -4,9 +4,9 @@
 pub(crate) mod incoming;
 pub(crate) mod outgoing;
 
+use raftmq_node::autocreate::MESSAGE_TYPE;
 use raftmq_proto::v2::MessageType::{self, Delay, Fifo, Lite, Normal, Priority, Transaction};
 use raftmq_remoting::{body::TopicConfig, properties::is_reserved};
-use raftmq_service::catalog::MESSAGE_TYPE;
 
 const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
 

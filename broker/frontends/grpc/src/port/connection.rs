@@ -16,7 +16,7 @@ use raftmq_host::{
     limits::CONNECTION_IDLE_TIMEOUT,
     lobby::Pass,
 };
-use raftmq_service::{access::Caller, error::Error, quotas::Seat};
+use raftmq_node::{access::Caller, error::Error, quotas::Seat};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Successes;

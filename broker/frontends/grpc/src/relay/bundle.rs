@@ -13,8 +13,8 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message as _;
+use raftmq_node::leader::Attempt;
 use raftmq_proto::v2::Code;
-use raftmq_service::leader::Attempt;
 use raftmq_shared::grpc_relay::set_attempt;
 use tokio::sync::oneshot;
 

@@ -5,7 +5,7 @@
 //!   other name:   entry ── client port ──► any member of that name ── Raft port ──► its leader
 //! ```
 //!
-//! Only the entry has a call held and repeated, by [`raftmq_service::leader`], so none goes in circles.
+//! Only the entry has a call held and repeated, by [`raftmq_node::leader`], so none goes in circles.
 
 mod bundle;
 mod link;
@@ -16,9 +16,9 @@ use std::{future::pending, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use prost::Message as _;
+use raftmq_node::leader::{Attempt, Policy, Repeat, Tried};
 use raftmq_proto::v2::Code;
 use raftmq_remoting::RemotingCommand;
-use raftmq_service::leader::{Attempt, Policy, Repeat, Tried};
 use raftmq_shared::grpc_relay::set_attempt;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 

@@ -11,16 +11,16 @@ use std::{
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use raftmq_host::{budget::Account, process::random_number};
+use raftmq_node::{
+    access::{Caller, Permission},
+    channel::{ClientChannel, Inspection, Notification, QueueOffsets, ReplyMessage, Report},
+};
 use raftmq_proto::v2::{self, Code, TelemetryCommand, telemetry_command::Command};
 use raftmq_remoting::{
     ResponseCode,
     body::{self, ConsumeMessageDirectlyResult, HeartbeatData},
     code::version,
     message::views,
-};
-use raftmq_service::{
-    access::{Caller, Permission},
-    channel::{ClientChannel, Inspection, Notification, QueueOffsets, ReplyMessage, Report},
 };
 use serde_json::json;
 use tokio::{

@@ -9,13 +9,14 @@ use std::{
 
 use futures::future::join_all;
 use prost::Message as _;
+use raftmq_groups::clients::session::CLIENT_EXPIRY;
 use raftmq_host::{
     budget::{Holder, NoRoom, Permit},
     process::random_number,
 };
+use raftmq_node::error::Error;
 use raftmq_proto::v2::{self, ClientType, Code};
 use raftmq_remoting::name;
-use raftmq_service::{clients::session::CLIENT_EXPIRY, error::Error};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},

@@ -7,15 +7,15 @@ use std::{
 };
 
 use prost::Message as _;
-use raftmq_proto::v2::{Code, TelemetryCommand};
-use raftmq_remoting::code::version;
-use raftmq_service::{
+use raftmq_consume::pop::ReturnMessages;
+use raftmq_groups::clients::Heartbeat;
+use raftmq_node::{
     access::Authorized,
-    clients::Heartbeat,
     error::{Cause, Error},
     leader::Repeat,
-    pop::ReturnMessages,
 };
+use raftmq_proto::v2::{Code, TelemetryCommand};
+use raftmq_remoting::code::version;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{

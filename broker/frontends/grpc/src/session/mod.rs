@@ -30,12 +30,12 @@ use std::{
 };
 
 use raftmq_host::budget::NoRoom;
-use raftmq_proto::v2::{self, ClientType};
-use raftmq_remoting::LanguageCode;
-use raftmq_service::{
+use raftmq_node::{
     access::{Action, Permission},
     error::Error,
 };
+use raftmq_proto::v2::{self, ClientType};
+use raftmq_remoting::LanguageCode;
 
 pub(crate) use self::{
     keeper::Session,

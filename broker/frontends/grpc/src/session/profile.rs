@@ -1,12 +1,12 @@
 //! What is known of a client, and how it looks to the tools of the remoting protocol.
 
+use raftmq_node::access::{Action, Permission};
 use raftmq_proto::v2::{self, ClientType, FilterType};
 use raftmq_remoting::{
     LanguageCode,
     body::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData},
     tags::{TagExpression, java_string_hash},
 };
-use raftmq_service::access::{Action, Permission};
 
 /// Most topics of a client.
 pub(super) const TOPICS_MAX: usize = 1024;

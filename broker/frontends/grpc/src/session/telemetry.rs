@@ -8,11 +8,11 @@ use futures::{
     stream::{self, BoxStream},
 };
 use prost::Message as _;
+use raftmq_node::access::Caller;
 use raftmq_proto::v2::{
     self, Code, TelemetryCommand, settings::PubSub, telemetry_command::Command,
 };
 use raftmq_remoting::LanguageCode;
-use raftmq_service::access::Caller;
 use tokio::time::sleep;
 use tonic::{Status, Streaming};
 

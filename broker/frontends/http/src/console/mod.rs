@@ -9,17 +9,14 @@ use std::{sync::Arc, time::Duration};
 use axum::Router;
 use futures::future::{BoxFuture, OptionFuture};
 use raftmq_auth::User;
+use raftmq_catalog::{metadata::ForgetRoute, users::ListUsers};
 use raftmq_console::{Access, MemberChange, Question, Recipient, Report, Settings, Visitor};
 use raftmq_host::budget::Account;
+use raftmq_monitoring::monitoring::{GetReport, ViewCluster, VisitBroker};
+use raftmq_node::access::{Action, Caller, Permission};
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::machine::Machine;
 use raftmq_server::server::{call, call_leader};
-use raftmq_service::{
-    access::{Action, Caller, Permission},
-    metadata::ForgetRoute,
-    monitoring::{GetReport, ViewCluster, VisitBroker},
-    users::ListUsers,
-};
 use raftmq_shared::{broker::Broker, peer::members};
 use raftmq_store::{StoreError, timer::TimerUnit};
 use raftmq_telemetry::status::{ArchiveStatus, RaftStatus};

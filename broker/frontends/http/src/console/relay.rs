@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use raftmq_node::access::{Action, Caller, Identity, Operation, Permission};
 use raftmq_remoting::{RemotingCommand, RequestCode, name};
-use raftmq_service::access::{Action, Caller, Identity, Operation, Permission};
 use raftmq_shared::refusal::Refusal;
 
 /// Timeout for what a server has in memory, so that a page does not wait for one that hangs.

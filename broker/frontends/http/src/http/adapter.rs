@@ -1,34 +1,42 @@
 //! Connects the broker to the admin service and the probes of the HTTP port.
 
-use std::collections::BTreeMap;
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::extract::Request;
 use futures::future::BoxFuture;
 use raftmq_api::admin::{Security, User};
+use raftmq_catalog::{
+    catalog::{AskCatalog, CatalogSummary},
+    metadata::{ForgetRoute, GetGroup, GetTopic},
+    users::{DeleteUser, ListUsers, PutUser},
+};
 use raftmq_config::{AuthMode, Followed};
 use raftmq_console::SignInError;
+use raftmq_groups::offsets::ForgetName;
+use raftmq_maintenance::{
+    archive::{CreateBackup, CreatedBackup, DeleteBackup, PlanRestore, RestorePlan},
+    membership::{
+        AddLearner, ChangeVoters, FormGroup, GetDrain, GetPromotion, Promote, RemoveLearner,
+        SetDrain, TransferLeader,
+    },
+    retention::GetUsage,
+};
+use raftmq_monitoring::monitoring::ViewCluster;
+use raftmq_node::{
+    access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission},
+    error::{Cause, Error},
+};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{CatalogAnswer, CatalogRequest, SubscriptionGroupConfig, TopicConfig},
 };
 use raftmq_replica::raft::Consensus;
 use raftmq_server::server;
-use raftmq_service::storage::GetUsage;
-use raftmq_service::{
-    access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission},
-    archive::{CreateBackup, CreatedBackup, DeleteBackup, PlanRestore, RestorePlan},
-    cluster::{AskCatalog, CatalogSummary},
-    error::{Cause, Error},
-    membership::{
-        AddLearner, ChangeVoters, FormGroup, GetDrain, GetPromotion, Promote, RemoveLearner,
-        SetDrain, TransferLeader,
-    },
-    metadata::{ForgetRoute, GetGroup, GetTopic},
-    monitoring::ViewCluster,
-    offsets::ForgetName,
-    users::{DeleteUser, ListUsers, PutUser},
-};
 use raftmq_shared::{broker::Broker, refusal::Refusal};
 use raftmq_telemetry::{
     health::Vitals,

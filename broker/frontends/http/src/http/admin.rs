@@ -1,22 +1,20 @@
 //! The interface of the HTTP port to the broker: status, health, topics and operations on the group.
 
-use std::collections::BTreeSet;
-use std::future::pending;
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{collections::BTreeSet, future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::extract::Request;
 use futures::future::BoxFuture;
 use raftmq_api::admin::{Security, User};
 use raftmq_auth::Permission;
+use raftmq_catalog::catalog::CatalogSummary;
 use raftmq_config::Followed;
 use raftmq_console::SignInError;
-use raftmq_remoting::RemotingCommand;
-use raftmq_remoting::body::{CatalogAnswer, CatalogRequest, SubscriptionGroupConfig, TopicConfig};
-use raftmq_service::archive::{CreatedBackup, RestorePlan};
-use raftmq_service::cluster::CatalogSummary;
-pub use raftmq_service::membership::{DrainStatus, Promotion};
+use raftmq_maintenance::archive::{CreatedBackup, RestorePlan};
+pub use raftmq_maintenance::membership::{DrainStatus, Promotion};
+use raftmq_remoting::{
+    RemotingCommand,
+    body::{CatalogAnswer, CatalogRequest, SubscriptionGroupConfig, TopicConfig},
+};
 use raftmq_telemetry::{
     health::Vitals,
     metrics::{LogReading, NameReading},

@@ -1,7 +1,7 @@
 //! The archive in the admin service: converts between protobuf and the broker's types.
 
 use raftmq_api::admin;
-use raftmq_service::archive::{CreatedBackup, RestorePlan};
+use raftmq_maintenance::archive::{CreatedBackup, RestorePlan};
 use raftmq_telemetry::status::ArchiveStatus;
 
 pub(super) fn status_message(status: ArchiveStatus) -> admin::ArchiveStatus {

@@ -1,10 +1,12 @@
 //! Changes of topics and subscription groups that the admin service asks for.
 
-use raftmq_remoting::body::{self, SubscriptionGroupConfig, TopicConfig};
-use raftmq_remoting::{RemotingCommand, RequestCode, request};
-use raftmq_service::access::Caller;
-use raftmq_service::error::Error;
-use raftmq_service::metadata::{DeleteGroups, DeleteTopics, MetadataService, PutGroups, PutTopics};
+use raftmq_catalog::metadata::{DeleteGroups, DeleteTopics, MetadataService, PutGroups, PutTopics};
+use raftmq_node::{access::Caller, error::Error};
+use raftmq_remoting::{
+    RemotingCommand, RequestCode,
+    body::{self, SubscriptionGroupConfig, TopicConfig},
+    request,
+};
 use serde_json::json;
 
 /// A change of a topic or a subscription group. Each may be repeated.

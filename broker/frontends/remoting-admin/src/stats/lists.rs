@@ -3,13 +3,11 @@
 use std::slice::from_ref;
 
 use bytes::Bytes;
+use raftmq_monitoring::monitoring::{GetAllProgress, GetTimeSpans, TopicProgress};
+use raftmq_node::error::Error;
 use raftmq_remoting::{
     RequestCode,
     body::{self, MessageQueue},
-};
-use raftmq_service::{
-    error::Error,
-    monitoring::{GetAllProgress, GetTimeSpans, TopicProgress},
 };
 use raftmq_shared::{
     broker::Broker,
@@ -146,8 +144,8 @@ impl<'a> GroupsWriter<'a> {
 mod tests {
     use std::iter::{empty, repeat_with};
 
+    use raftmq_monitoring::monitoring::QueueProgress;
     use raftmq_remoting::body::{ConsumeStats, OffsetWrapper};
-    use raftmq_service::monitoring::QueueProgress;
 
     use super::*;
 

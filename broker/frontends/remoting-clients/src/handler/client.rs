@@ -1,15 +1,13 @@
 //! Clients and groups: 34 HEART_BEAT, 35 UNREGISTER_CLIENT, 38 GET_CONSUMER_LIST_BY_GROUP, 46 CHECK_CLIENT_CONFIG.
 
 use futures::FutureExt as _;
+use raftmq_groups::clients::{CheckSubscription, Heartbeat, ListConsumers, UnregisterClient};
+use raftmq_node::access::Operation as _;
 use raftmq_remoting::{
     ResponseCode,
     body::{self, CheckClientConfig, ConsumerListByGroup},
 };
-use raftmq_service::access::Operation as _;
-use raftmq_service::clients::{CheckSubscription, Heartbeat, ListConsumers, UnregisterClient};
-use raftmq_shared::{broker::Broker, forwarding};
-
-use raftmq_shared::peer::clients::member_ids;
+use raftmq_shared::{broker::Broker, forwarding, peer::clients::member_ids};
 
 use super::{Handled, Refusal, Request, success};
 

@@ -1,7 +1,7 @@
 //! Queue locks of orderly consumers: 41 LOCK_BATCH_MQ, 42 UNLOCK_BATCH_MQ.
 
+use raftmq_groups::locks::{LockQueues, UnlockQueues};
 use raftmq_remoting::body::{self, LockBatchRequest, LockBatchResponse};
-use raftmq_service::locks::{LockQueues, UnlockQueues};
 use raftmq_shared::broker::Broker;
 
 use super::{Handled, Request, success};

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     fn request(code: RequestCode, body: String) -> Request {
-        use raftmq_service::{
+        use raftmq_node::{
             access::{Caller, Identity, Listener, OpenAccess},
             context::Context,
         };

@@ -1,14 +1,12 @@
 //! Offsets: 14 QUERY_CONSUMER_OFFSET, 15 UPDATE_CONSUMER_OFFSET, 29 SEARCH_OFFSET_BY_TIMESTAMP,
 //! 30 GET_MAX_OFFSET, 31 GET_MIN_OFFSET, 32 GET_EARLIEST_MSG_STORETIME.
 
-use raftmq_remoting::{ExtFields, HeaderError, LanguageCode, RemotingCommand, ResponseCode, body};
-use raftmq_service::{
-    access::Caller,
-    offsets::{
-        Boundary, CommitOffset, Committed, GetEarliestTime, GetMaxOffset, GetMinOffset,
-        QueryOffset, SearchOffset,
-    },
+use raftmq_groups::offsets::{
+    Boundary, CommitOffset, Committed, GetEarliestTime, GetMaxOffset, GetMinOffset, QueryOffset,
+    SearchOffset,
 };
+use raftmq_node::access::Caller;
+use raftmq_remoting::{ExtFields, HeaderError, LanguageCode, RemotingCommand, ResponseCode, body};
 use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};

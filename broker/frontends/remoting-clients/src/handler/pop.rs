@@ -9,16 +9,14 @@ pub(super) mod receipt;
 use std::{pin::pin, time::Duration};
 
 use raftmq_auth::Permission;
+use raftmq_consume::pop::{
+    AwaitMessages, CountWaitingPops, Expression, PeekMessages, Polled, PopMessages, Popped, Queues,
+    RollBackPops, Start,
+};
+use raftmq_node::error::{Cause, Error};
 use raftmq_remoting::{
     ExtFields, RemotingCommand, ResponseCode,
     pop::{ORDERED_REVIVE_QUEUE_ID, OffsetInfo, OrderCountInfo},
-};
-use raftmq_service::{
-    error::{Cause, Error},
-    pop::{
-        AwaitMessages, CountWaitingPops, Expression, PeekMessages, Polled, PopMessages, Popped,
-        Queues, RollBackPops, Start,
-    },
 };
 use raftmq_shared::broker::Broker;
 

@@ -3,13 +3,13 @@
 use std::{pin::pin, time::Duration};
 
 use raftmq_auth::{Permission, signature};
+use raftmq_consume::pull::{
+    FilterSource, ForwardedFilters, Outcome, Pull, PullForwarder, PullResult, Pulled, Referral,
+    Status,
+};
 use raftmq_remoting::{
     LanguageCode, RemotingCommand, RequestCode, ResponseCode, body,
     sys_flag::{self, PULL_COMMIT_OFFSET, PULL_SUBSCRIPTION, PULL_SUSPEND},
-};
-use raftmq_service::pull::{
-    FilterSource, ForwardedFilters, Outcome, Pull, PullForwarder, PullResult, Pulled, Referral,
-    Status,
 };
 use raftmq_shared::{broker::Broker, forwarding};
 use tokio::time::Instant;

@@ -2,19 +2,19 @@
 
 use std::{sync::Arc, time::Duration};
 
+use raftmq_groups::clients::{Heartbeat, session};
+use raftmq_node::{
+    access::Caller,
+    channel::ClientChannel,
+    error::{Cause, Error},
+    leader::{Attempt, Tried},
+};
+use raftmq_produce::produce::{Preparation, SendMessage, Sent, Stored};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{HeartbeatData, ProducerData},
-    message_id, properties,
-    properties::{PROPERTY_REPLY_TO_CLIENT, Properties},
-};
-use raftmq_service::{
-    access::Caller,
-    channel::ClientChannel,
-    clients::{Heartbeat, session},
-    error::{Cause, Error},
-    leader::{Attempt, Tried},
-    produce::{Preparation, SendMessage, Sent, Stored},
+    message_id,
+    properties::{self, PROPERTY_REPLY_TO_CLIENT, Properties},
 };
 use raftmq_shared::broker::Broker;
 

@@ -1,10 +1,8 @@
 //! 36 CONSUMER_SEND_MSG_BACK.
 
+use raftmq_node::error::Cause;
+use raftmq_produce::produce::{Redelivery, SendBack};
 use raftmq_remoting::{ResponseCode, code::version};
-use raftmq_service::{
-    error::Cause,
-    produce::{Redelivery, SendBack},
-};
 use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};

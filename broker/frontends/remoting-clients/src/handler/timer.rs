@@ -1,6 +1,6 @@
 //! 370 RECALL_MESSAGE.
 
-use raftmq_service::timers::RecallMessage;
+use raftmq_produce::timers::RecallMessage;
 use raftmq_shared::broker::Broker;
 
 use super::{Handled, Request, success};

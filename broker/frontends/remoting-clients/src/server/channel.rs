@@ -4,16 +4,18 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use raftmq_host::budget::Account;
+use raftmq_node::{
+    access::{Caller, Permission},
+    channel::{
+        ClientChannel, Inspection, Notification, OffsetsReset, QueueOffsets, ReplyMessage, Report,
+        TransactionCheck,
+    },
+};
 use raftmq_remoting::{
     LanguageCode, RemotingCommand, RequestCode, ResponseCode,
     body::{self, ConsumerStatusBody, ResetOffsetBody},
     message_id,
     name::TRANSACTION_HALF_TOPIC,
-};
-use raftmq_service::access::{Caller, Permission};
-use raftmq_service::channel::{
-    ClientChannel, Inspection, Notification, OffsetsReset, QueueOffsets, ReplyMessage, Report,
-    TransactionCheck,
 };
 use raftmq_shared::relay;
 

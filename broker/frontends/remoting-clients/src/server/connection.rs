@@ -25,8 +25,8 @@ use raftmq_host::{
     when_woken::WhenWoken,
 };
 use raftmq_namesrv::{RouteRefresh, ZoneLimit};
+use raftmq_node::access::Caller;
 use raftmq_remoting::{RemotingCommand, RequestCode};
-use raftmq_service::access::Caller;
 use raftmq_shared::refusal::{Refusal, understood};
 use tokio::{
     sync::{Notify, oneshot, watch},
@@ -502,7 +502,7 @@ async fn idle(connection: &Connection, batch: &mut Outgoing) {
 
 #[cfg(test)]
 pub(super) fn test_caller() -> Caller {
-    use raftmq_service::access::{Identity, Listener, OpenAccess};
+    use raftmq_node::access::{Identity, Listener, OpenAccess};
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     Caller::new(
         Arc::new(OpenAccess),

@@ -1,21 +1,21 @@
 //! Decides which requests are handled here, which are forwarded to the leader, and which wait for one.
 //!
-//! A replica forwards requests that only the leader can answer; [`raftmq_service::leader`] holds and repeats them. On the leader, sends, acknowledgements and the
+//! A replica forwards requests that only the leader can answer; [`raftmq_node::leader`] holds and repeats them. On the leader, sends, acknowledgements and the
 //! ends of transactions need no task of their own: one task answers all that complete together.
 
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use raftmq_host::budget::Holder;
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_replica::raft::ForwardError;
-use raftmq_service::{
+use raftmq_node::{
     access::Caller,
     context::Context,
     error::{Cause, Error},
     leader::{Attempt, Policy, Repeat, Tried},
-    produce::{Preparation, ProduceService},
 };
+use raftmq_produce::produce::{Preparation, ProduceService};
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
+use raftmq_replica::raft::ForwardError;
 use raftmq_shared::{
     broker::Broker,
     forwarding,

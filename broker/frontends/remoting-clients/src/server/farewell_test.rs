@@ -5,18 +5,16 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::BytesMut;
 use futures::{StreamExt as _, stream::FuturesUnordered};
+use raftmq_groups::clients::session::{Client, Sessions};
 use raftmq_host::{
     budget::{BUDGET_BYTES_MIN, Budget, Holder},
     framing::frame_io,
     net::Stream,
 };
+use raftmq_node::channel::ClientChannel as _;
 use raftmq_remoting::{
     body::{ConsumerData, HeartbeatData},
     frame,
-};
-use raftmq_service::{
-    channel::ClientChannel as _,
-    clients::session::{Client, Sessions},
 };
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 

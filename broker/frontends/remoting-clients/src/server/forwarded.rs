@@ -11,13 +11,13 @@ use raftmq_host::{
     budget::{Account, Holder, NoRoom},
     framing::intake::REQUEST_COST_BYTES,
 };
-use raftmq_remoting::RemotingCommand;
-use raftmq_replica::raft::{ForwardHandler, ForwardOutcome};
-use raftmq_service::{
+use raftmq_node::{
     access::{Identity, Listener},
     context::Context,
     leader::Tried,
 };
+use raftmq_remoting::RemotingCommand;
+use raftmq_replica::raft::{ForwardHandler, ForwardOutcome};
 use raftmq_shared::{
     broker::Broker,
     forwarding,

@@ -3,7 +3,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use raftmq_service::{
+use raftmq_node::{
     access::{Action, Caller, Permission, Resource},
     error::Error,
     quotas::{QuotaService, Seat},

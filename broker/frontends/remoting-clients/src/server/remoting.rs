@@ -9,7 +9,7 @@ use raftmq_host::{
     lobby::Pass,
     net::{Accepted, Listener},
 };
-use raftmq_service::access::{self, Identity};
+use raftmq_node::access::{self, Identity};
 use raftmq_shared::{broker::Broker, proxy_protocol};
 use tokio::{sync::watch, time::sleep};
 

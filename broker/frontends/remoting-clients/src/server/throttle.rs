@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
+use raftmq_node::error::{Cause, Error};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_service::error::{Cause, Error};
 use raftmq_shared::refusal::may_follow_a_refusal;
 use tokio::time::{Instant, timeout};
 

@@ -3,16 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
+use raftmq_groups::clients::{
+    ClientPeers, ListConsumers, ListLocalConsumers,
+    elsewhere::{ListLocalFilters, LocalFilters},
+};
+use raftmq_node::access::{Authorized, Caller};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, ConsumerConnection, ConsumerListByGroup},
-};
-use raftmq_service::{
-    access::{Authorized, Caller},
-    clients::{
-        ClientPeers, ListConsumers, ListLocalConsumers,
-        elsewhere::{ListLocalFilters, LocalFilters},
-    },
 };
 use tokio::time::Instant;
 

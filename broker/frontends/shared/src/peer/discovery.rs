@@ -15,16 +15,16 @@ use std::{
 use futures::future::{BoxFuture, join_all};
 use raftmq_config::{BrokerConfig, Properties};
 use raftmq_host::net::{Net, resolve};
+use raftmq_maintenance::membership::ha::{
+    Candidate, TurnResponse,
+    find::{Discovery, Master, Other, Silence},
+};
 use raftmq_namesrv::{LEADER_BROKER_ID, Routes};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, ClusterInfo},
 };
 use raftmq_replica::raft::{Consensus, Seen, Visitor, see};
-use raftmq_service::membership::ha::{
-    Candidate, TurnResponse,
-    find::{Discovery, Master, Other, Silence},
-};
 use tokio::time::timeout;
 
 use super::{

@@ -1,6 +1,6 @@
 //! The responses to 906 and 907, which RocketMQ's tools read, and so do the other brokers of a broker name.
 
-use raftmq_service::membership::{Following, ReplicaProgress, Replication};
+use raftmq_maintenance::membership::{Following, ReplicaProgress, Replication};
 use serde::{Deserialize, Serialize};
 
 /// Field in the response to 906: store time of the newest message, 0 if there is none. Unit: ms since 1970.

@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join};
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_replica::raft::ForwardError;
-use raftmq_service::{
+use raftmq_node::{
     access::Caller,
     error::{Cause, Error},
     node::{
@@ -12,6 +10,8 @@ use raftmq_service::{
         ranking::Standing,
     },
 };
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
+use raftmq_replica::raft::ForwardError;
 use tokio::time::Instant;
 
 use super::PeerClient;

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use raftmq_console::MemberChange;
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
-use raftmq_replica::raft::ForwardError;
-use raftmq_service::{
+use raftmq_maintenance::membership::{
+    AddLearner, ChangeVoters, MembershipService, RemoveLearner, TransferLeader,
+};
+use raftmq_node::{
     access::{Action, Caller, Permission},
     error::Cause,
-    membership::{AddLearner, ChangeVoters, MembershipService, RemoveLearner, TransferLeader},
 };
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
+use raftmq_replica::raft::ForwardError;
 use tokio::time::{Instant, timeout};
 
 use crate::{broker::Broker, forwarding};

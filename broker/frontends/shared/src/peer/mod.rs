@@ -34,9 +34,10 @@ pub mod transactions;
 
 use std::{net::SocketAddr, sync::Arc};
 
+use raftmq_consume::messages::TracePeers;
+use raftmq_produce::transactions::TransactionPeers;
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::raft::{Consensus, ForwardError};
-use raftmq_service::{messages::TracePeers, transactions::TransactionPeers};
 use tokio::time::Instant;
 
 /// Sends this member's own requests to the others.

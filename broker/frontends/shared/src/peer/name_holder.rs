@@ -3,12 +3,12 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
+use raftmq_maintenance::membership::{GroupCard, Holder};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, ClusterInfo},
 };
 use raftmq_replica::raft::is_recovered;
-use raftmq_service::membership::{GroupCard, Holder};
 use tokio::time::{sleep, timeout};
 
 use crate::broker::Broker;

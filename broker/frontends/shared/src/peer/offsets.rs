@@ -1,13 +1,11 @@
 //! Offsets between members: the leader announces resets, and a slave hands over what it has held for its master.
 
 use futures::future::BoxFuture;
+use raftmq_groups::offsets::{AdoptOffsets, AnnounceReset, HeldOffset, OffsetPeers};
+use raftmq_node::access::Caller;
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, ResetOffsetBody},
-};
-use raftmq_service::{
-    access::Caller,
-    offsets::{AdoptOffsets, AnnounceReset, HeldOffset, OffsetPeers},
 };
 use tokio::time::Instant;
 

@@ -1,8 +1,9 @@
 //! A former leader's request to give back the messages that it has popped and not sent.
 
 use bytes::Bytes;
+use raftmq_consume::pop::GiveBack;
+use raftmq_node::access::Caller;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_service::{access::Caller, pop::GiveBack};
 use tokio::time::Instant;
 
 use super::PeerClient;

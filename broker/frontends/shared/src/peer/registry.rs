@@ -7,17 +7,17 @@ use std::{
 };
 
 use futures::future::{BoxFuture, join_all};
+use raftmq_catalog::catalog::NamePeers;
 use raftmq_host::limits::NAMESRV_CONFIRM_TIMEOUT;
 use raftmq_namesrv::{Routes, Told};
+use raftmq_node::{
+    node::Node,
+    registry::{ListStarts, Registry, StartList, Untold},
+};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, ClusterInfo, ConsumerOffsetSerializeWrapper, QueueData, TopicRouteData},
     message::body_crc,
-};
-use raftmq_service::{
-    catalog::{ListStarts, Registry, StartList, Untold},
-    cluster::NamePeers,
-    node::Node,
 };
 use tokio::time::timeout;
 

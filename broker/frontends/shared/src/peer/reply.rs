@@ -1,12 +1,9 @@
 //! The leader has another member push a reply to a requester that is connected there.
 
 use futures::future::BoxFuture;
+use raftmq_node::{access::Caller, channel::ReplyMessage};
+use raftmq_produce::produce::{PushReply, ReplyPeers};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_service::{
-    access::Caller,
-    channel::ReplyMessage,
-    produce::{PushReply, ReplyPeers},
-};
 use tokio::time::Instant;
 
 use super::PeerClient;

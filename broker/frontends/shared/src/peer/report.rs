@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use raftmq_monitoring::monitoring::{
+    ReportPeers, ReportToMember,
+    report::{Question, Report},
+};
+use raftmq_node::access::Caller;
 use raftmq_remoting::{RemotingCommand, ResponseCode, body};
 use raftmq_replica::raft::ForwardError;
-use raftmq_service::{
-    access::Caller,
-    monitoring::{
-        ReportPeers, ReportToMember,
-        report::{Question, Report},
-    },
-};
 use tokio::time::Instant;
 
 use super::{PeerClient, membership::MEMBER_REPORT};

@@ -2,12 +2,10 @@
 
 use futures::future::BoxFuture;
 use raftmq_auth::Credentials;
+use raftmq_catalog::settings::SettingsPeers;
 use raftmq_config::Properties;
+use raftmq_node::access::{Identity, Listener};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_service::{
-    access::{Identity, Listener},
-    settings::SettingsPeers,
-};
 use tokio::time::Instant;
 
 use super::PeerClient;

@@ -1,11 +1,9 @@
 //! A member that traces a message asks the others for the pulls and the consumers that they have seen.
 
 use futures::future::BoxFuture;
+use raftmq_consume::messages::{AskSightings, Sightings, TracePeers};
+use raftmq_node::access::Caller;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
-use raftmq_service::{
-    access::Caller,
-    messages::{AskSightings, Sightings, TracePeers},
-};
 use tokio::time::Instant;
 
 use super::PeerClient;

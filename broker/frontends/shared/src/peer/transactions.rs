@@ -1,12 +1,10 @@
 //! The leader has another member ask its producers about open transactions.
 
 use futures::future::BoxFuture;
+use raftmq_node::access::Caller;
+use raftmq_produce::transactions::{CheckForLeader, CheckResult, TransactionPeers};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
 use raftmq_replica::raft::ForwardError;
-use raftmq_service::{
-    access::Caller,
-    transactions::{CheckForLeader, CheckResult, TransactionPeers},
-};
 use tokio::time::Instant;
 
 use super::PeerClient;

@@ -1,16 +1,14 @@
 //! Assigns queues to consumers: 400 QUERY_ASSIGNMENT, 401 SET_MESSAGE_REQUEST_MODE,
 //! 402 GET_ALL_MESSAGE_REQUEST_MODE.
 
+use raftmq_consume::pop::{Assignment, ListRequestModes, QueryAssignment, SetRequestMode};
+use raftmq_node::error::Cause;
 use raftmq_remoting::{
     ResponseCode,
     body::{
         self, MessageQueueAssignment, MessageRequestModes, QueryAssignmentRequest,
         QueryAssignmentResponse,
     },
-};
-use raftmq_service::{
-    error::Cause,
-    pop::{Assignment, ListRequestModes, QueryAssignment, SetRequestMode},
 };
 use raftmq_shared::{
     broker::Broker,

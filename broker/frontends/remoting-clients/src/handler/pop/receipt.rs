@@ -2,15 +2,17 @@
 //! BATCH_ACK_MESSAGE, 200053 CHANGE_MESSAGE_INVISIBLETIME.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use raftmq_consume::pop::{
+    AckMessage, AckMessages, ChangeInvisibleTime, OffsetSet, QueueAck, Receipt,
+};
+use raftmq_node::{
+    access::Caller,
+    error::{Cause, Error},
+};
 use raftmq_remoting::{
     ExtFields, ResponseCode,
     body::{BatchAck, BatchAckRequest},
     pop::{ORDERED_REVIVE_QUEUE_ID, PopSource},
-};
-use raftmq_service::{
-    access::Caller,
-    error::{Cause, Error},
-    pop::{AckMessage, AckMessages, ChangeInvisibleTime, OffsetSet, QueueAck, Receipt},
 };
 use raftmq_shared::{
     broker::Broker,
