@@ -2,7 +2,7 @@
 
     inline_crates.py CRATE.json [OTHER.json...]
 
-cargo-semver-checks reads one crate at a time, so it would take an item that has moved to a new crate for removed.
+cargo-semver-checks reads one crate at a time, so it would take an item that has moved to another crate for removed.
 """
 
 import json
