@@ -5,16 +5,15 @@ use std::{future::pending, sync::Arc};
 use futures::future::BoxFuture;
 use raftmq_auth::{Permission, User};
 use raftmq_host::budget::{Account, BUDGET_BYTES_MIN, Budget};
+use raftmq_maintenance::membership::MemberChange;
+use raftmq_monitoring::monitoring::report::{Question, Report};
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::machine::Machine;
 use raftmq_store::{StoreError, timer::TimerUnit};
 use raftmq_telemetry::status::{ArchiveStatus, RaftStatus};
 use tokio::sync::watch;
 
-use crate::{
-    authenticator::Visitor,
-    report::{MemberChange, Question, Report},
-};
+use crate::authenticator::Visitor;
 
 /// Where to send a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -148,8 +148,9 @@ fn path(points: &[(u64, f64)], count: usize) -> (String, String) {
 
 #[cfg(test)]
 mod tests {
+    use raftmq_monitoring::monitoring::report::Sample;
+
     use super::*;
-    use crate::report::Sample;
 
     #[test]
     fn scales_end_at_round_numbers() {

@@ -19,7 +19,6 @@ mod members;
 mod overview;
 mod page;
 mod read;
-mod report;
 mod surveys;
 mod text;
 
@@ -27,4 +26,5 @@ pub use access::{Access, Recipient, Settings};
 pub use authenticator::{Authenticator, SignInError, Visitor};
 pub use guard::cookies;
 pub use page::{router, router_with_admission, router_with_sign_in};
-pub use report::{Election, Lag, MemberChange, Question, Repair, Report, Sample};
+pub use raftmq_maintenance::membership::MemberChange;
+pub use raftmq_monitoring::monitoring::report::{Election, Lag, Question, Repair, Report, Sample};

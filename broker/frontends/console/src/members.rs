@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use raftmq_maintenance::membership::MemberChange;
+use raftmq_monitoring::monitoring::report::Report;
 use serde::Deserialize;
 
 use crate::{
     overview::{MemberRow, Overview},
-    report::{MemberChange, Report},
     text::{Count, Size, node_name},
 };
 

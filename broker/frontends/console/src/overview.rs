@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
+use raftmq_monitoring::monitoring::report::{Election, Question, Report, Sample};
 use raftmq_telemetry::status::{Member, RaftStatus};
 use tokio::{
     sync::Mutex,
@@ -11,7 +12,6 @@ use tokio::{
 
 use crate::{
     access::Access,
-    report::{Election, Question, Report, Sample},
     text::{node_name, percent},
 };
 
@@ -325,8 +325,9 @@ fn health(status: &RaftStatus, members: &[(bool, &Member)], reports: &[Option<Re
 
 #[cfg(test)]
 mod tests {
+    use raftmq_monitoring::monitoring::report::Lag;
+
     use super::*;
-    use crate::report::Lag;
 
     fn status() -> RaftStatus {
         let mut status = raftmq_telemetry::status::sample::leader();

@@ -10,6 +10,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use raftmq_client::{Asker, ClientError, listed_brokers, names_by_server, survey};
+use raftmq_monitoring::monitoring::report::Sample;
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{self, ClusterInfo},
@@ -24,7 +25,6 @@ use crate::{
     access::{Access, Recipient},
     overview::FRESH,
     read::{shows_group, shows_topic},
-    report::Sample,
 };
 
 /// Age up to which a survey is shown while the next one is under way.

@@ -2,8 +2,8 @@
 //! authorized, calls a service, and encodes the result.
 //!
 //! No message passes through this crate, so only packages optimise it. Its entry points return boxed futures, because an
-//! async function would be compiled once more in the crate that awaits it. It is a part of `raftmq_frontend`, and may
-//! change in any release.
+//! async function would be compiled once more in the crate that awaits it. It may change
+//! in any release.
 
 #![doc(hidden)]
 

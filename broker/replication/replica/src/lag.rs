@@ -2,6 +2,8 @@
 //!
 //! Each function locks the state for one topic at most.
 
+mod unread_lite;
+
 use std::sync::Arc;
 
 use raftmq_remoting::name;
@@ -12,6 +14,8 @@ use raftmq_state::{
 
 use raftmq_store::StoreError;
 
+#[doc(hidden)]
+pub use self::unread_lite::{unbegun_lite_topics, unread_lite_topics};
 use crate::machine::Machine;
 
 /// Lite topics examined under one lock of the state.

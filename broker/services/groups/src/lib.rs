@@ -4,4 +4,6 @@
 
 pub mod clients;
 pub mod locks;
+#[doc(hidden)]
+pub mod modes;
 pub mod offsets;

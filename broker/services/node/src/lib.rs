@@ -4,16 +4,12 @@
 //! Hidden items are for the crates of this repository alone, and may change in any release.
 
 pub mod access;
-#[doc(hidden)]
-pub mod arrivals;
 pub mod auth;
 pub mod autocreate;
 #[doc(hidden)]
 pub mod catalog_records;
 pub mod channel;
 pub mod context;
-#[doc(hidden)]
-pub mod dead_letters;
 pub mod error;
 #[doc(hidden)]
 pub mod filter;
@@ -33,5 +29,3 @@ pub mod stats;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod testing;
-#[doc(hidden)]
-pub mod unread_lite;

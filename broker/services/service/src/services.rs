@@ -245,6 +245,7 @@ impl Services {
             },
             Arc::clone(&starts),
             Arc::clone(&catalog) as _,
+            Arc::clone(produce.arrivals()),
         ));
 
         let membership = Arc::new(MembershipService::new(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::{extract::Extension, http::HeaderMap, response::Response};
+use raftmq_monitoring::monitoring::report::{Election, Repair, Sample};
 use raftmq_remoting::body::{GroupTotals, TopicSelection};
 use raftmq_telemetry::{
     health::{Cause, Finding},
@@ -15,7 +16,6 @@ use crate::{
     chart::{Chart, draw},
     overview::{Health, MemberRow, Overview},
     read::{shows_topic, topics::Kind},
-    report::{Election, Repair, Sample},
     text::{Latency, Rate, encoded, node_name},
 };
 

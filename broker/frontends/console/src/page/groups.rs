@@ -13,6 +13,7 @@ use axum::{
 };
 use futures::future::join_all;
 use raftmq_auth::{Action, Permission};
+use raftmq_monitoring::monitoring::report::Question;
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{
@@ -36,7 +37,6 @@ use crate::{
     chart::{self, Chart},
     overview::Overview,
     read::{Found, ROWS_MAX, groups::Progress, has_text, largest, page_of},
-    report::Question,
     text::{Span, Time, encoded, since},
 };
 

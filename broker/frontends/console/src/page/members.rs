@@ -9,6 +9,7 @@ use axum::{
     response::Response,
 };
 use raftmq_auth::{Action, Permission};
+use raftmq_monitoring::monitoring::report::Report;
 use serde::Deserialize;
 
 use super::{Console, Frame, Problem, confirm::Confirmation, done, render};
@@ -16,7 +17,6 @@ use crate::{
     guard::Change,
     members::{self, Plan, Step, Wanted},
     overview::{MemberRow, Overview},
-    report::Report,
 };
 
 /// Path of the members page.

@@ -8,6 +8,7 @@ use axum::{
     http::HeaderMap,
     response::Response,
 };
+use raftmq_monitoring::monitoring::report::Question;
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{self, TopicConfig, TopicList, TopicSelection, TopicTotals},
@@ -24,7 +25,6 @@ use crate::{
         Found,
         topics::{self, Kind},
     },
-    report::Question,
     text::{Rate, encoded},
 };
 

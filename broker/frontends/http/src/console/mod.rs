@@ -10,9 +10,13 @@ use axum::Router;
 use futures::future::{BoxFuture, OptionFuture};
 use raftmq_auth::User;
 use raftmq_catalog::{metadata::ForgetRoute, users::ListUsers};
-use raftmq_console::{Access, MemberChange, Question, Recipient, Report, Settings, Visitor};
+use raftmq_console::{Access, Recipient, Settings, Visitor};
 use raftmq_host::budget::Account;
-use raftmq_monitoring::monitoring::{GetReport, ViewCluster, VisitBroker};
+use raftmq_maintenance::membership::MemberChange;
+use raftmq_monitoring::monitoring::{
+    GetReport, ViewCluster, VisitBroker,
+    report::{Question, Report},
+};
 use raftmq_node::access::{Action, Caller, Permission};
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::machine::Machine;

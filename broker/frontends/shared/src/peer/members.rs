@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use raftmq_console::MemberChange;
 use raftmq_maintenance::membership::{
-    AddLearner, ChangeVoters, MembershipService, RemoveLearner, TransferLeader,
+    AddLearner, ChangeVoters, MemberChange, MembershipService, RemoveLearner, TransferLeader,
 };
 use raftmq_node::{
     access::{Action, Caller, Permission},

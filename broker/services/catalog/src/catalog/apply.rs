@@ -27,8 +27,8 @@ use std::{
 };
 
 use futures::future::join_all;
+use raftmq_groups::modes::mode_key;
 use raftmq_node::{
-    catalog_records::modes::mode_key,
     error::{Cause, Error},
     registry::exchange::Exchange,
 };

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
+use raftmq_groups::modes::MODES;
 use raftmq_node::{
-    catalog_records::modes::MODES,
     error::{Cause, Error},
     registry::exchange::{Exchange, Inventory, Standing},
 };

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use raftmq_node::{
-    catalog_records::modes::{MODES, mode_key},
-    error::Error,
-};
+use raftmq_groups::modes::{MODES, mode_key};
+use raftmq_node::error::Error;
 use raftmq_remoting::body::SubscriptionGroupConfig;
 use raftmq_state::{Command, State, catalog::Kind, changed_attributes};
 use serde::{Deserialize, Serialize};

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use raftmq_groups::offsets::ForgetName;
+use raftmq_groups::{modes::MODES, offsets::ForgetName};
 use raftmq_host::process::random_number;
 use raftmq_node::{
     access::Authorized,
-    catalog_records::modes::MODES,
     error::{Cause, Error},
     node::startup::Stage,
     registry::exchange::{Exchange, Standing},

@@ -3,16 +3,18 @@
 use std::collections::BTreeSet;
 
 use futures::future::{BoxFuture, join_all};
+use raftmq_groups::modes::{MODES, ModeStore, mode_key};
 use raftmq_host::process::random_number;
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
-    catalog_records::modes::{MODES, ModeStore, mode_key},
     error::{Cause, Error},
 };
-use raftmq_remoting::body::{
-    CatalogAnswer, CatalogRequest, Presence, SubscriptionGroupConfig, TopicConfig, TopicPatch,
+use raftmq_remoting::{
+    body::{
+        CatalogAnswer, CatalogRequest, Presence, SubscriptionGroupConfig, TopicConfig, TopicPatch,
+    },
+    message::body_crc,
 };
-use raftmq_remoting::message::body_crc;
 use raftmq_state::{Command, catalog::Kind};
 
 use super::{

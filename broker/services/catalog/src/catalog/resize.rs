@@ -35,10 +35,12 @@ use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use raftmq_node::{
     error::{Cause, Error},
     registry::exchange::{Backlog, Exchange, Served},
-    unread_lite::unread_lite_topics,
 };
 use raftmq_remoting::name::is_system_group;
-use raftmq_replica::{lag, machine::Machine};
+use raftmq_replica::{
+    lag::{self, unread_lite_topics},
+    machine::Machine,
+};
 use raftmq_state::{
     State,
     catalog::{Kind, Layout, Phase, Version},

@@ -5,10 +5,10 @@ use std::{collections::BTreeSet, sync::Arc};
 use futures::future::BoxFuture;
 use raftmq_groups::{
     clients::subscriptions,
+    modes::forget_request_modes,
     offsets::{commits::OffsetCommits, mover::Mover},
 };
 use raftmq_node::{
-    catalog_records::modes::forget_request_modes,
     error::{Cause, Error},
     node::Node,
 };

@@ -8,10 +8,10 @@ use std::{
 
 use raftmq_node::{
     access::{Authorized, Caller, Operation, Permission},
-    dead_letters::Redriven,
     error::Error,
     lookup::guarding_topic,
 };
+use raftmq_produce::dead_letters::Redriven;
 use raftmq_remoting::{
     body::{ListedMessage, MessageList, MessageSelection},
     compression,

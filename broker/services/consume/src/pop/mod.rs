@@ -31,15 +31,17 @@ mod waits;
 use std::sync::{Arc, atomic::AtomicU64};
 
 use futures::future::BoxFuture;
+pub use raftmq_groups::modes::forget_request_modes;
 use raftmq_groups::{
     clients::ClientService,
+    modes::ModeStore,
     offsets::{moves::PendingMoves, starts::Starts},
 };
-pub use raftmq_node::catalog_records::modes::forget_request_modes;
 use raftmq_node::{
-    access::Authorized, catalog_records::modes::ModeStore, filter::FilterParser, node::Node,
-    quotas::QuotaService, registry::Registry, stats::Stats,
+    access::Authorized, filter::FilterParser, node::Node, quotas::QuotaService, registry::Registry,
+    stats::Stats,
 };
+use raftmq_produce::arrivals::Arrivals;
 use raftmq_replica::long_poll::LongPoll;
 
 pub(crate) use self::checks::check_enabled;
@@ -82,6 +84,7 @@ pub struct PopService {
     parts: PopParts,
     starts: Arc<Starts>,
     modes: Arc<dyn ModeStore>,
+    arrivals: Arc<Arrivals>,
     waits: Arc<PopWaits>,
     acks: Arc<Acks>,
     activity: lite::Activity,
@@ -92,13 +95,19 @@ pub struct PopService {
 
 impl PopService {
     #[doc(hidden)]
-    pub fn new(parts: PopParts, starts: Arc<Starts>, modes: Arc<dyn ModeStore>) -> Self {
+    pub fn new(
+        parts: PopParts,
+        starts: Arc<Starts>,
+        modes: Arc<dyn ModeStore>,
+        arrivals: Arc<Arrivals>,
+    ) -> Self {
         let waits = Arc::<PopWaits>::default();
         Self {
             acks: Arc::new(Acks::new(Arc::clone(&parts.node), Arc::clone(&waits))),
             parts,
             starts,
             modes,
+            arrivals,
             waits,
             activity: lite::Activity::default(),
             leases: Leases::default(),

@@ -1,10 +1,10 @@
 //! Whether a group pops or pulls a topic. The modes are stored in the replicated key-value table.
 
 use raftmq_config::ConsumeMode;
+use raftmq_groups::modes::{MODES, mode_key};
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
     autocreate::find_or_create_group,
-    catalog_records::modes::{MODES, mode_key},
     error::{Cause, Error},
     node::Node,
 };

@@ -5,7 +5,6 @@ use std::{future::pending, net::SocketAddr, pin::pin, sync::Arc, time::Duration}
 use raftmq_groups::clients::{activity::Way, filters::Asker};
 use raftmq_node::{
     access::Authorized,
-    arrivals::Arrival,
     context::Context,
     error::{Cause, Error},
     filter::{Subscription, TagCheck},
@@ -13,6 +12,7 @@ use raftmq_node::{
     node::Node,
     quotas::Amount,
 };
+use raftmq_produce::arrivals::Arrival;
 use raftmq_state::lite::queue_name;
 use tokio::{
     sync::Notify,
@@ -167,8 +167,7 @@ impl PopService {
             topic,
             queue_id,
         } = pop.queues;
-        let arrivals = &self.parts.node.arrivals;
-        arrivals.listen(group, topic, queue_id).next().await
+        self.arrivals.listen(group, topic, queue_id).next().await
     }
 
     /// Takes messages once the quotas allow it. The wait comes first, so that it costs none of their invisible time.

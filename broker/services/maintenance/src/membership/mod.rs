@@ -11,6 +11,7 @@ mod full_disk;
 pub mod ha;
 #[doc(hidden)]
 pub mod levels;
+mod member_change;
 mod name_holder;
 mod peers;
 mod preferred;
@@ -36,6 +37,7 @@ pub use self::{
     comparison::{LogDigest, ReadDigest},
     drain::{DrainStatus, GetDrain, SetDrain},
     ha::promote::{GetPromotion, Promote, Promotion},
+    member_change::MemberChange,
     name_holder::{GroupCard, Holder},
     peers::{Condition, MemberPeers},
     status::{Following, GetMaster, GetReplication, MasterInfo, ReplicaProgress, Replication},

@@ -28,10 +28,12 @@ use std::{
     sync::Arc,
 };
 
-use raftmq_node::unread_lite::unbegun_lite_topics;
 use raftmq_produce::timers::Upcoming;
 use raftmq_remoting::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC, is_retry_topic};
-use raftmq_replica::{lag, machine::Machine};
+use raftmq_replica::{
+    lag::{self, unbegun_lite_topics},
+    machine::Machine,
+};
 use raftmq_state::{
     State, TimerPlace,
     kept::QueueName,

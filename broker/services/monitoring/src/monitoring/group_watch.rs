@@ -7,14 +7,12 @@ use std::{
 };
 
 use raftmq_groups::clients::session::Sessions;
-use raftmq_node::{
-    dead_letters::Redriven,
-    node::{
-        Node,
-        losses::{Gap, REPORTED_MS},
-        purged,
-    },
+use raftmq_node::node::{
+    Node,
+    losses::{Gap, REPORTED_MS},
+    purged,
 };
+use raftmq_produce::dead_letters::Redriven;
 use raftmq_remoting::name;
 use raftmq_replica::{lag, machine::Machine};
 use raftmq_telemetry::health::{Cause, GroupTrouble};

@@ -4,9 +4,9 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use raftmq_node::{
     access::{Action, Authorized, Caller, Operation, Permission},
-    dead_letters::Redriven,
     error::Error,
 };
+use raftmq_produce::dead_letters::Redriven;
 use raftmq_remoting::{body::GroupTotals, name};
 use raftmq_replica::{lag, machine::Machine};
 use raftmq_store::StoreError;

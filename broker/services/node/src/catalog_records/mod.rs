@@ -1,7 +1,8 @@
 //! What the records of the shared catalog say. Sends and pulls read them from the replicated state, and the catalog
 //! service changes them. A new field needs a new feature level.
+//!
+//! They are not in that service, because it depends on the services that send and pull.
 
-pub mod modes;
 pub mod roster;
 pub mod topic;
 

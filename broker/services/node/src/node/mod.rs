@@ -53,7 +53,6 @@ use tokio::{
 };
 
 use crate::{
-    arrivals::Arrivals,
     error::{Cause, Error},
     node::{
         disk_queue::DiskQueue,
@@ -122,8 +121,6 @@ pub struct Node {
     pub startup: startup::Startup,
     #[doc(hidden)]
     pub opened: opened::Opened,
-    #[doc(hidden)]
-    pub arrivals: Arrivals,
     branch: Mutex<branch::KnownBranch>,
     /// Which messages the other voters have purged.
     peer_logs: PeerLogs,
@@ -172,7 +169,6 @@ impl Node {
             sizes: sizes::Sizes::default(),
             startup: startup::Startup::default(),
             opened: opened::Opened::default(),
-            arrivals: Arrivals::default(),
             branch: Mutex::default(),
             peer_logs: PeerLogs::default(),
             started: Instant::now(),

@@ -32,7 +32,7 @@ pub use self::{
     retry::{Redelivery, dead_letter},
     send_back::SendBack,
 };
-use crate::dedup::Dedup;
+use crate::{arrivals::Arrivals, dedup::Dedup};
 
 /// Checks messages, writes them to the log, and counts them.
 #[derive(Debug)]
@@ -45,6 +45,7 @@ pub struct ProduceService {
     sessions: Arc<Sessions>,
     peers: Arc<dyn ReplyPeers>,
     dedup: Arc<Dedup>,
+    arrivals: Arc<Arrivals>,
     /// Generates unique keys for messages that have none.
     unique_keys: UniqueKeys,
 }
@@ -63,6 +64,7 @@ impl ProduceService {
         Self {
             unique_keys: UniqueKeys::new(node.store_host.ip()),
             dedup: Arc::new(Dedup::new(Arc::clone(&node))),
+            arrivals: Arc::default(),
             node,
             stats,
             in_sync,
@@ -76,6 +78,11 @@ impl ProduceService {
     #[doc(hidden)]
     pub fn dedup(&self) -> &Arc<Dedup> {
         &self.dedup
+    }
+
+    #[doc(hidden)]
+    pub fn arrivals(&self) -> &Arc<Arrivals> {
+        &self.arrivals
     }
 
     /// Returns the background tasks.

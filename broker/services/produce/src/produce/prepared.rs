@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 
-use raftmq_node::{arrivals::Announcement, error::Error, node::Node};
+use raftmq_node::{error::Error, node::Node};
 use raftmq_remoting::{message::MessageRecord, name};
 use raftmq_state::EncodedCommand;
 
-use super::checks::illegal;
+use super::{ProduceService, checks::illegal};
 use crate::{
+    arrivals::Announcement,
     dedup::Keys,
     timers::{
         delay::detour,
@@ -47,11 +48,12 @@ impl Prepared {
     }
 
     /// Reserves places in the next entry for the pops that wait for this message.
-    pub(super) fn announce(&self, node: &Node) -> Announcement {
+    pub(super) fn announce(&self, service: &ProduceService) -> Announcement {
         let (topic, bytes) = (self.summary.topic.as_str(), self.summary.bytes);
         let announce = |queue_id| {
-            node.arrivals
-                .announce(&node.proposer, (topic, queue_id), bytes)
+            service
+                .arrivals
+                .announce(&service.node.proposer, (topic, queue_id), bytes)
         };
         self.arrives_in.map(announce).unwrap_or_default()
     }

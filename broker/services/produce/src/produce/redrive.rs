@@ -6,7 +6,6 @@ use bytes::{Bytes, BytesMut};
 use raftmq_groups::clients::activity::Way;
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
-    dead_letters::{Redriven, key_of},
     error::{Cause, Error},
     node::Node,
 };
@@ -27,6 +26,7 @@ use super::{
     moved,
     send_back::writable_queues,
 };
+use crate::dead_letters::{Redriven, key_of};
 
 /// One request sends at most this many messages, in one entry of the log.
 const MESSAGES_MAX: usize = 1_000;

@@ -8,7 +8,6 @@ use std::{mem, sync::Arc, time::Duration};
 
 use raftmq_node::{
     access::{Authorized, Caller, Listener, Operation},
-    arrivals::Announcement,
     autocreate::ensure_topic_for_send,
     error::{Cause, Error},
     in_sync::Wanted,
@@ -34,6 +33,7 @@ use super::{
     prepared::{Preparation, Prepared, Summary},
 };
 use crate::{
+    arrivals::Announcement,
     dedup::{self, Keys, Ticket, Verdict},
     timers::recall::recall_handle,
 };
@@ -93,7 +93,7 @@ impl ProduceService {
                 return Box::pin(self.repeated(prepared.summary, originals, started)).await;
             }
         };
-        let announcement = prepared.announce(&self.node);
+        let announcement = prepared.announce(self);
         let Prepared {
             command,
             summary,
@@ -131,7 +131,7 @@ impl ProduceService {
         let service = O::as_ref(owner);
         match service.dedup.admit_new(prepared.keys.take()) {
             Ok(ticket) => {
-                let announcement = prepared.announce(&service.node);
+                let announcement = prepared.announce(service);
                 Self::proposal(owner, prepared, ticket, started, done)
                     .submit(&service.node.proposer);
                 announcement.send();
@@ -183,7 +183,7 @@ impl ProduceService {
             match verdict {
                 Ok(Verdict::New(ticket)) => {
                     entry.bytes += prepared.command.len();
-                    entry.announcements.push(prepared.announce(&service.node));
+                    entry.announcements.push(prepared.announce(service));
                     entry
                         .proposals
                         .push(Self::proposal(owner, prepared, ticket, started, done));

@@ -1,8 +1,7 @@
-//! What members exchange for their consoles, as JSON.
+//! A change of the members as a console asks for it. It travels to the leader as JSON.
 
 use std::{collections::BTreeSet, fmt};
 
-pub use raftmq_monitoring::monitoring::report::{Election, Lag, Question, Repair, Report, Sample};
 use raftmq_telemetry::health::{node_name, node_names};
 use serde::{Deserialize, Serialize};
 

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use raftmq_replica::{lag, machine::Machine};
 use raftmq_state::lite;
+
+use crate::{lag, machine::Machine};
 
 /// How many are looked at while the state is locked.
 const LITE_TOPICS_AT_A_TIME: usize = 1024;

@@ -3,9 +3,8 @@
 use std::fmt::Debug;
 
 use futures::future::BoxFuture;
+use raftmq_node::{error::Error, node::Node};
 use raftmq_state::{Command, State};
-
-use crate::{error::Error, node::Node};
 
 /// Namespace of the modes in the key-value table.
 pub const MODES: &str = "messageRequestMode";
@@ -52,10 +51,10 @@ fn keys_with(state: &State, name: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use raftmq_node::testing::state_with;
     use raftmq_remoting::body::TopicConfig;
 
     use super::*;
-    use crate::testing::state_with;
 
     #[test]
     fn modes_go_with_their_topic_or_their_group() {
