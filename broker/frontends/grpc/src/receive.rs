@@ -7,7 +7,9 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
 use raftmq_consume::pop::{
-    Expression, Polled, PopMessages, Popped, PoppedQueue, Queues, Start, lite::PopLite,
+    Expression, Polled, PopMessages, Popped, Queues, Start,
+    attempts::{Attempt, Attempts},
+    lite::PopLite,
 };
 use raftmq_host::{
     budget::{Holder, NoRoom, Permit},
@@ -18,10 +20,7 @@ use raftmq_proto::v2::{
     ChangeInvisibleDurationRequest, Code, FilterExpression, FilterType, Message,
     ReceiveMessageRequest, Resource,
 };
-use raftmq_remoting::{
-    message::{MessageView, views},
-    properties::PROPERTY_LITE_TOPIC,
-};
+use raftmq_remoting::{message::views, properties::PROPERTY_LITE_TOPIC};
 use raftmq_state::lite::GroupSettings;
 use tokio::{
     runtime,
@@ -291,7 +290,7 @@ impl Drop for Running {
 /// What becomes of a popped message that the client does not get.
 #[derive(Clone, Copy)]
 enum Withheld {
-    /// An ordered message has used up its attempts. Others become dead letters when they are due again.
+    /// See [`Attempt::Exhausted`].
     Exhausted,
     GivenBack,
 }
@@ -358,11 +357,9 @@ impl Poll {
         group.is_some_and(|group| GroupSettings(&group).parent().is_some())
     }
 
-    /// Returns how often the group gets a message, if it consumes in order.
-    fn ordered_attempts(&self) -> Option<i32> {
-        let group = &self.gateway.broker.node.group(&self.asked.group)?;
-        (group.consume_message_orderly || GroupSettings(group).parent().is_some())
-            .then(|| group.retry_max_times.max(0).saturating_add(1))
+    fn attempts(&self) -> Attempts {
+        let group = self.gateway.broker.node.group(&self.asked.group);
+        group.map_or(Attempts::UNLIMITED, |group| Attempts::of(&group))
     }
 
     /// Returns `None` if the client has left or changed its filter.
@@ -380,7 +377,7 @@ impl Poll {
                 .unwrap_or_else(|| broker.config().grpc_invisible_ms),
             wait: self.time_left(),
             start: Start::Newest,
-            order: self.ordered_attempts().map(|_| asked.attempt_id.as_str()),
+            order: self.attempts().is_ordered.then_some(&asked.attempt_id),
             filter: Some(expression_of(&asked.filter)),
         };
         let needed = Permission::to_consume(&asked.group, &asked.topic);
@@ -407,7 +404,7 @@ impl Poll {
         is_lite: bool,
         memory: &mut Vec<Result<Permit, NoRoom>>,
     ) -> (Vec<Message>, Vec<(String, Withheld)>) {
-        let attempts_max = self.ordered_attempts().unwrap_or(i32::MAX);
+        let attempts = self.attempts();
         let (mut messages, mut withheld, mut bytes) = (Vec::new(), Vec::new(), 0);
         for queue in &popped.queues {
             messages.reserve(queue.offsets.len());
@@ -421,13 +418,11 @@ impl Poll {
                         .flatten(),
                 }
                 .text();
-                let attempt = attempt_of(queue, &view);
+                let attempt = attempts.judge(queue, view.queue_offset(), view.reconsume_times());
                 let is_short = memory.last().is_some_and(Result::is_err);
                 if bytes >= ANSWER_BYTES || is_short {
                     withheld.push((handle, Withheld::GivenBack));
-                } else if attempt > attempts_max {
-                    withheld.push((handle, Withheld::Exhausted));
-                } else {
+                } else if let Attempt::Number(attempt) = attempt {
                     let mut message = outgoing::message(&queue.records, &view);
                     if message.body.len() > view.body().len() {
                         let metrics = &self.gateway.broker.metrics;
@@ -446,6 +441,8 @@ impl Poll {
                     system.delivery_attempt = Some(attempt);
                     bytes += message.body.len();
                     messages.push(message);
+                } else {
+                    withheld.push((handle, Withheld::Exhausted));
                 }
             }
         }
@@ -472,14 +469,4 @@ fn expression_of(filter: &FilterExpression) -> Expression<'_> {
         kind: (filter.r#type() == FilterType::Sql).then_some("SQL92"),
         text: &filter.expression,
     }
-}
-
-fn attempt_of(queue: &PoppedQueue, view: &MessageView<'_>) -> i32 {
-    let counted = queue
-        .earlier_deliveries
-        .iter()
-        .find(|(offset, _)| *offset == view.queue_offset());
-    counted
-        .map_or(view.reconsume_times(), |(_, times)| times.cast_signed())
-        .saturating_add(1)
 }

@@ -2,6 +2,7 @@
 
 use std::iter;
 
+use raftmq_consume::pop::attempts::Attempts;
 use raftmq_proto::{
     Duration,
     v2::{self, ClientType, Code, retry_policy::Strategy, settings::PubSub},
@@ -63,7 +64,7 @@ impl GroupPolicy {
         };
         Self {
             is_fifo: group.consume_message_orderly,
-            attempts: group.retry_max_times.max(0).saturating_add(1),
+            attempts: Attempts::of(group).max,
             delays,
             multiplier,
             lite_quota: i32::try_from(GroupSettings(group).client_quota()).unwrap_or(i32::MAX),

@@ -8,6 +8,8 @@
 mod acks;
 mod ahead;
 mod assignment;
+#[doc(hidden)]
+pub mod attempts;
 mod checks;
 mod early;
 mod leases;
