@@ -451,22 +451,38 @@ pub(super) async fn create(args: &PutArgs) -> Result<(), CliError> {
         .into_iter()
         .filter(|name| !carried.missed.contains(name))
     {
-        changes.push(put(&mut context, broker, &config).await?);
+        if !carried.members.contains(&broker) {
+            put(&mut context, &broker, &config).await?;
+        }
+        changes.push(TopicChange::of(broker, &config));
     }
-    await_route(&mut context, topic, &args.brokers).await;
+    let routed = await_route(&mut context, topic, &args.brokers).await;
+    // A catalog gives a topic that does not spread to no broker name that is being drained.
+    let spreads = args.settings.spread.unwrap_or(!config.is_ordered());
+    if let Some(routed) = routed.filter(|_| !spreads) {
+        changes
+            .retain(|one| routed.contains(&one.broker) || !carried.members.contains(&one.broker));
+    }
     context
         .print(&changes)
         .and(context.check_whole(&args.brokers))
 }
 
 /// Waits until clients can find a new topic: brokers may register it with the name servers with a
-/// delay.
-async fn await_route(context: &mut Context, topic: &str, brokers: &BrokerArgs) {
+/// delay. Returns the broker names in its route.
+async fn await_route(
+    context: &mut Context,
+    topic: &str,
+    brokers: &BrokerArgs,
+) -> Option<Vec<String>> {
     let begun = Instant::now();
-    while context.brokers_of_topic(topic, brokers).await.is_err() {
+    loop {
+        if let Ok(routed) = context.brokers_of_topic(topic, brokers).await {
+            return Some(routed);
+        }
         if begun.elapsed() >= ROUTE_TIMEOUT {
             note("The name servers do not know the topic yet.");
-            return;
+            return None;
         }
         tokio::time::sleep(ROUTE_POLL).await;
     }
@@ -577,7 +593,7 @@ impl PutArgs {
             let mut config = config_of(context, &broker, topic).await?;
             if !carried.members.contains(&broker) {
                 settings.apply(&mut config);
-                put(context, broker.clone(), &config).await?;
+                put(context, &broker, &config).await?;
                 config = config_of(context, &broker, topic).await?;
             }
             configs.insert(broker, config);
@@ -608,17 +624,14 @@ fn tell_changes(broker: &str, before: &TopicConfig, after: &TopicConfig) {
     }
 }
 
-async fn put(
-    context: &mut Context,
-    broker: String,
-    config: &TopicConfig,
-) -> Result<TopicChange, CliError> {
+/// Puts a topic at one broker name. That is the way for names outside of a catalog, and for topics that none shares.
+async fn put(context: &mut Context, broker: &str, config: &TopicConfig) -> Result<(), CliError> {
     let answered = context
         .cluster
-        .ask_leader(&broker, &put_topic(config))
+        .ask_leader(broker, &put_topic(config))
         .await?;
     answered.success()?;
-    Ok(TopicChange::of(broker, config))
+    Ok(())
 }
 
 /// A topic that was deleted, or would be.
