@@ -1,20 +1,21 @@
-//! Finds the slices that make up the log from a boundary on. Slices overlap where a deposed leader has uploaded late,
-//! or small ones were merged.
+//! Chooses the slices of the archive from which the log can be read, starting at a given boundary. Slices can overlap,
+//! because a former leader may upload late, and because small slices are merged into larger ones.
 
 use raftmq_store::Boundary;
 
 use crate::{error::LastPoint, object::Slice};
 
-/// Slices of which each contains the end of the one before.
+/// Slices that cover a part of the log without a hole: each begins at or before the end of the previous one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Chain {
     pub(crate) slices: Vec<Slice>,
-    /// Where the log ends, or has a hole.
+    /// The end of the last slice, or the starting boundary if there is none. The archive ends here, or has a hole.
     pub(crate) end: Boundary,
 }
 
 impl Chain {
-    /// Follows `slices`, which are sorted, from `from` on as far as they go, with as few as possible.
+    /// Returns the chain that reaches furthest from `from`, with the fewest slices. `slices` must be sorted by their
+    /// start.
     pub(crate) fn of(from: Boundary, slices: &[Slice]) -> Self {
         let mut chain = Self {
             slices: Vec::new(),
@@ -26,7 +27,8 @@ impl Chain {
             let begun;
             (begun, rest) =
                 rest.split_at(rest.partition_point(|slice| slice.start.physical <= at.physical));
-            // Whether a slice that begins earlier is of the same log shows only when it is read.
+            // A slice that begins exactly here must have the same boundary, including its checksum. A slice that begins
+            // earlier is accepted: only its reader can tell whether it belongs to the same log.
             let continues = |slice: &&Slice| {
                 slice.end.physical > at.physical
                     && (slice.start.physical < at.physical || slice.start == at)
@@ -43,7 +45,7 @@ impl Chain {
         }
     }
 
-    /// Returns the end of the slices before the one at this position; `None` if there are none.
+    /// Returns where the slice before `slices[position]` ends; `None` if there is no such slice.
     pub(crate) fn point_before(&self, position: usize) -> Option<LastPoint> {
         let last = self.slices.get(position.checked_sub(1)?)?;
         Some(LastPoint {

@@ -9,18 +9,21 @@ use crate::{
     output::Reject,
 };
 
-/// What a group is owed of a topic although its offsets have passed it.
+/// The messages of a topic that a group has popped and has not finished. The group's offsets in that topic do not show
+/// them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Unfinished {
     /// Messages of the topic's own queues that are popped and not acknowledged.
     pub popped: u64,
-    /// Retries of popped messages, whether they wait or are popped again.
+    /// Messages in the group's retry topics for this topic: those that wait, and those that are popped and not
+    /// acknowledged.
     pub retries: u64,
 }
 
 impl State {
-    /// Returns what [`crate::ClaimChange::Skip`] would discard besides the messages after the group's offsets.
+    /// Counts the pops and retries that [`crate::ClaimChange::Skip`] would discard. The messages after the group's
+    /// offsets, which it skips too, are not counted.
     #[doc(hidden)]
     pub fn unfinished(&self, group: &str, topic: &str) -> Unfinished {
         let popped_in = |topic: &str| {
@@ -43,7 +46,10 @@ impl State {
         }
     }
 
-    /// A topic with such a name in which the group has no offset belongs to another group.
+    /// Returns the topics that hold the retries of the group's pops from `topic`.
+    ///
+    /// A name can be ambiguous: group `a` with topic `b_c` and group `a_b` with topic `c` both give `%RETRY%a_b_c`. So a
+    /// retry topic counts only if this group has an offset in it.
     fn pop_retry_topics(&self, group: &str, topic: &str) -> Vec<String> {
         let names = [PopSource::RetryV1, PopSource::RetryV2].map(|one| one.topic(topic, group));
         let is_own = |name: &String| self.offsets.in_topic(group, name).is_some();
@@ -55,7 +61,10 @@ impl State {
         (0..).zip(queues.map(|queue| queue.next_offset)).collect()
     }
 
-    /// Setting the offsets in the same step brings back any message from a target on that was popped meanwhile.
+    /// Sets the group's offsets to `targets`, and discards its pops and its retries in the topic.
+    ///
+    /// Both happen in one step. If the target is 100 and a consumer has popped message 100 since the leader chose that
+    /// target, the pop is discarded, but the offset goes back to 100, so the message is delivered again.
     pub(crate) fn skip_backlog(
         &mut self,
         (group, topic): (&str, &str),

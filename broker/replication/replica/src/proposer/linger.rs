@@ -1,22 +1,24 @@
-//! Decides when the waiting commands leave as an entry. No clock, no I/O: times are arguments.
+//! Decides when the waiting commands are proposed as one log entry. No clock, no I/O: times are arguments.
 //!
-//! An entry costs a sync, two packets and several wake-ups on each broker, however few commands it has. If commands leave
-//! as they come, they share entries only once the processors are full. A fixed delay would fix that, but it divides the
-//! rate of every client that waits for each answer.
+//! An entry costs a sync, two packets and several wake-ups on each broker, however few commands it has. If the leader
+//! proposed each command at once, commands would share entries only when the processors are full. A fixed delay would
+//! make them share, but it would slow every client that waits for an answer before it sends again. Such a client is *in
+//! lockstep* (`pace.rs`).
 //!
-//! The rule: **while commands overlap, entries are [`SPACING`] apart, unless that would hold somebody up.** That is the
-//! broker itself, or a client in lockstep with its answers (`pace.rs`). A command on which no work depends gets no entry of
-//! its own for [`DEFERRAL`].
+//! The rule: **while commands arrive before earlier ones are answered, the leader leaves 2 ms ([`SPACING`]) between
+//! entries, unless a waiting command is urgent.** A command is urgent if its source is [`Source::Urgent`], or if its client
+//! is in lockstep and sends nothing more until it is answered. A deferred command waits up to 10 ms ([`DEFERRAL`]) for
+//! another command whose entry it can share.
 //!
-//! Unless it is full, an entry also waits for what is about to happen, for at most [`WAIT_MAX`]:
+//! An entry that is not full also waits up to 4 ms ([`WAIT_MAX`]) for the following:
 //!
-//! - **Clients in lockstep that were just answered**, if nearly all commands are theirs. They come back one by one, and an
-//!   entry that leaves with the first makes the others wait for two syncs. Among other traffic, clients fall in and out
-//!   of lockstep, and waiting for those that have fallen out would slow the rest.
-//! - **The entries before it.** The disks are busy with those anyway. A large one counts until the worker that answers it
-//!   has nothing else to do, so entries grow when the processor is short.
-//! - **Commands for which a place is reserved**, such as the pop that takes a message of this entry, unless that
-//!   would hold somebody up.
+//! - **Clients in lockstep that were just answered**, if they sent at least 7 of 8 recent commands. Their next commands
+//!   arrive one by one. If the entry left with the first of them, the others would wait for two syncs. Among other
+//!   traffic, clients fall in and out of lockstep, and waiting for those that have fallen out would slow the rest.
+//! - **The entries in flight**, because the disks are busy with those anyway. An entry of 16 commands or more counts as in
+//!   flight until the worker that answers it has nothing else to do, so entries grow when processor time is short.
+//! - **Commands for which a place is reserved**, such as the pop that takes a message of this entry. The entry does not
+//!   wait for them if one of its commands is urgent.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -27,12 +29,12 @@ use super::{
     pace::{ClientId, Pace, Paces},
 };
 
-/// The least time between two entries that hold nobody up. The timer of the runtime adds up to a millisecond.
+/// The least time between two entries while commands overlap and none is urgent. The runtime's timer adds up to 1 ms.
 const SPACING: Duration = Duration::from_millis(2);
-/// How long deferred commands wait for another. From 100 messages a second on, the next send comes in time.
+/// How long deferred commands wait for a command that is not deferred. At 100 sends a second or more, one comes in time.
 const DEFERRAL: Duration = Duration::from_millis(10);
-/// How long an entry waits for clients: this much, and [`WAIT_EACH`] for each command. Entries in flight get half
-/// of that, or of the time that the last one took.
+/// An entry waits this long for clients in lockstep, plus [`WAIT_EACH`] for each command under way. For entries in
+/// flight, it waits half of such a sum, or half of the last entry's commit time if that is longer.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 /// Time for one response and the next request on a slow machine.
 const WAIT_EACH: Duration = Duration::from_micros(75);
@@ -40,28 +42,30 @@ const WAIT_EACH: Duration = Duration::from_micros(75);
 const WAIT_MAX: Duration = Duration::from_millis(4);
 /// With fewer commands under way, an entry waits neither for clients nor for other entries: there is little to save.
 const COMMANDS_MIN: usize = 4;
-/// Size from which an entry is waited for until its worker has caught up. Finding that out costs a wake-up.
+/// An entry with this many commands counts as in flight until its worker has caught up. Smaller entries do not, because
+/// asking the worker costs a wake-up.
 pub(super) const COMMANDS_LARGE: usize = 16;
-/// An entry with this many commands counts as full: its own cost is small beside theirs.
+/// An entry with this many commands counts as full: the fixed cost of an entry is then small beside that of its commands.
 const COMMANDS_FULL: usize = 256;
 
-/// Clients in lockstep are waited for while at most one in this many commands is from others, such as consumer offsets.
+/// An entry waits for clients in lockstep only if at most one in this many recent commands has another source, such as
+/// a commit of consumer offsets.
 const OTHERS_SHARE: usize = 8;
 
 /// Who waits for a command, which decides whether it may be delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
-    /// Somebody who must not be held up: the broker itself, or a client such as an ordered consumer.
+    /// The broker itself, or a client that must not be delayed, such as an ordered consumer.
     Urgent(Option<ClientId>),
     /// A client, which may be in lockstep.
     Client(ClientId),
-    /// It fills a reserved place, and leaves with the command that has prompted it.
+    /// The command fills a reserved place, and shares the entry of the command that has prompted it.
     Reserved,
-    /// A client that has nothing else to do.
+    /// A client whose further work does not depend on the answer, so the command may wait for [`DEFERRAL`].
     Deferred,
 }
 
-/// Counts the commands that wait, are in flight, or are expected. A command counts as the requests that it answers.
+/// Counts the commands that wait, are in flight, or are expected. A command that answers 5 requests counts as 5.
 #[derive(Debug, Default)]
 pub(super) struct Linger {
     commands: usize,
@@ -73,12 +77,12 @@ pub(super) struct Linger {
     left_at: Option<Instant>,
     /// How long the last entry took, from its proposal to its outcome.
     commit_time: Duration,
-    /// Whether a command has arrived while another was under way: of the last entry, and of the next.
+    /// Whether a command arrived while another was under way: `[0]` for the last entry, `[1]` for the next one.
     overlaps: [bool; 2],
-    /// Whether a waiting command holds somebody up.
+    /// Whether a waiting command is urgent.
     is_urgent: bool,
     paces: Paces,
-    /// The recent commands, and those of them from clients in lockstep. Each entry halves both.
+    /// The number of recent commands, and how many of them came from clients in lockstep. Each entry halves both.
     recent: usize,
     recent_in_lockstep: usize,
     returning: Returning,
@@ -116,7 +120,7 @@ impl Linger {
         match source {
             Source::Urgent(client) => {
                 self.is_urgent = true;
-                // Its next commands may well depend on this one.
+                // The client's next commands may depend on this one, so the entry does not wait for them.
                 if let Some(client) = client {
                     self.paces.sent(client, commands, self.soon(), now);
                     self.returning.arrived(client, usize::MAX);
@@ -171,7 +175,7 @@ impl Linger {
         self.in_flight += commands;
         self.left_at = Some(now);
         self.overlaps = [self.overlaps[1], false];
-        // What did not fit into the entry has waited already.
+        // The commands that did not fit into this entry have waited already, so they are urgent.
         self.is_urgent = self.commands > 0;
         (self.reserved, self.deferred) = (None, None);
     }
@@ -184,7 +188,7 @@ impl Linger {
         now: Instant,
     ) {
         let (soon, awaited) = (self.soon(), time_for(self.under_way()));
-        // The wait of a command that has arrived does not begin again.
+        // If commands are already waiting for returning clients, these answers do not restart that wait.
         if self.commands == 0 || self.returning.commands == 0 {
             self.returning.since = Some(now);
         }
@@ -206,7 +210,7 @@ impl Linger {
         self.answering += commands;
     }
 
-    /// Records that it has caught up.
+    /// Records that the worker has caught up with the answers of a large entry.
     pub(super) fn worker_caught_up(&mut self, commands: usize) {
         self.answering -= commands;
     }
@@ -254,7 +258,7 @@ impl Linger {
         (commands > 0).then_some(self.left_at? + time.min(WAIT_MAX))
     }
 
-    /// Returns the time within which a client in lockstep follows its answers.
+    /// Returns how soon after its answers a client must send again to count as in lockstep.
     fn soon(&self) -> Duration {
         time_for(self.under_way()).max(SPACING)
     }
@@ -269,7 +273,7 @@ fn round_trips(commands: usize) -> Duration {
     WAIT_MIN + WAIT_EACH * u32::try_from(commands).unwrap_or(u32::MAX)
 }
 
-/// Returns how long an entry waits for that.
+/// Returns how long an entry waits for the round trips of this many commands: at most [`WAIT_MAX`].
 fn time_for(commands: usize) -> Duration {
     round_trips(commands).min(WAIT_MAX)
 }

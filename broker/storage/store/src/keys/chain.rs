@@ -5,7 +5,10 @@ use std::{path::Path, sync::Arc};
 use super::run::{Run, entries_of};
 use crate::{disk::Disk, error::StoreError};
 
-/// Returns the runs that cover the log from `first_index` on without a gap, using the largest ones.
+/// Returns the runs that cover the log without a gap, beginning with a run that contains the entry `first_index`.
+///
+/// Of several runs that begin at the same entry, the longest is taken. A run is left out if its file cannot be opened,
+/// or if its header names other entries than its file name.
 pub(super) fn chain(
     disk: &dyn Disk,
     dir: &Path,
