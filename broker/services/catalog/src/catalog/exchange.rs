@@ -36,8 +36,8 @@ use raftmq_node::{
     registry::exchange::{Cursor, Exchange, Exchanged, Standing},
 };
 use raftmq_state::{
-    Command,
-    catalog::{CatalogChange, Intent, Kind, Record, Version},
+    Command, State,
+    catalog::{Catalog, CatalogChange, Intent, Kind, Record, Version},
     level::LEVEL_CATALOG,
 };
 use tokio::time::{Instant, timeout};
@@ -82,15 +82,9 @@ impl CatalogService {
     pub(super) fn standing(&self) -> Standing {
         let is_checked = self.known().is_checked;
         let state = self.node.machine.state();
-        match (state.catalog.is_on(), state.catalog.intent()) {
-            _ if self.node.startup.is_before(Stage::Named) => Standing::Undecided,
-            _ if state.level() < LEVEL_CATALOG && state.topics.iter().next().is_none() => {
-                Standing::Undecided
-            }
-            _ if state.level() < LEVEL_CATALOG => Standing::Unable,
-            (true, _) if is_checked || !self.is_copy(&state) => Standing::On,
-            (false, Intent::None) => Standing::Off,
-            _ => Standing::Undecided,
+        match self.node.startup.is_before(Stage::Named) {
+            true => Standing::Undecided,
+            false => standing_of(&state, || is_checked || !self.is_copy(&state)),
         }
     }
 
@@ -133,34 +127,9 @@ impl CatalogService {
         if asked.wants_waits {
             answer.waits = self.known().waits.clone();
         }
-        self.add_records(asked.pull, &mut answer);
-        Ok(answer)
-    }
-
-    fn add_records(&self, pull: Option<(Cursor, u64)>, answer: &mut Exchanged) {
         let catalog = &self.node.machine.state().catalog;
-        (answer.digest, answer.number) = (catalog.digest(), catalog.number());
-        answer.cursor = (self.incarnation, catalog.sequence());
-        let Some(((incarnation, after), _)) = pull.filter(|(_, digest)| *digest != answer.digest)
-        else {
-            return;
-        };
-        let (after, mut bytes) = (
-            if incarnation == self.incarnation {
-                after
-            } else {
-                0
-            },
-            0,
-        );
-        for (sequence, record) in catalog.since(after) {
-            answer.records.push(record.clone());
-            bytes += record.bytes();
-            if bytes >= PAGE_BYTES {
-                (answer.cursor.1, answer.has_more) = (sequence, true);
-                break;
-            }
-        }
+        add_records((catalog, self.incarnation), asked.pull, &mut answer);
+        Ok(answer)
     }
 
     pub(super) async fn merge(&self, mut records: Vec<Record>) -> Result<(), Error> {
@@ -354,3 +323,44 @@ impl CatalogService {
         join_all(pushes).await.into_iter().flatten().collect()
     }
 }
+
+/// Returns whether a broker name has a catalog. `is_own` says that the catalog is not that of a cluster whose data was
+/// copied.
+fn standing_of(state: &State, is_own: impl Fn() -> bool) -> Standing {
+    match (state.catalog.is_on(), state.catalog.intent()) {
+        // A new group has not raised its level yet.
+        _ if state.level() < LEVEL_CATALOG && state.topics.iter().next().is_none() => {
+            Standing::Undecided
+        }
+        _ if state.level() < LEVEL_CATALOG => Standing::Unable,
+        (true, _) if is_own() => Standing::On,
+        (false, Intent::None) => Standing::Off,
+        _ => Standing::Undecided,
+    }
+}
+
+/// Answers a pull with one page of the copy that the process `incarnation` holds.
+fn add_records(
+    (catalog, incarnation): (&Catalog, u64),
+    pull: Option<(Cursor, u64)>,
+    answer: &mut Exchanged,
+) {
+    (answer.digest, answer.number) = (catalog.digest(), catalog.number());
+    answer.cursor = (incarnation, catalog.sequence());
+    let Some(((known, after), _)) = pull.filter(|(_, digest)| *digest != answer.digest) else {
+        return;
+    };
+    let mut bytes = 0;
+    for (sequence, record) in catalog.since(if known == incarnation { after } else { 0 }) {
+        answer.records.push(record.clone());
+        bytes += record.bytes();
+        if bytes >= PAGE_BYTES {
+            (answer.cursor.1, answer.has_more) = (sequence, true);
+            break;
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "exchange_test.rs"]
+mod tests;

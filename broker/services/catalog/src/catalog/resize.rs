@@ -24,12 +24,12 @@
 //! Each phase is a catalog record, so a new leader or a new owner continues from that phase, and only the timers start
 //! again. Step 4 needs no coordination, so each broker name also takes it locally, and sends resume even if the owner
 //! is down. In the other steps only the owner acts: a sealed topic stays sealed while there is no working owner.
+//!
+//! This file asks and writes. What follows from the answers is decided in `resize/decide.rs`.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+mod decide;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use raftmq_node::{
@@ -50,6 +50,8 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
+pub(super) use self::decide::Routes;
+use self::decide::{Step, Timers, Usage};
 use super::{
     CatalogService,
     records::{self, Draft, Members},
@@ -65,17 +67,12 @@ const PUBLISH_TIME: Duration = Duration::from_millis(400);
 /// Interval between checks of a resize, and between checks of the backlogs while the topic is sealed.
 const POLL: Duration = Duration::from_secs(1);
 const SEAL_POLL: Duration = Duration::from_millis(25);
-/// Bounds of the wait before a topic is sealed again. The wait doubles each time consumers do not finish in time.
-const BACKOFF_MIN: Duration = Duration::from_secs(5);
-const BACKOFF_MAX: Duration = Duration::from_secs(80);
 /// The attribute of a topic that says how long after the name servers all producers have a route, and its highest value.
 /// Unit: seconds.
 pub(crate) const WAIT: &str = "resize.wait";
 pub(crate) const WAIT_SECONDS_MAX: u64 = 3_600;
 /// Source: RocketMQ's clients ask every 30 s.
 const WAIT_DEFAULT: Duration = Duration::from_secs(35);
-/// How long a name server that is cut off keeps the routes of brokers. Source: RocketMQ, and its scan.
-const ROUTES_EXPIRE: Duration = Duration::from_secs(130);
 /// How long a tool may take from one name to the next while it creates a topic.
 const CREATION_TIME: Duration = Duration::from_secs(2);
 /// Topics that are looked at or sealed at a time.
@@ -120,33 +117,6 @@ fn phase_name(phase: Phase) -> &'static str {
         Phase::Switched => "switched",
         _ => "preparing",
     }
-}
-
-/// Whether the name servers serve a layout to producers.
-pub(super) enum Routes {
-    /// Why it cannot be checked that producers get the layout.
-    Foreign(String),
-    /// Who does not serve the layout yet.
-    Awaited(Vec<String>),
-}
-
-/// How far a topic is in use. Of several broker names, the highest counts.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Usage {
-    None,
-    /// It has never had a message, but a producer may have fetched its route.
-    Expected,
-    /// Also if a name does not tell.
-    Used,
-}
-
-/// The timers of one resize. They are in memory only, so a new leader starts them again.
-struct Timers {
-    backoff: Duration,
-    /// The number of a layout, and since when all name servers serve it.
-    served: Option<(u64, Instant)>,
-    /// The name servers that served it at the last look.
-    servers: BTreeSet<String>,
 }
 
 impl CatalogService {
@@ -220,35 +190,30 @@ impl CatalogService {
     }
 
     async fn resize(&self, topic: String, turns: &Semaphore) -> String {
-        let mut timers = Timers {
-            backoff: BACKOFF_MIN,
-            served: None,
-            servers: BTreeSet::new(),
-        };
+        let mut timers = Timers::default();
         while let Some(resize) = self.pending_resize(&topic) {
-            let (queues, is_wanted) =
-                (&resize.layout.queues, resize.wanted != resize.layout.queues);
+            let queues = &resize.layout.queues;
             // The semaphore is never closed. A seal is not left waiting.
             let turn = match resize.layout.phase {
                 Phase::Sealed => None,
                 _ => turns.acquire().await.ok(),
             };
-            let pause = match resize.layout.phase {
-                Phase::Switched => self.await_routes(&topic, &resize, &mut timers).await,
-                _ if !is_wanted => self
+            let pause = match decide::next_step(&resize.layout, &resize.wanted) {
+                Step::AwaitRoutes => self.await_routes(&topic, &resize, &mut timers).await,
+                Step::Cancel => self
                     .step(&topic, &resize, queues, Phase::Open)
                     .await
                     .map(|()| Duration::ZERO),
                 // Tools that go from name to name get the time to finish.
-                Phase::Open => self
+                Step::Begin => self
                     .step(&topic, &resize, queues, Phase::Preparing)
                     .await
                     .map(|()| POLL),
-                Phase::Sealed => {
+                Step::SwitchOrUnseal => {
                     self.switch_or_unseal(&topic, &resize, Instant::now(), &mut timers)
                         .await
                 }
-                _ => self.prepare(&topic, &resize, &mut timers).await,
+                Step::Prepare => self.prepare(&topic, &resize, &mut timers).await,
             };
             drop(turn);
             let pause = pause.unwrap_or_else(|error| {
@@ -369,13 +334,9 @@ impl CatalogService {
             timeout_at(deadline, self.probe_backlogs(topic, names.clone(), None)).await
         {
             if behind.is_empty() {
-                let phase = if usage == Usage::None {
-                    Phase::Open
-                } else {
-                    Phase::Switched
-                };
                 self.note_waits(topic, Vec::new());
-                self.step(topic, resize, &resize.wanted, phase).await?;
+                self.step(topic, resize, &resize.wanted, usage.phase_after_switch())
+                    .await?;
                 return Ok(Duration::ZERO);
             }
             waits = behind;
@@ -388,9 +349,7 @@ impl CatalogService {
         let seconds = resize.pause.as_secs();
         let late = |what| format!("{what} within a pause of {seconds} s (attribute {PAUSE})");
         self.note_waits(topic, waits.into_iter().map(late).collect());
-        let backoff = timers.backoff;
-        timers.backoff = BACKOFF_MAX.min(2 * backoff);
-        Ok(backoff)
+        Ok(timers.back_off())
     }
 
     /// Opens the topic to all producers once they have the new route.
@@ -403,31 +362,18 @@ impl CatalogService {
         let (number, all) = (resize.layout.number, self.served(topic).await);
         if let Routes::Awaited(waits) = self.check_routes(&all, number)
             && !waits.is_empty()
-            && timers.served.is_none_or(|(served, _)| served != number)
+            && !timers.was_served(number)
         {
             self.note_waits(topic, waits);
             return Ok(POLL / 4);
         }
-        let serving = all.iter().filter(|(_, served)| match served {
-            Served::Layout(own, _) => *own >= number,
-            other => *other == Served::Foreign,
-        });
-        let servers = BTreeSet::from_iter(serving.map(|(address, _)| address.clone()));
-        // A producer that has asked in vain keeps its old route until its next turn.
-        let is_steady = servers == timers.servers && (all.is_empty() || !servers.is_empty());
-        timers.servers = servers;
-        let since = timers
-            .served
-            .filter(|(served, _)| *served == number && is_steady);
-        let (_, since) = *timers
-            .served
-            .insert(since.unwrap_or((number, Instant::now())));
-        if since.elapsed() < resize.wait {
+        let served_for = timers.served_for(&all, number, Instant::now());
+        if served_for < resize.wait {
             let seconds = resize.wait.as_secs();
             let what =
                 format!("producers to fetch the new route, for {seconds} s (attribute {WAIT})");
             self.note_waits(topic, vec![what]);
-            return Ok(POLL.min(resize.wait.saturating_sub(since.elapsed())));
+            return Ok(POLL.min(resize.wait - served_for));
         }
         self.node
             .opened
@@ -435,7 +381,7 @@ impl CatalogService {
         if !self.is_owner() {
             return Ok(Duration::ZERO);
         }
-        timers.backoff = BACKOFF_MIN;
+        timers.reset_backoff();
         self.step(topic, resize, &resize.layout.queues, Phase::Open)
             .await
             .map(|()| Duration::ZERO)
@@ -454,44 +400,9 @@ impl CatalogService {
     }
 
     fn check_routes(&self, all: &[(String, Served)], number: u64) -> Routes {
-        let mut waits = Vec::new();
-        for (address, served) in all {
-            let since = self.known().silent_servers.remove(address);
-            let is_awaited = match served {
-                Served::Foreign => {
-                    return Routes::Foreign(format!(
-                        "name server {address} is RocketMQ's or of an earlier release, or has an orderTopicConf of its own"
-                    ));
-                }
-                Served::Layout(served, names) => {
-                    let state = self.node.machine.state();
-                    if let Some(name) = names
-                        .iter()
-                        .find(|name| !records::has_ever_joined(&state, name))
-                    {
-                        return Routes::Foreign(format!(
-                            "broker name {name} has the topic, and is not in the catalog"
-                        ));
-                    }
-                    *served < number
-                }
-                Served::Nothing => false,
-                // `Served::Unknown`.
-                _ => {
-                    let since = since.unwrap_or_else(Instant::now);
-                    self.known().silent_servers.insert(address.clone(), since);
-                    since.elapsed() < ROUTES_EXPIRE
-                }
-            };
-            waits.extend(is_awaited.then(|| format!("name server {address}")));
-        }
-        if waits.is_empty()
-            && !all.is_empty()
-            && !all.iter().any(|(_, one)| matches!(one, Served::Layout(..)))
-        {
-            waits.push("a name server".to_owned());
-        }
-        Routes::Awaited(waits)
+        let outside = decide::outside_names(all, &self.node.machine.state());
+        let silent = &mut self.known().silent_servers;
+        decide::routes(all, number, &outside, (silent, Instant::now()))
     }
 
     /// Records when an ordered topic that this broker name lacks was changed. A tool may be creating it name by name.
@@ -535,9 +446,7 @@ impl CatalogService {
         }
     }
 
-    /// Sends the records of a topic to these broker names, and asks for their backlogs. Returns, in words, the silent
-    /// broker names and lagging consumer groups, and whether the topic is in use. A consumer group does not count as
-    /// lagging while its oldest unconsumed message is no older than `tolerated`.
+    /// Sends the records of a topic to these broker names, and judges their backlogs by [`decide::backlogs`].
     async fn probe_backlogs(
         &self,
         topic: &str,
@@ -551,34 +460,11 @@ impl CatalogService {
             ..Exchange::default()
         };
         let answers = join_all(names.iter().map(|name| self.ask(name, asked.clone()))).await;
-        let (mut waits, mut groups, mut usage) = (
-            Vec::new(),
-            BTreeMap::<String, Vec<&str>>::new(),
-            Usage::None,
-        );
-        for (name, answer) in names.into_iter().zip(answers) {
-            let Some(backlog) = answer.ok().and_then(|answer| answer.backlog) else {
-                waits.push(format!("broker name {name}"));
-                usage = Usage::Used;
-                continue;
-            };
-            usage = usage.max(match (backlog.is_unused, backlog.has_producers) {
-                (false, _) => Usage::Used,
-                (true, true) => Usage::Expected,
-                (true, false) => Usage::None,
-            });
-            for (group, age_ms) in backlog.behind {
-                if tolerated.is_none_or(|tolerated| Duration::from_millis(age_ms) > tolerated) {
-                    groups.entry(group).or_default().push(name);
-                }
-            }
-        }
-        waits.extend(
-            groups
-                .into_keys()
-                .map(|group| format!("consumer group {group} to catch up")),
-        );
-        (waits, usage)
+        let backlogs = answers.into_iter().map(|answer| answer.ok()?.backlog);
+        decide::backlogs(
+            names.into_iter().map(String::as_str).zip(backlogs),
+            tolerated,
+        )
     }
 
     pub(super) async fn backlog(&self, topic: &str) -> Result<Backlog, Error> {

@@ -70,7 +70,7 @@ mod tests {
 
     fn queue(earlier_deliveries: &[(u64, u32)]) -> PoppedQueue {
         PoppedQueue {
-            source: PopSource::Normal,
+            source: PopSource::Topic,
             queue_id: 0,
             begin: 0,
             offsets: Vec::new(),
