@@ -94,7 +94,7 @@ mod tests {
     /// Source files whose routes name the request codes they handle.
     const HANDLERS: [&str; 3] = [
         include_str!("lib.rs"),
-        include_str!("../../server/src/handler/mod.rs"),
+        include_str!("../../remoting-clients/src/handler/mod.rs"),
         include_str!("../../namesrv/src/requests.rs"),
     ];
     /// Tests that send requests to a Java server and to this one and compare the responses.

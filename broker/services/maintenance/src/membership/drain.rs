@@ -297,7 +297,7 @@ fn left(backlog: &Backlog) -> Vec<String> {
         }
         let machine = &backlog.node.machine;
         let parent = lag::parent_of(&machine.state(), &group)?.to_owned();
-        let is_read = raftmq_replica::lag::unread_lite_topics(machine, &group, &parent).is_empty();
+        let is_read = lag::unread_lite_topics(machine, &group, &parent).is_empty();
         (!is_read).then(|| {
             format!("the lite topics of {parent} that nobody has read, for consumer group {group}")
         })
