@@ -86,7 +86,7 @@ impl Arrivals {
     }
 
     /// Reserves places in the next entry for the pops that wait for a queue. Call it before the message is queued.
-    pub fn announce(
+    pub(crate) fn announce(
         &self,
         proposer: &Arc<Proposer>,
         (topic, queue_id): (&str, u32),

@@ -20,7 +20,7 @@ pub struct Redriven {
     pub stored: String,
 }
 
-pub fn key_of(topic: &str, queue_id: u32) -> String {
+pub(crate) fn key_of(topic: &str, queue_id: u32) -> String {
     format!("{topic}:{queue_id}")
 }
 
@@ -80,7 +80,7 @@ impl Redriven {
     }
 
     /// Returns the value with more offsets, and without what lies before `min`.
-    pub fn value_with(&self, offsets: &[u64], min: u64) -> String {
+    pub(crate) fn value_with(&self, offsets: &[u64], min: u64) -> String {
         let mut all = self.ranges.clone();
         all.extend(offsets.iter().map(|offset| *offset..offset + 1));
         all.retain(|range| range.end > min);

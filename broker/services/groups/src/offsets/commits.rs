@@ -56,7 +56,7 @@ const QUEUES_MAX: usize = 200_000;
 const NAMES_BYTES_MAX: usize = 8 << 20;
 /// Commits per command. Applying one holds the state lock for about a millisecond, and its log entry stays
 /// far below 1 MiB.
-pub const COMMITS_MAX: usize = 1024;
+pub(crate) const COMMITS_MAX: usize = 1024;
 /// Commands in flight, as many as the proposer has entries in flight.
 const COMMANDS_MAX: usize = 4;
 /// Timeout for earlier commits to finish: that takes the current round and the next one, each of which the

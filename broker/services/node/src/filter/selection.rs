@@ -129,7 +129,7 @@ impl Selection {
     }
 
     /// Returns the subscription under which skipped messages are recorded, if there can be any.
-    pub fn skipping(&self) -> Option<&Arc<Subscription>> {
+    pub(crate) fn skipping(&self) -> Option<&Arc<Subscription>> {
         self.disagreement.as_ref().map(|all| &all.own)
     }
 

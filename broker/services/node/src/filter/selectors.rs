@@ -31,7 +31,7 @@ impl Selectors {
     ///
     /// # Errors
     /// If `text` is not a valid selector.
-    pub fn get(&self, text: &str) -> Result<Arc<Selector>, ParseError> {
+    pub(crate) fn get(&self, text: &str) -> Result<Arc<Selector>, ParseError> {
         let known = self.lock().by_text.get(text).cloned();
         if let Some(known) = known {
             return Ok(known);

@@ -103,7 +103,7 @@ impl Subscription {
     }
 
     /// Whether it is sure to select every message that `other` selects.
-    pub fn covers(&self, other: &Self) -> bool {
+    pub(crate) fn covers(&self, other: &Self) -> bool {
         match (&self.tags, &other.tags) {
             (Some(own), _) if own.is_all() => true,
             _ if self.key() == other.key() => true,

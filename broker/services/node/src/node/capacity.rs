@@ -11,7 +11,7 @@ use raftmq_store::CommitLog;
 const PERIOD_MS: u64 = 30_000;
 
 /// Returns the capacity by the last measurement. Unit: bytes.
-pub fn capacity(log: &CommitLog) -> u64 {
+pub(crate) fn capacity(log: &CommitLog) -> u64 {
     let length = log.max_physical().saturating_sub(log.min_physical());
     length.saturating_add(room(log))
 }

@@ -180,7 +180,7 @@ impl Survey {
     }
 
     /// Returns the other voters, the best first.
-    pub fn others(&self) -> Vec<Voter> {
+    pub(crate) fn others(&self) -> Vec<Voter> {
         let mut others = self.others.clone();
         others.sort_by_key(|one| (self.rank(one), Reverse(one.standing.free_bytes)));
         others
