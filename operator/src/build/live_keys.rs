@@ -2,7 +2,7 @@
 //! keys are read at startup, so changing one of them rolls the pods.
 
 /// Sorted. Does not include keys that the operator sets itself.
-const LIVE_KEYS: [&str; 78] = [
+const LIVE_KEYS: [&str; 79] = [
     "accessMessageInMemoryMaxRatio",
     "allowRecallWhenBrokerNotWriteable",
     "autoCreateSubscriptionGroup",
@@ -29,6 +29,7 @@ const LIVE_KEYS: [&str; 78] = [
     "enableRetryTopicV2",
     "fileReservedTime",
     "haMaxGapNotInSync",
+    "groupExpiry",
     "healthLagSeconds",
     "inSyncReplicas",
     "litePullMessageEnable",

@@ -87,6 +87,11 @@ impl<T> FanOut<T> {
         FanOut { done, failed }
     }
 
+    /// Whether no broker name has failed.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.failed.is_empty()
+    }
+
     /// Prints the errors, and fails if there are any.
     pub(crate) fn finish(&self) -> Result<(), CliError> {
         self.fail(self.failed.iter().collect())

@@ -2,7 +2,7 @@
 //! RocketMQ's own.
 //!
 //! ```text
-//!  topic, group, message, transaction, cluster, user, acl, produce, consume, top, health     the commands
+//!  topic, group, lane, message, transaction, cluster, user, acl, produce, consume, top, health     the commands
 //!        │                     │
 //!        │                  listing (once, or again and again)
 //!        ▼                     ▼
@@ -31,6 +31,7 @@ mod error;
 mod fan_out;
 mod group;
 mod health;
+mod lane;
 mod listing;
 mod man;
 mod message;
@@ -62,6 +63,7 @@ pub use self::contexts::name_servers_of;
 pub use self::error::{CliError, refusal_advice};
 use self::group::GroupCommand;
 use self::health::HealthArgs;
+use self::lane::LaneCommand;
 use self::man::ManArgs;
 use self::message::MessageCommand;
 #[doc(hidden)]
@@ -118,6 +120,9 @@ pub enum ClientCommand {
     /// List the transactions that their producers have not decided, and decide them.
     #[command(subcommand)]
     Transaction(TransactionCommand),
+    /// Try a new version of a consumer on marked messages only, and then promote it or roll it back.
+    #[command(subcommand)]
+    Lane(LaneCommand),
 }
 
 /// Runs a command and returns the exit code of the process: 0 = done, 1 = failed, 2 = wrong usage. `definition` is the
@@ -135,6 +140,7 @@ async fn dispatch(command: &ClientCommand, definition: clap::Command) -> ExitCod
     let done = match command {
         ClientCommand::Topic(command) => topic::run(command).await,
         ClientCommand::Group(command) => group::run(command).await,
+        ClientCommand::Lane(command) => lane::run(command).await,
         ClientCommand::Message(command) => message::run(command).await,
         ClientCommand::Transaction(command) => transaction::run(command).await,
         ClientCommand::Cluster(command) => cluster::run(command).await,

@@ -7,6 +7,7 @@ use raftmq_auth::Network;
 
 use super::adapt::path_problem;
 use super::field::Field;
+use super::group_expiry::GroupExpiry;
 use super::peers::{self, is_host_port};
 use super::quota::QuotaConfig;
 use super::{
@@ -134,6 +135,8 @@ pub struct BrokerConfig {
     /// `healthLagSeconds` (own key): a consumer group is reported as a problem once a message has waited for it longer.
     /// 0 = never.
     pub health_lag_seconds: u32,
+    /// `groupExpiry` (own key): the consumer groups that are deleted when nobody uses them.
+    pub group_expiry: GroupExpiry,
     /// `metricsExporterType`: with `PROM`, the metrics at `httpPort` also have the names of RocketMQ 5.
     pub metrics_exporter_type: String,
     /// `metricsLabel`: more labels for the metrics with those names, as in `zone:east,team:shop`.
@@ -345,6 +348,7 @@ impl BrokerConfig {
             http_bind_address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             metrics_names_max: 2_000,
             health_lag_seconds: 600,
+            group_expiry: GroupExpiry::default(),
             metrics_exporter_type: "DISABLE".to_owned(),
             metrics_label: String::new(),
             console_enable: true,

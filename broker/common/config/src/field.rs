@@ -298,7 +298,7 @@ const UNITS: [(char, u64); 4] = [
     ('s', 1_000),
 ];
 
-fn duration_ms(text: &str) -> Option<u64> {
+pub(super) fn duration_ms(text: &str) -> Option<u64> {
     let unit = text.chars().last()?.to_ascii_lowercase();
     let (_, unit_ms) = UNITS.into_iter().find(|(name, _)| *name == unit)?;
     text[..text.len() - 1]
@@ -308,7 +308,7 @@ fn duration_ms(text: &str) -> Option<u64> {
 }
 
 /// Formats a duration in the largest unit that is exact.
-fn show_duration(ms: u64) -> String {
+pub(super) fn show_duration(ms: u64) -> String {
     let unit = UNITS
         .into_iter()
         .find(|(_, unit_ms)| ms >= *unit_ms && ms.is_multiple_of(*unit_ms));

@@ -383,6 +383,7 @@ pub(super) static BROKER: Table<BrokerConfig> = Table {
         row!("httpBindAddress", http_bind_address),
         live!("metricsNamesMax", metrics_names_max),
         live!("healthLagSeconds", health_lag_seconds),
+        live!("groupExpiry", group_expiry),
         row!("metricsExporterType", metrics_exporter_type),
         row!("metricsLabel", metrics_label),
         row!("consoleEnable", console_enable),

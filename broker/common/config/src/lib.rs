@@ -26,6 +26,7 @@ mod field;
 mod follow;
 #[doc(hidden)]
 pub mod fuzzing;
+mod group_expiry;
 mod ha;
 mod keys;
 mod lenient;
@@ -57,6 +58,7 @@ pub use extra_namesrv::ExtraNamesrv;
 #[doc(hidden)]
 pub use families::bind_address_for;
 pub use follow::{Followed, load_and_follow, with_files, with_listeners_of_files};
+pub use group_expiry::GroupExpiry;
 pub use ha::{BrokerRole, HaConfig, InSyncRule, slave_node_id, slave_of_node};
 pub use lenient::is_critical;
 #[doc(hidden)]

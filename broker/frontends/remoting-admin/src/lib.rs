@@ -11,6 +11,7 @@ mod answer;
 mod client;
 mod group;
 mod ha;
+mod lane;
 mod lite;
 mod member;
 mod message;
@@ -87,6 +88,9 @@ async fn route(broker: &Arc<Broker>, request: &Request) -> Handled {
         RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG | RequestCode::RAFTMQ_FIND_GROUP => {
             group::get(broker, request)
         }
+        RequestCode::RAFTMQ_LIST_LANES => apart(lane::list(broker, request)).await,
+        RequestCode::RAFTMQ_CHANGE_LANE => apart(lane::change(broker, request)).await,
+        RequestCode::RAFTMQ_HAND_OVER_LANE => apart(lane::hand_over(broker, request)).await,
         RequestCode::GET_TOPIC_STATS_INFO => apart(stats::topic_stats(broker, request)).await,
         RequestCode::GET_CONSUME_STATS => apart(stats::consume_stats(broker, request)).await,
         RequestCode::QUERY_TOPIC_CONSUME_BY_WHO => stats::consumed_by(broker, request),

@@ -34,6 +34,9 @@ pub fn answer_member<'a>(
         }
         clients::MEMBER_CONSUMERS => at_once(clients::answer(broker, member, command)),
         clients::MEMBER_FILTERS => at_once(clients::answer_filters(broker, member, command)),
+        clients::MEMBER_USED_GROUPS => {
+            at_once(clients::answer_used_groups(broker, member, command))
+        }
         offsets::MEMBER_RESET => at_once(offsets::answer_reset(broker, member, command)),
         offsets::HELD_OFFSETS => offsets::answer_held(broker, member, command).boxed(),
         RequestCode::GET_MIN_OFFSET => log::answer(broker, member, command).boxed(),

@@ -233,6 +233,9 @@ request_codes! {
     RAFTMQ_REPLAY_SKIPPED = 21123, LeaderOnce;
     RAFTMQ_LIST_TRANSACTIONS = 21124, Any;
     RAFTMQ_DECIDE_TRANSACTION = 21125, LeaderOnce;
+    RAFTMQ_LIST_LANES = 21126, ConfirmedLeader;
+    RAFTMQ_CHANGE_LANE = 21127, Leader;
+    RAFTMQ_HAND_OVER_LANE = 21128, ConfirmedLeader;
     POP_MESSAGE = 200050, Leader;
     ACK_MESSAGE = 200051, Leader;
     PEEK_MESSAGE = 200052, Leader;

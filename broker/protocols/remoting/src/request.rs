@@ -219,6 +219,28 @@ pub fn decide_transaction(topic: &str, at: u64, decision: body::Decision) -> Rem
         .with_ext("decision", decision.name())
 }
 
+/// Lists the lanes, or one of them. The answer is a [`body::LaneList`].
+#[doc(hidden)]
+#[must_use]
+pub fn list_lanes(lane: Option<&str>) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::RAFTMQ_LIST_LANES)
+        .with_ext("lane", lane.unwrap_or_default())
+}
+
+/// Opens, closes or stops a lane.
+#[doc(hidden)]
+#[must_use]
+pub fn change_lane(change: &body::LaneChange) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::RAFTMQ_CHANGE_LANE).with_body(body::encode(change))
+}
+
+/// Hands some messages of a stopped lane to its base. The answer is a [`body::HandedOver`].
+#[doc(hidden)]
+#[must_use]
+pub fn hand_over_lane(lane: &str) -> RemotingCommand {
+    RemotingCommand::request(RequestCode::RAFTMQ_HAND_OVER_LANE).with_ext("lane", lane)
+}
+
 /// Reads the message at a physical offset.
 #[must_use]
 pub fn message_at(physical_offset: u64) -> RemotingCommand {

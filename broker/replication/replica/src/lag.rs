@@ -2,6 +2,8 @@
 //!
 //! Each function locks the state for one topic at most.
 
+#[doc(hidden)]
+pub mod lanes;
 mod unread_lite;
 
 use std::sync::Arc;
@@ -28,7 +30,7 @@ pub struct QueueLag {
     pub number: u32,
     /// The group's offset, less what it has popped and not acknowledged; `None` if it has not consumed from this queue.
     pub committed: Option<u64>,
-    /// Offset of the next message to be stored.
+    /// Offset of the next message to be stored. For a closed lane with a backlog, that of the first one after its closing.
     pub end: u64,
     /// Whether consumers are told of the queue. A topic that has shrunk has others too.
     pub is_readable: bool,
@@ -60,8 +62,10 @@ pub fn waiting(committed: Option<u64>, min: u64, end: u64) -> u64 {
 pub fn groups(state: &State) -> Vec<String> {
     let own = state.groups.iter().map(|group| group.group_name.as_str());
     let is_owed = |group: &&str| adopted_topics(state, group).next().is_some();
-    let all = own.chain(state.claims.adopted_groups().filter(is_owed));
-    sorted(all.filter(|group| !name::is_system_group(group)))
+    let all = own
+        .chain(state.claims.adopted_groups().filter(is_owed))
+        .chain(state.lanes.iter().map(|lane| lane.group.as_str()));
+    sorted(all.filter(|group| !name::is_system_group(group) && !state.lanes.is_void(group)))
 }
 
 /// Returns the topics of this broker name that a group has consumed under another.
@@ -79,12 +83,17 @@ fn sorted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
 
 /// Returns the topics that a group has consumed, here or under another broker name, sorted. Its retry topics are among
 /// them, and so is the parent of its lite topics. A group that broadcasts has none: its members keep the offsets.
+/// A lane also has those of its base, and none once it has ended.
 #[must_use]
 pub fn topics_of(machine: &Machine, group: &str) -> Vec<String> {
     let (state, retry) = (machine.state(), name::retry_topic(group));
-    if state.claims.is_broadcasting(group) {
-        return Vec::new();
-    }
+    let of_base = match state.lanes.get(group) {
+        Some(lane) => state.topics_of_base(&lane.base),
+        None if state.claims.is_broadcasting(group) || state.lanes.is_void(group) => {
+            return Vec::new();
+        }
+        None => Vec::new(),
+    };
     let mut retries = state
         .topic(&retry)
         .into_iter()
@@ -93,6 +102,7 @@ pub fn topics_of(machine: &Machine, group: &str) -> Vec<String> {
         retries.any(|queue| queue.next_offset > 0) || state.schedule.waiting_retries(group) > 0;
     let topics = (state.offsets.topics_of_group(group))
         .chain(adopted_topics(&state, group))
+        .chain(of_base.iter().map(String::as_str))
         .chain(has_retries.then_some(retry.as_str()))
         .chain(parent_of(&state, group));
     sorted(topics)
@@ -134,8 +144,12 @@ pub fn queues_of(machine: &Machine, group: &str, topic: &str) -> Vec<QueueLag> {
     let mut queues: Vec<QueueLag> = queues.collect();
     let start = state.start_of(group, topic);
     let adopted_ms = state.claims.adopted(group, topic).map(|one| one.time_ms);
+    let span = state.lanes.span(group, topic);
     drop(state);
-    for queue in &mut queues {
+    for (queue_id, queue) in (0..).zip(&mut queues) {
+        if let Some(span) = &span {
+            lanes::narrow(machine, (group, topic, queue_id), span, queue);
+        }
         if !queue.is_readable && queue.committed.is_none() {
             let by_place =
                 start.map(|start| first_from(machine, queue.number, start.physical_offset));

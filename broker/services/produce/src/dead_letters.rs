@@ -9,6 +9,7 @@
 use std::{collections::BTreeMap, fmt::Write as _, ops::Range};
 
 use raftmq_remoting::name;
+use raftmq_replica::machine::Machine;
 use raftmq_state::{Redrive, State};
 
 /// The redriven offsets of one queue, in order and apart from each other.
@@ -22,6 +23,24 @@ pub struct Redriven {
 
 pub(crate) fn key_of(topic: &str, queue_id: u32) -> String {
     format!("{topic}:{queue_id}")
+}
+
+/// Counts the dead letters of a group that were not redriven. May read the disk.
+pub fn waiting(machine: &Machine, group: &str) -> u64 {
+    let topic = name::dlq_topic(group);
+    let (queues, stored) = {
+        let state = machine.state();
+        let stored = state.topic(&topic).map(|topic| topic.queues.clone());
+        (
+            Redriven::of_topic(&state, &topic),
+            stored.unwrap_or_default(),
+        )
+    };
+    let counts = queues.values().zip(stored).map(|(redriven, queue)| {
+        let (first, _) = machine.bounds_in_log(queue.number);
+        redriven.count_others(first..queue.next_offset)
+    });
+    counts.sum()
 }
 
 impl Redriven {

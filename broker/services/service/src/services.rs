@@ -18,6 +18,7 @@ use raftmq_catalog::{
     users::UserService,
 };
 use raftmq_consume::{
+    lanes::LaneService,
     messages::{AskSightings, MessageService, Sightings, TracePeers},
     pop::{PopParts, PopService},
     pull::{PullParts, PullService, QueueReader},
@@ -111,6 +112,8 @@ pub struct Services {
     pub auth: Arc<AuthService>,
     pub catalog: Arc<CatalogService>,
     pub clients: Arc<ClientService>,
+    #[doc(hidden)]
+    pub lanes: Arc<LaneService>,
     pub leader: LeaderRouter,
     pub locks: Arc<LockService>,
     pub membership: Arc<MembershipService>,
@@ -159,6 +162,14 @@ impl Services {
         let quotas = Arc::new(QuotaService::new(Arc::clone(&node)));
         let timers = Arc::new(TimerService::new(Arc::clone(&node)));
 
+        let clients = Arc::new(ClientService::new(
+            Arc::clone(&node),
+            Arc::clone(&sessions),
+            Arc::clone(&filters),
+            Arc::clone(&long_poll),
+            Arc::clone(&registry),
+            Arc::clone(&peers) as _,
+        ));
         let remover = Remover {
             node: Arc::clone(&node),
             commits: Arc::clone(&commits),
@@ -168,7 +179,7 @@ impl Services {
             Arc::clone(&node),
             Arc::clone(&registry),
             Box::new(remover.clone()),
-            Arc::clone(&sessions),
+            Arc::clone(&clients),
             Arc::clone(&commits),
         ));
         let metadata = Arc::new(MetadataService::new(
@@ -185,14 +196,6 @@ impl Services {
         ));
 
         let locks = Arc::new(LockService::new(Arc::clone(&node)));
-        let clients = Arc::new(ClientService::new(
-            Arc::clone(&node),
-            Arc::clone(&sessions),
-            Arc::clone(&filters),
-            Arc::clone(&long_poll),
-            Arc::clone(&registry),
-            Arc::clone(&peers) as _,
-        ));
         let starts = Arc::new(Starts::new(Arc::clone(&node), Arc::clone(&registry)));
         let offsets = Arc::new(OffsetService::new(
             mover,
@@ -248,6 +251,15 @@ impl Services {
             Arc::clone(produce.arrivals()),
         ));
 
+        let lanes = Arc::new(LaneService {
+            node: Arc::clone(&node),
+            reader,
+            filters: Arc::clone(&filters),
+            clients: Arc::clone(&clients),
+            commits: Arc::clone(&commits),
+            produce: Arc::clone(&produce),
+        });
+
         let membership = Arc::new(MembershipService::new(
             Arc::clone(&node),
             Arc::clone(&peers) as _,
@@ -299,6 +311,7 @@ impl Services {
             auth,
             catalog,
             clients,
+            lanes,
             leader,
             locks,
             membership,
@@ -338,6 +351,7 @@ impl Services {
             self.produce.tasks(),
             self.messages.tasks(disk),
             self.pop.tasks(),
+            self.lanes.tasks(),
             self.clients.tasks(),
             vec![
                 Box::pin(Arc::clone(&self.settings).run()),

@@ -2,7 +2,7 @@
 //! All others are rare and are decoded into owned commands.
 
 use bytes::Bytes;
-use raftmq_remoting::body::TopicConfig;
+use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_remoting::message::MessageView;
 
 use crate::State;
@@ -13,7 +13,8 @@ use crate::command::{Command, RawCommand, Tag};
 use crate::command_body::{
     DeliverBody, DeliverTimersBody, EndBody, PrepareBody, Records, read_append,
 };
-use crate::level::{LEVEL_CATALOG, LEVEL_DELIVERY, LEVEL_MIN};
+use crate::group::GroupTable;
+use crate::level::{LEVEL_CATALOG, LEVEL_DELIVERY, LEVEL_LANES, LEVEL_MIN};
 use crate::limits::METADATA_COMMAND_BYTES_MAX;
 use crate::output::{Appended, ApplyError, EntryPosition, Output, Reject, Reply};
 use crate::payload::{RawCommands, position_in};
@@ -173,6 +174,7 @@ impl State {
             | Tag::LeaveTopic
             | Tag::SkipBacklog
             | Tag::SettleOrdered
+            | Tag::EndLane
             | Tag::ChangeCatalog
             | Tag::Pack
             | Tag::RaiseFloors
@@ -196,18 +198,23 @@ impl State {
         out: &mut Output,
     ) -> Result<Result<Reply, Reject>, DecodeError> {
         let now_ms = entry.store_timestamp_ms;
+        // Unlike the address of the entry, this one lies after the messages that precede the command.
+        let at = Start {
+            physical_offset: entry.address_of(raw.body),
+            time_ms: now_ms,
+        };
         let result = match Command::from_raw(raw, entry.payload)? {
             // These are applied from their bytes and are never decoded here.
             Command::Append { .. } | Command::AppendBatch { .. } | Command::Deliver { .. } => {
                 Err(Reject::InvalidCommand)
             }
-            Command::RaiseLevel { level } => self.raise_level(level, entry)?,
+            Command::RaiseLevel { level } => self.raise_level(level, (entry, at))?,
             Command::Waiting(waiting) => {
                 waiting.apply(&mut self.half_messages, &mut self.timers, out)
             }
             Command::Pop(pop) => return Ok(self.apply_pop(pop, entry, out)),
             Command::Lite(lite) => self.apply_lite(lite, out),
-            Command::Claim(change) => self.change_claims(change, entry, out),
+            Command::Claim(change) => self.change_claims(change, (entry, at), out),
             Command::Catalog(change) => self.change_catalog(change, now_ms, out),
             Command::Keep(keep) => self.keep(keep, entry, out),
             Command::Redrive(redrive) => return Ok(self.redrive(redrive, entry, out)),
@@ -223,8 +230,14 @@ impl State {
             Command::PutGroup {
                 config,
                 only_if_absent,
-            } => self.groups.put(config, only_if_absent, now_ms, out),
-            Command::ChangeGroup { config } => self.groups.change(config, now_ms, out),
+            } => self.configure_group(config, at, |groups, config| {
+                groups.put(config, only_if_absent, now_ms, out)
+            }),
+            Command::ChangeGroup { config } => {
+                self.configure_group(config, at, |groups, config| {
+                    groups.change(config, now_ms, out)
+                })
+            }
             Command::DeleteTopic { topic } => {
                 self.delete_topic(&topic, now_ms, out);
                 Ok(())
@@ -272,7 +285,7 @@ impl State {
     fn raise_level(
         &mut self,
         level: u8,
-        entry: &Entry<'_>,
+        (entry, at): (&Entry<'_>, Start),
     ) -> Result<Result<(), Reject>, DecodeError> {
         if self.level.0 < LEVEL_DELIVERY && level >= LEVEL_DELIVERY {
             self.claims.since = Start::of(entry);
@@ -280,7 +293,25 @@ impl State {
         if self.level.0 == LEVEL_MIN && level >= LEVEL_CATALOG && self.topics.topics.is_empty() {
             self.catalog.intend(Intent::Follow);
         }
-        self.level.raise(level)
+        let has_lanes = self.level.0 >= LEVEL_LANES;
+        let raised = self.level.raise(level)?;
+        if !has_lanes {
+            self.follow_all_lanes(at);
+        }
+        Ok(raised)
+    }
+
+    /// Lets `put` create or change a group.
+    fn configure_group(
+        &mut self,
+        config: SubscriptionGroupConfig,
+        at: Start,
+        put: impl FnOnce(&mut GroupTable, SubscriptionGroupConfig) -> Result<(), Reject>,
+    ) -> Result<(), Reject> {
+        let group = config.group_name.clone();
+        put(&mut self.groups, config)?;
+        self.follow_lanes(&group, at);
+        Ok(())
     }
 
     /// Lets `put` create or change a topic.
@@ -327,6 +358,7 @@ impl State {
         }
         self.lite_subscriptions.remove_all(|id| id.group == group);
         self.groups.delete(group, now_ms, out);
+        self.forget_lanes_of(group, now_ms, out);
     }
 }
 

@@ -41,6 +41,9 @@
 //!                       lowest address, highest address, oldest_ms, newest_ms u64)*)*
 //!     from version 15 on:
 //!               moves   last_id u64 | as offsets, with id u64 | kind u8 | target u64 | time_ms u64 as the value
+//!     from version 20 on:
+//!               lanes   count u32 (group | base | mark | opened at, time_ms, closed at or all ones u64)*
+//!                       | count u32 (group)*
 //!               CRC-32 of everything before it
 //! ```
 //! All numbers are little endian; JSON and text are preceded by a `u32` length. Equal states have equal bytes.
@@ -62,9 +65,10 @@ use crate::codec::{DecodeError, Reader};
 use crate::consumer_offset::ConsumerOffsets;
 use crate::group::GroupTable;
 use crate::kept::Kept;
+use crate::lane::Lanes;
 use crate::level::{
-    LEVEL_CATALOG, LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_MAX, LEVEL_MIN, LEVEL_MOVES, LEVEL_RETENTION,
-    Level,
+    LEVEL_CATALOG, LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_LANES, LEVEL_MAX, LEVEL_MIN, LEVEL_MOVES,
+    LEVEL_RETENTION, Level,
 };
 use crate::lite::Subscriptions;
 use crate::moves::Moves;
@@ -120,6 +124,9 @@ impl State {
         }
         if self.level.0 >= LEVEL_MOVES {
             self.moves.write(&mut out);
+        }
+        if self.level.0 >= LEVEL_LANES {
+            self.lanes.write(&mut out);
         }
         let checksum = crc32fast::hash(&out);
         out.put_u32_le(checksum);
@@ -203,6 +210,10 @@ impl State {
             true => Moves::read(reader)?,
             false => Moves::default(),
         };
+        let lanes = match version >= LEVEL_LANES {
+            true => Lanes::read(reader)?,
+            false => Lanes::default(),
+        };
         Ok(Self {
             applied_index,
             level: Level(version),
@@ -224,6 +235,7 @@ impl State {
             catalog,
             kept,
             moves,
+            lanes,
         })
     }
 

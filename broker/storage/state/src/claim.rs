@@ -71,12 +71,12 @@ impl Start {
         }
     }
 
-    fn write(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.physical_offset);
         out.put_u64_le(self.time_ms);
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             physical_offset: reader.u64()?,
             time_ms: reader.u64()?,
@@ -109,6 +109,9 @@ pub enum ClaimChange {
         queue_id: u32,
         offsets: Vec<u64>,
     },
+    /// Drops the record of a lane, if it was closed at this address.
+    #[doc(hidden)]
+    EndLane { lane: String, closed: u64 },
 }
 
 impl ClaimChange {
@@ -156,6 +159,10 @@ impl ClaimChange {
                 put_length(out, offsets.len());
                 offsets.iter().for_each(|offset| out.put_u64_le(*offset));
             }),
+            Self::EndLane { lane, closed } => EncodedCommand::build(Tag::EndLane, 64, |out| {
+                put_text(out, lane);
+                out.put_u64_le(*closed);
+            }),
         }
     }
 
@@ -181,6 +188,10 @@ impl ClaimChange {
                 topic: reader.text()?.to_owned(),
                 queue_id: reader.u32()?,
                 offsets: read_list(reader, 8, Reader::u64)?,
+            },
+            Tag::EndLane => Self::EndLane {
+                lane: reader.text()?.to_owned(),
+                closed: reader.u64()?,
             },
             _ => {
                 let mut starts = Vec::new();
@@ -307,8 +318,11 @@ impl Claims {
 
 impl State {
     /// Where a group began to consume a topic under this broker name; `None` if it has no offset there, or the feature
-    /// level records no starts.
+    /// level records no starts. A lane begins the topics of its base where it opens.
     pub fn start_of(&self, group: &str, topic: &str) -> Option<Start> {
+        if self.lanes.span(group, topic).is_some() {
+            return self.start_of_lane(group, topic);
+        }
         self.offsets.in_topic(group, topic)?;
         let recorded = self.claims.own.get(group, topic, 0).copied();
         (self.level() >= LEVEL_DELIVERY).then(|| recorded.unwrap_or(self.claims.since))
@@ -372,7 +386,7 @@ impl State {
     pub(crate) fn change_claims(
         &mut self,
         change: ClaimChange,
-        entry: &Entry<'_>,
+        (entry, at): (&Entry<'_>, Start),
         out: &mut Output,
     ) -> Result<(), Reject> {
         match change {
@@ -393,6 +407,7 @@ impl State {
                     .settle((&group, &topic, queue_id), &offsets);
                 Ok(())
             }
+            ClaimChange::EndLane { lane, closed } => self.end_lane((&lane, closed), at, out),
             ClaimChange::Leave { group, topic } => self.leave(&group, &topic),
             ClaimChange::Adopt(starts) => self.adopt(starts),
             ClaimChange::Broadcast { group, is_on: true } => {
@@ -407,7 +422,7 @@ impl State {
         }
     }
 
-    fn leave(&mut self, group: &str, topic: &str) -> Result<(), Reject> {
+    pub(crate) fn leave(&mut self, group: &str, topic: &str) -> Result<(), Reject> {
         // Its subscription, not an offset, says whether a group reads a lite topic.
         if lite::split(topic).is_some() {
             return Err(Reject::InvalidCommand);

@@ -52,6 +52,7 @@
 //!  37  LeaveTopic     group | topic
 //!  38  SkipBacklog    group | topic | count u32 (queue_id u32 | target u64)*
 //!  39  SettleOrdered  group | topic | queue_id u32 | count u32 (queue_offset u64)*
+//!  40  EndLane        group | address of its closing u64
 //! ```
 //! Text is `length u32 | UTF-8`, places are `base u64 | mask u64`. A tag is never reused for another meaning. The level
 //! of commands of feature level 1 is written as 0; see `level`. A token changes nothing in the state: it lets a
@@ -491,7 +492,8 @@ impl Command {
             | Tag::ChangeMoves
             | Tag::LeaveTopic
             | Tag::SkipBacklog
-            | Tag::SettleOrdered => ClaimChange::from_raw(raw),
+            | Tag::SettleOrdered
+            | Tag::EndLane => ClaimChange::from_raw(raw),
             Tag::ChangeCatalog => read_config(body).map(Self::Catalog),
             Tag::Pack | Tag::RaiseFloors | Tag::ForgetPacks => {
                 Keep::from_raw(raw, owner).map(Self::Keep)

@@ -22,6 +22,7 @@
 //! | 17 | between members, whether a pull waits at a follower |
 //! | 18 | commands 38-39; a repeated batch in order charges only its first message; between members, pops to give back |
 //! | 19 | key-values `skipped`; between members, the filters of their consumers |
+//! | 20 | command 40 and checkpoint version 20 (lanes); between members and broker names, which groups are idle |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -43,7 +44,7 @@ use crate::output::Reject;
 pub const LEVEL_MIN: u8 = 1;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 19;
+pub const LEVEL_MAX: u8 = 20;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub const LEVEL_GRPC: u8 = 6;
@@ -90,6 +91,10 @@ pub const LEVEL_RECEIPTS: u8 = 18;
 #[doc(hidden)]
 pub const LEVEL_SKIPS: u8 = 19;
 
+/// Level from which groups can have lanes, and can expire.
+#[doc(hidden)]
+pub const LEVEL_LANES: u8 = 20;
+
 impl Tag {
     /// The level that this command belongs to.
     #[inline]
@@ -125,6 +130,7 @@ impl Tag {
             Self::Redrive => LEVEL_TRACE,
             Self::ChangeMoves | Self::LeaveTopic => LEVEL_MOVES,
             Self::SkipBacklog | Self::SettleOrdered => LEVEL_RECEIPTS,
+            Self::EndLane => LEVEL_LANES,
         }
     }
 }

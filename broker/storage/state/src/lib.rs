@@ -26,6 +26,8 @@ mod group;
 pub mod invariant;
 pub mod kept;
 mod key_value;
+#[doc(hidden)]
+pub mod lane;
 pub mod level;
 pub mod limits;
 pub mod lite;
@@ -126,6 +128,9 @@ pub struct State {
     pub kept: kept::Kept,
     /// Where groups must continue, until a consumer has followed.
     pub moves: Moves,
+    /// Which groups get the marked messages of others.
+    #[doc(hidden)]
+    pub lanes: lane::Lanes,
 }
 
 impl State {

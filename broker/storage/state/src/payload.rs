@@ -179,6 +179,7 @@ pub fn changes_metadata(payload: &[u8]) -> bool {
                 | ChangeMoves
                 | LeaveTopic
                 | SkipBacklog
+                | EndLane
                 | RaiseFloors
         )
     })
@@ -294,6 +295,7 @@ impl Held {
             | Tag::LeaveTopic
             | Tag::SkipBacklog
             | Tag::SettleOrdered
+            | Tag::EndLane
             | Tag::ChangeCatalog
             // The records of a pack were stored before, and stay as they are.
             | Tag::Pack

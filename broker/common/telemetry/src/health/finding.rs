@@ -70,6 +70,10 @@ impl Scope {
             | "ConsumerLagGrowing"
             | "ConsumerTypesDiffer"
             | "DeadLetters"
+            | "LaneClosed"
+            | "LaneConflict"
+            | "LaneForgotten"
+            | "LaneOpen"
             | "MessagesHidden"
             | "MessagesSkipped"
             | "ModelsDiffer"
@@ -139,6 +143,10 @@ pub enum Cause {
     AccessAddressShared,
     AccessPortMissing,
     CertificateLacksHost,
+    LaneClosed,
+    LaneConflict,
+    LaneForgotten,
+    LaneOpen,
 }
 
 impl Cause {

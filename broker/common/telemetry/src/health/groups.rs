@@ -47,6 +47,18 @@ impl GroupTrouble {
             paused: false,
         }
     }
+
+    /// Whether it can be harmless. A broker reports those apart, because earlier releases take every trouble for a problem.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_note(&self) -> bool {
+        let notes = [
+            Cause::ConsumerTypesDiffer,
+            Cause::LaneOpen,
+            Cause::LaneClosed,
+        ];
+        notes.iter().any(|cause| self.reason == cause.name())
+    }
 }
 
 fn messages(parts: &[&GroupTrouble]) -> u64 {
@@ -78,6 +90,8 @@ pub(super) fn findings<'a>(troubles: impl Iterator<Item = &'a GroupTrouble>) -> 
     for finding in &mut findings {
         if finding.is(Cause::ConsumerTypesDiffer)
             && !finding.group.as_deref().is_some_and(is_behind)
+            || finding.is(Cause::LaneOpen)
+            || finding.is(Cause::LaneClosed)
         {
             finding.severity = Verdict::Healthy;
         }
@@ -158,6 +172,8 @@ fn finding(reason: &str, group: &str, parts: &[&GroupTrouble]) -> Finding {
             format!("repair its consumers, and then run `raftmq group redrive {word}`"),
         )
     } else if let Some(words) = of_members(reason, (&who, &word), parts) {
+        words
+    } else if let Some(words) = of_lane(reason, (&who, &word), parts) {
         words
     } else {
         let advice = "a later release of this program knows more about it";
@@ -259,6 +275,47 @@ fn of_members(
     })
 }
 
+/// Returns the message and the advice for a group that is a lane.
+fn of_lane(
+    reason: &str,
+    (who, word): (&str, &str),
+    parts: &[&GroupTrouble],
+) -> Option<(String, String)> {
+    let is = |cause: Cause| reason == cause.name();
+    let age = span(parts.iter().map(|part| part.seconds).max().unwrap_or(0));
+    Some(if is(Cause::LaneOpen) {
+        (
+            format!("{who} is a lane, and has been open for {age}"),
+            format!(
+                "`raftmq lane close {word}` promotes the release, and `raftmq lane remove {word}` rolls it back"
+            ),
+        )
+    } else if is(Cause::LaneClosed) {
+        (
+            format!("{who} is a closed lane that has not ended yet"),
+            "`raftmq lane list` shows what it waits for".to_owned(),
+        )
+    } else if is(Cause::LaneForgotten) {
+        (
+            format!(
+                "{who} is a lane with messages that no consumer reads, and its base does not get them"
+            ),
+            format!(
+                "before they expire, start its consumers, or hand them to the base with `raftmq lane remove {word}`"
+            ),
+        )
+    } else if is(Cause::LaneConflict) {
+        (
+            format!("{who} is a lane, but its base has begun to broadcast or to consume in order"),
+            format!(
+                "close it with `raftmq lane close {word}`; until then, messages come twice or out of order"
+            ),
+        )
+    } else {
+        return None;
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -278,6 +335,17 @@ mod tests {
             finding
                 .advice
                 .ends_with("`raftmq group reset g T --to skipped`")
+        );
+    }
+
+    #[test]
+    fn a_lane_is_a_note_until_it_is_forgotten() {
+        let causes = [Cause::LaneClosed, Cause::LaneForgotten, Cause::LaneOpen];
+        let troubles = causes.map(|cause| GroupTrouble::new(cause, ("g", ""), 0, 0));
+        let severities = Vec::from_iter(findings(troubles.iter()).iter().map(|one| one.severity));
+        assert_eq!(
+            severities,
+            [Verdict::Healthy, Verdict::Degraded, Verdict::Healthy]
         );
     }
 

@@ -6,6 +6,7 @@ use futures::future::{BoxFuture, join_all};
 use raftmq_groups::clients::{
     ClientPeers, ListConsumers, ListLocalConsumers,
     elsewhere::{ListLocalFilters, LocalFilters},
+    usage::FindUsedGroups,
 };
 use raftmq_node::access::{Authorized, Caller};
 use raftmq_remoting::{
@@ -21,6 +22,9 @@ use crate::broker::Broker;
 pub const MEMBER_CONSUMERS: RequestCode = RequestCode(0x5261);
 /// Nor is this one. Members know it from feature level 19 on.
 pub const MEMBER_FILTERS: RequestCode = RequestCode(0x526D);
+/// Nor is this one. Members know it from feature level 20 on.
+#[doc(hidden)]
+pub const MEMBER_USED_GROUPS: RequestCode = RequestCode(0x526E);
 
 /// Field of [`MEMBER_CONSUMERS`]: it asks for the answer that a tool gets, and not only for the ids.
 pub const IN_DETAIL: &str = "inDetail";
@@ -103,6 +107,19 @@ impl ClientPeers for PeerClient {
             body::decode(&answer.body).ok()
         })
     }
+
+    fn used_groups<'a>(
+        &'a self,
+        member: u64,
+        asked: &FindUsedGroups,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Option<Vec<String>>> {
+        let command = RemotingCommand::request(MEMBER_USED_GROUPS).with_body(body::encode(asked));
+        Box::pin(async move {
+            let answer = self.ask(member, &command, deadline).await.ok()??;
+            body::decode(&answer.body).ok()
+        })
+    }
 }
 
 pub fn answer(
@@ -126,4 +143,16 @@ pub fn answer_filters(
     let filters = (broker.services.clients).list_local_filters(member.authorize(asked).ok()?);
     let response = RemotingCommand::response_to(command, ResponseCode::SUCCESS);
     Some(response.with_body(body::encode(&filters)))
+}
+
+#[doc(hidden)]
+pub fn answer_used_groups(
+    broker: &Broker,
+    member: &Caller,
+    command: &RemotingCommand,
+) -> Option<RemotingCommand> {
+    let asked: FindUsedGroups = body::decode(&command.body).ok()?;
+    let groups = (broker.services.clients).find_used_groups(member.authorize(asked).ok()?);
+    let response = RemotingCommand::response_to(command, ResponseCode::SUCCESS);
+    Some(response.with_body(body::encode(&groups)))
 }

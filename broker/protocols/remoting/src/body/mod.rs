@@ -6,6 +6,7 @@ mod catalog;
 mod client;
 mod fastjson;
 mod filters;
+mod lanes;
 mod lenient;
 mod listing;
 mod names;
@@ -34,6 +35,7 @@ pub use client::{
 pub use filters::{
     GroupFilters, MemberFilters, ReplayedQueue, SkippedMessages, SkippedReplay, TopicFilter,
 };
+pub use lanes::{HandedOver, LaneChange, LaneList, LaneStatus};
 pub use listing::{
     GroupTotals, ListedMessage, MessageList, MessageSelection, QueueTotals, RedriveProgress,
     RedriveSelection, TopicSelection, TopicTotals, TrendPoint,

@@ -17,7 +17,8 @@
 //! also has a random id of the answering process (`incarnation`), and a cursor with another id starts at the first
 //! record.
 //!
-//! The same call asks the owner to assign versions (`change.rs`), and probes backlogs for a resize (`resize.rs`).
+//! The same call asks the owner to assign versions (`change.rs`), probes backlogs for a resize (`resize.rs`), and
+//! asks about lanes (`lanes/mod.rs`) and idle groups (`expiry.rs`).
 //!
 //! Records contain the secrets of users, so with access control only the broker's inner user may call. Each call also
 //! states the cluster and broker name that it is meant for, because another broker may have taken over the address.
@@ -32,13 +33,14 @@ use futures::future::join_all;
 use raftmq_node::{
     access::Authorized,
     error::{Cause, Error},
+    layout::{Absence, absence},
     node::startup::Stage,
-    registry::exchange::{Cursor, Exchange, Exchanged, Standing},
+    registry::exchange::{Cursor, Exchange, Exchanged, ExpiryStep, Standing},
 };
 use raftmq_state::{
     Command, State,
     catalog::{Catalog, CatalogChange, Intent, Kind, Record, Version},
-    level::LEVEL_CATALOG,
+    level::{LEVEL_CATALOG, LEVEL_LANES},
 };
 use tokio::time::{Instant, timeout};
 
@@ -124,12 +126,66 @@ impl CatalogService {
         if let Some(topic) = &asked.probe {
             answer.backlog = Some(self.backlog(topic).await?);
         }
+        self.answer_about_groups((&asked.lane, &asked.expiry), &mut answer)
+            .await?;
         if asked.wants_waits {
             answer.waits = self.known().waits.clone();
         }
         let catalog = &self.node.machine.state().catalog;
         add_records((catalog, self.incarnation), asked.pull, &mut answer);
         Ok(answer)
+    }
+
+    async fn answer_about_groups(
+        &self,
+        (lane, expiry): (&Option<(String, String)>, &Option<ExpiryStep>),
+        answer: &mut Exchanged,
+    ) -> Result<(), Error> {
+        if let Some((base, lane)) = lane {
+            answer.lane = Some(Box::pin(self.lane_standing((base, lane))).await?);
+        }
+        if let Some(step) = expiry {
+            answer.expiry = Some(Box::pin(self.take_expiry_step(step)).await?);
+        }
+        Ok(())
+    }
+
+    /// Asks every member of the catalog about lanes or idle groups; without a catalog, only this broker name. Fails unless
+    /// each answers with their feature level, or was drained. `what` begins the error.
+    pub(super) async fn ask_all_names(
+        &self,
+        asked: Exchange,
+        what: &str,
+    ) -> Result<Vec<(String, Exchanged)>, Error> {
+        if !self.is_on() {
+            let mut answer = Exchanged::default();
+            self.answer_about_groups((&asked.lane, &asked.expiry), &mut answer)
+                .await?;
+            return Ok(vec![(self.name.clone(), answer)]);
+        }
+        let (names, mut heard) = (self.member_names(), Vec::new());
+        let answers = join_all(names.iter().map(|name| self.ask(name, asked.clone()))).await;
+        for (name, answer) in names.into_iter().zip(answers) {
+            let (cause, why) = match answer {
+                Ok(answer) if answer.level >= LEVEL_LANES && answer.standing == Standing::On => {
+                    heard.push((name, answer));
+                    continue;
+                }
+                Ok(answer) if answer.level < LEVEL_LANES => {
+                    (Cause::FeatureDisabled, "has a lower one".to_owned())
+                }
+                Ok(_) => (Cause::Consensus, "does not have the catalog yet".to_owned()),
+                Err(_) if absence(&self.node.machine.state(), &name) == Absence::Drained => {
+                    continue;
+                }
+                Err(error) => (Cause::Consensus, format!("cannot be asked: {error}")),
+            };
+            let text = format!(
+                "{what} feature level {LEVEL_LANES} under all broker names, and {name} {why}"
+            );
+            return Err(Error::new(cause, text));
+        }
+        Ok(heard)
     }
 
     pub(super) async fn merge(&self, mut records: Vec<Record>) -> Result<(), Error> {

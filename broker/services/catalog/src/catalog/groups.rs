@@ -5,10 +5,13 @@ use std::collections::BTreeSet;
 use raftmq_groups::modes::{MODES, mode_key};
 use raftmq_node::error::Error;
 use raftmq_remoting::body::SubscriptionGroupConfig;
-use raftmq_state::{Command, State, catalog::Kind, changed_attributes};
+use raftmq_state::{Command, State, catalog::Kind};
 use serde::{Deserialize, Serialize};
 
-use super::records::{self, DeletionOrder, DeletionOrders, Draft, Reach};
+use super::{
+    lanes::rules::Find,
+    records::{self, DeletionOrder, DeletionOrders, Draft, Reach},
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -51,16 +54,26 @@ fn present(
         .or(local.map(|config| (**config).clone()))
 }
 
-/// The attributes of `config` are changes.
-pub(super) fn put(draft: &mut Draft<'_>, config: &SubscriptionGroupConfig) -> Result<(), Error> {
-    let (group, mut config) = (&config.group_name, config.clone());
-    let mut record: GroupRecord = draft.get(Kind::Group, group).unwrap_or_default();
-    let attributes = present(draft, group, &record).map(|present| present.attributes);
-    let changed = changed_attributes(attributes.as_ref(), config.attributes);
-    config.attributes = changed.map_err(|reason| Error::rejected(reason, ""))?;
-    record.config = Some(config);
-    record.absent.clear();
-    store(draft, group, &record);
+pub(super) fn find(draft: &Draft<'_>, group: &str) -> Option<SubscriptionGroupConfig> {
+    present(
+        draft,
+        group,
+        &draft.get(Kind::Group, group).unwrap_or_default(),
+    )
+}
+
+/// Stores the groups that `edit` returns.
+pub(super) fn edit(
+    draft: &mut Draft<'_>,
+    edit: impl FnOnce(Find<'_>) -> Result<Vec<SubscriptionGroupConfig>, Error>,
+) -> Result<(), Error> {
+    for config in edit(&|group| find(draft, group))? {
+        let group = config.group_name.clone();
+        let mut record: GroupRecord = draft.get(Kind::Group, &group).unwrap_or_default();
+        record.config = Some(config);
+        record.absent.clear();
+        store(draft, &group, &record);
+    }
     Ok(())
 }
 

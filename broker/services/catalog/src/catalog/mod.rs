@@ -16,7 +16,9 @@ mod apply;
 mod change;
 mod enable;
 mod exchange;
+pub(crate) mod expiry;
 mod groups;
+pub(crate) mod lanes;
 mod members;
 mod quotas;
 mod records;
@@ -35,7 +37,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use raftmq_groups::{clients::session::Sessions, offsets::commits::OffsetCommits};
+use raftmq_groups::{clients::ClientService, offsets::commits::OffsetCommits};
 use raftmq_host::process::random_number;
 use raftmq_node::{
     error::Error,
@@ -72,6 +74,13 @@ pub trait Tables: Debug + Send + Sync {
     /// Deletes a topic or group, with what belongs only to it.
     fn remove(&self, deletion: Deletion) -> BoxFuture<'_, Result<(), Error>>;
 
+    /// Deletes the retries and dead letters of a group, and with `is_whole` the group too. Returns the deleted topics.
+    fn remove_expired<'a>(
+        &'a self,
+        group: &'a str,
+        is_whole: bool,
+    ) -> BoxFuture<'a, Result<Vec<String>, Error>>;
+
     /// The topics that this broker creates for itself.
     fn own_topics(&self) -> BTreeSet<String>;
 }
@@ -82,7 +91,7 @@ pub struct CatalogService {
     node: Arc<Node>,
     registry: Arc<dyn Registry>,
     tables: Box<dyn Tables>,
-    sessions: Arc<Sessions>,
+    clients: Arc<ClientService>,
     commits: Arc<OffsetCommits>,
     /// The own broker name.
     name: String,
@@ -90,6 +99,8 @@ pub struct CatalogService {
     incarnation: u64,
     /// Held by changes that do not go through the catalog, so that joining one can wait for them.
     bypass: RwLock<()>,
+    /// Held from reading groups to storing them, if no catalog puts such changes in order.
+    group_edits: tokio::sync::Mutex<()>,
     applied: tokio::sync::Mutex<apply::Applied>,
     /// The term, and the version of the owner record, in which this broker last pulled from all broker names as owner.
     caught_up: tokio::sync::Mutex<Option<(u64, Version)>>,
@@ -120,6 +131,7 @@ struct Known {
     silent_servers: BTreeMap<String, Instant>,
     /// When ordered topics that this name lacks were last changed, if that was recently.
     created_elsewhere: BTreeMap<String, Instant>,
+    idle: expiry::Idle,
 }
 
 impl CatalogService {
@@ -128,7 +140,7 @@ impl CatalogService {
         node: Arc<Node>,
         registry: Arc<dyn Registry>,
         tables: Box<dyn Tables>,
-        sessions: Arc<Sessions>,
+        clients: Arc<ClientService>,
         commits: Arc<OffsetCommits>,
     ) -> Self {
         let name = node.config().broker_name.clone();
@@ -136,11 +148,12 @@ impl CatalogService {
             node,
             registry,
             tables,
-            sessions,
+            clients,
             commits,
             name,
             incarnation: random_number(),
             bypass: RwLock::default(),
+            group_edits: tokio::sync::Mutex::default(),
             applied: tokio::sync::Mutex::default(),
             caught_up: tokio::sync::Mutex::default(),
             pushes: Semaphore::new(PUSHES_MAX),

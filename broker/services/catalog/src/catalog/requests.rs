@@ -21,6 +21,7 @@ use super::{
     CatalogService,
     change::OBJECTS_MAX,
     groups::{self, GroupRecord},
+    lanes::rules,
     quotas,
     records::{self, DeletionOrder, Draft, Reach},
     resize::Routes,
@@ -155,7 +156,8 @@ impl CatalogService {
     ) -> Result<(), Error> {
         for some in configs.chunks(OBJECTS_MAX) {
             self.change(&|draft: &mut Draft<'_>| {
-                some.iter().try_for_each(|one| groups::put(draft, one))
+                some.iter()
+                    .try_for_each(|one| groups::edit(draft, |find| rules::put(find, one)))
             })
             .await?;
         }
@@ -206,6 +208,9 @@ impl CatalogService {
             };
             reached = self
                 .change(&|draft: &mut Draft<'_>| {
+                    if kind == Kind::Group {
+                        rules::check_deletion(&|group| groups::find(draft, group), name)?;
+                    }
                     delete(draft, name, order, reach);
                     Ok(())
                 })

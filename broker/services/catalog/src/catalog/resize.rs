@@ -469,14 +469,15 @@ impl CatalogService {
 
     pub(super) async fn backlog(&self, topic: &str) -> Result<Backlog, Error> {
         self.commits.flush(&self.node).await;
-        let mut groups = BTreeSet::from_iter(self.sessions.groups_of_topic(topic));
-        groups.retain(|group| self.sessions.commits_offsets(group) && !is_system_group(group));
+        let sessions = self.clients.sessions();
+        let mut groups = BTreeSet::from_iter(sessions.groups_of_topic(topic));
+        groups.retain(|group| sessions.commits_offsets(group) && !is_system_group(group));
         let (machine, topic, now_ms) = (
             Arc::clone(&self.node.machine),
             topic.to_owned(),
             self.node.clock.now_ms(),
         );
-        let has_producers = !self.sessions.all_producers().is_empty();
+        let has_producers = !sessions.all_producers().is_empty();
         let count = move || {
             let is_unused = {
                 let state = machine.state();

@@ -2,6 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use futures::future::join4;
 use raftmq_node::{error::Error, node::startup::Stage};
 use raftmq_state::{
     catalog::{Intent, Kind},
@@ -9,7 +10,7 @@ use raftmq_state::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{CatalogService, records};
+use super::{CatalogService, expiry::Idle, records};
 
 /// Interval between looks at the own state.
 const TICK: Duration = Duration::from_secs(1);
@@ -59,9 +60,10 @@ impl CatalogService {
                         return;
                     }
                 }
-                _ = Box::pin(futures::future::join(self.lead(), self.run_resizes())) => {}
+                _ = Box::pin(join4(self.lead(), self.run_resizes(), self.run_lanes(), self.run_expiry())) => {}
             }
             self.known().waits.clear();
+            self.known().idle = Idle::default();
         }
     }
 

@@ -1,6 +1,6 @@
 //! Deletes topics and groups, with what belongs only to them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftmq_groups::clients::subscriptions;
 use raftmq_node::{
@@ -13,7 +13,7 @@ use raftmq_remoting::name;
 use raftmq_state::{Command, catalog::Kind};
 
 use super::{MetadataService, system::refuse_system_topic};
-use crate::catalog::{Reach, is_shared_topic};
+use crate::catalog::{Reach, is_shared_topic, lanes::rules::check_deletion};
 
 /// Deleted topics whose subscriptions are looked for together.
 const TOPICS_AT_A_TIME: usize = 64;
@@ -89,6 +89,10 @@ impl MetadataService {
     pub async fn delete_groups(&self, request: Authorized<'_, DeleteGroups>) -> Result<(), Error> {
         for group in &request.groups {
             refuse_system_group(group)?;
+            check_deletion(
+                &|name| self.node.group(name).map(Arc::unwrap_or_clone),
+                group,
+            )?;
         }
         let (bypass, clean_offset) = (self.catalog.bypass().await, request.clean_offset);
         for group in &request.groups {

@@ -11,6 +11,7 @@ use raftmq_node::{
 use raftmq_remoting::{body::SubscriptionGroupConfig, name};
 use raftmq_state::{
     Command,
+    lane::settings::{self, LaneSettings, Phase},
     level::LEVEL_RETENTION,
     lite::GroupSettings,
     retention::{self, UNREAD},
@@ -20,6 +21,10 @@ use super::{
     MetadataService,
     attributes::{marked, marked_change},
     table::{Listing, Page, ROWS_AT_A_TIME, Table, data_version, read_all},
+};
+use crate::catalog::{
+    expiry::{EXPIRY, NEVER},
+    lanes::rules::{self, Find},
 };
 
 /// The groups that RocketMQ always lists. Its dashboard fails if a broker name lists none.
@@ -43,8 +48,16 @@ pub struct PutGroups {
 
 impl Operation for PutGroups {
     fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
-        let groups = self.groups.iter();
-        groups.map(|config| Permission::group(Action::Create, &config.group_name))
+        // A lane takes messages from its base, so opening or closing one needs the right to both groups.
+        let groups = self.groups.iter().flat_map(|config| {
+            let keys = config
+                .attributes
+                .keys()
+                .map(|key| key.trim_start_matches(['+', '-']));
+            let lanes = keys.filter_map(Phase::of_key).map(|(lane, _)| lane);
+            std::iter::once(config.group_name.as_str()).chain(lanes)
+        });
+        groups.map(|group| Permission::group(Action::Create, group))
     }
 }
 
@@ -83,12 +96,38 @@ impl MetadataService {
             .into_iter()
             .map(|config| checked(&self.node, config));
         let configs = configs.collect::<Result<Vec<_>, _>>()?;
-        let Some(_bypass) = self.catalog.bypass().await else {
+        for config in &configs {
+            for (lane, _) in rules::openings(config)? {
+                self.catalog
+                    .check_opening((&config.group_name, lane), false)
+                    .await?;
+            }
+        }
+        let Some(bypass) = self.catalog.bypass().await else {
             return self.catalog.put_groups(&configs).await;
         };
+        let (of_lanes, others): (Vec<_>, Vec<_>) = configs
+            .into_iter()
+            .partition(|config| self.concerns_lanes(config));
         let change = |config| self.node.propose(Command::ChangeGroup { config });
-        try_join_all(configs.into_iter().map(change)).await?;
+        try_join_all(others.into_iter().map(change)).await?;
+        drop(bypass);
+        for config in &of_lanes {
+            self.catalog
+                .edit_groups(&|find: Find<'_>| rules::put(find, config))
+                .await?;
+        }
         Ok(())
+    }
+
+    /// Whether a request, whose attributes are changes, is about a lane or a base.
+    fn concerns_lanes(&self, request: &SubscriptionGroupConfig) -> bool {
+        let present = self.node.group(&request.group_name);
+        present.is_some_and(|present| LaneSettings(&present).has_any())
+            || (request.attributes.keys()).any(|key| {
+                key.trim_start_matches(['+', '-'])
+                    .starts_with(settings::PREFIX)
+            })
     }
 
     pub fn get_group(
@@ -168,6 +207,12 @@ fn checked(
         .map_err(|error| Error::new(Cause::InvalidArgument, error.to_string()))?;
     for (key, value) in &config.attributes {
         let key = key.trim_start_matches('+');
+        if key == EXPIRY && value != NEVER {
+            let text = format!(
+                "value of {EXPIRY} must be {NEVER}; the key groupExpiry says which groups expire"
+            );
+            return Err(Error::new(Cause::InvalidArgument, text));
+        }
         let of_retention = (key == UNREAD).then(|| retention::expected_instead(key, value));
         if of_retention.is_some() {
             node.require_level(LEVEL_RETENTION, "retention.unread needs")?;

@@ -13,7 +13,7 @@ use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
 };
-use raftmq_state::{ClaimChange, Command, level::LEVEL_MOVES};
+use raftmq_state::{ClaimChange, Command, State, level::LEVEL_MOVES};
 
 use super::{MetadataService, removal::retry_topics_of_pair};
 
@@ -65,6 +65,11 @@ impl MetadataService {
     ) -> Result<bool, Error> {
         let (node, group, topic) = (&self.node, request.group, request.topic);
         node.require_level(LEVEL_MOVES, "deleting the offsets of one topic needs")?;
+        if let Some(base) = base_with(&node.machine.state(), group, topic) {
+            let text =
+                format!("group {group} is a lane, and is owed the topics of its base {base}");
+            return Err(Error::new(Cause::Conflict, text));
+        }
         // Not every consumer sends heartbeats, and none does right after a restart.
         let waits = |way| {
             self.sessions
@@ -99,4 +104,14 @@ impl MetadataService {
             .await?;
         Ok(true)
     }
+}
+
+/// Returns the base of a lane, if it consumes a topic.
+fn base_with(state: &State, lane: &str, topic: &str) -> Option<String> {
+    let base = &state.lanes.get(lane)?.base;
+    state
+        .topics_of_base(base)
+        .iter()
+        .any(|one| one == topic)
+        .then(|| base.clone())
 }

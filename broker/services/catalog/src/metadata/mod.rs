@@ -3,6 +3,7 @@
 mod attributes;
 mod deletion;
 mod groups;
+mod lanes;
 mod leaving;
 mod registration;
 mod removal;
@@ -19,8 +20,6 @@ use std::sync::Arc;
 use raftmq_groups::{clients::session::Sessions, offsets::commits::OffsetCommits};
 use raftmq_node::{node::Node, registry::Registry};
 
-#[doc(hidden)]
-pub use self::removal::Remover;
 pub use self::{
     attributes::AttributeChange,
     deletion::{DeleteGroups, DeleteTopics, ForgetRoute},
@@ -30,6 +29,8 @@ pub use self::{
     table::{Listing, Page, Table},
     topics::{GetTopic, ListTopics, PutTopics, TopicChange},
 };
+#[doc(hidden)]
+pub use self::{lanes::ChangeLane, removal::Remover};
 use crate::catalog::CatalogService;
 
 /// Begins the refusal of a duration with a unit, below its feature level.

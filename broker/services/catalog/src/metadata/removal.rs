@@ -14,7 +14,7 @@ use raftmq_node::{
 };
 use raftmq_remoting::name;
 use raftmq_state::{
-    Command, State,
+    Command, Redrive, State,
     catalog::{CatalogChange, Deletion, Kind},
 };
 
@@ -48,6 +48,50 @@ impl Tables for Remover {
                     subscriptions::forget_topics(&self.node, &[name.as_str()].into()).await
                 }
             }
+        })
+    }
+
+    fn remove_expired<'a>(
+        &'a self,
+        group: &'a str,
+        is_whole: bool,
+    ) -> BoxFuture<'a, Result<Vec<String>, Error>> {
+        Box::pin(async move {
+            let (node, dead_letters) = (&self.node, name::dlq_topic(group));
+            let (topics, marks) = {
+                let state = node.machine.state();
+                let mut topics = retry_topics_of_group(&state, group);
+                topics.extend(
+                    Some(name::retry_topic(group))
+                        .filter(|retry| !is_of_others(&state, retry, group)),
+                );
+                let prefix = format!("{dead_letters}:");
+                topics.push(dead_letters);
+                topics.retain(|topic| state.topic(topic).is_some());
+                let marks = state
+                    .key_values
+                    .keys_with_prefix(Redrive::NAMESPACE, &prefix);
+                (topics, Vec::from_iter(marks.map(str::to_owned)))
+            };
+            // The group goes last: while it exists, a later round finds what is left of it.
+            let of_topics = topics
+                .iter()
+                .cloned()
+                .map(|topic| Command::DeleteTopic { topic });
+            let of_marks = marks.into_iter().map(|key| Command::DeleteKv {
+                namespace: Redrive::NAMESPACE.to_owned(),
+                key,
+            });
+            node.propose_all(of_topics.chain(of_marks).collect())
+                .await?;
+            if is_whole {
+                let command = Command::DeleteGroup {
+                    group: group.to_owned(),
+                    clean_offset: true,
+                };
+                self.remove_group(group, true, command).await?;
+            }
+            Ok(topics)
         })
     }
 

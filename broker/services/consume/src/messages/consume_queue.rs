@@ -97,6 +97,7 @@ fn is_wanted(node: &Node, selection: &Selection, unit: &IndexUnit) -> Result<boo
         return Ok(is_candidate);
     }
     let record = node.machine.read_record(unit.physical_offset, unit.size)?;
-    Ok(MessageView::new(&record)
-        .is_ok_and(|view| selection.judge(view.properties()) == Verdict::Delivered))
+    Ok(MessageView::new(&record).is_ok_and(|view| {
+        selection.judge(unit.physical_offset, view.properties()) == Verdict::Delivered
+    }))
 }

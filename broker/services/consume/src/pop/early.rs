@@ -8,14 +8,14 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use raftmq_node::{context::Context, error::Error};
+use raftmq_node::{context::Context, error::Error, filter::Selection};
 use raftmq_produce::arrivals::Arrival;
 use raftmq_remoting::{name, pop::PopSource};
-use raftmq_state::{Places, PopPart};
+use raftmq_state::{Command, Places, PopAck, PopPart};
 use tokio::sync::Notify;
 
 use super::{
-    PopService, Popped,
+    PopService, Popped, Queues,
     checks::{Pop, check_readable},
     sources::{Source, queues_of},
     take::{Batch, Chosen, deliver, is_unwanted, propose_take, reserve},
@@ -32,6 +32,13 @@ impl PopService {
             && pop.messages_max > 0
             && !name::is_retry_topic(topic)
             && !name::is_dlq_topic(topic)
+            && self
+                .parts
+                .node
+                .machine
+                .state()
+                .share(pop.queues.group, topic)
+                .is_none()
             && self.parts.quotas.allowance(pop.caller, topic).is_none()
     }
 
@@ -80,6 +87,21 @@ impl PopService {
         }
         found.read(node).await?;
         if found.offsets != [offset] {
+            return Ok(None);
+        }
+        let Queues { group, topic, .. } = pop.queues;
+        found.select(&Selection::default().after_read(node, group, topic), 1);
+        if found.messages == 0 {
+            // A lane has opened just before the message, so the base passes it.
+            let ack = PopAck {
+                topic: topic.to_owned(),
+                queue_id: arrival.queue_id,
+                popped_ms: taken.take.popped_ms,
+                places: Places::one(offset),
+            };
+            taken.dismiss();
+            let (group, acks) = (group.to_owned(), vec![ack]);
+            Box::pin(node.propose(Command::Pop(raftmq_state::Pop::Ack { group, acks }))).await?;
             return Ok(None);
         }
         chosen.body = found.body;

@@ -5,6 +5,7 @@ use raftmq_node::{
     access::{Authorized, Operation, Permission},
     context::Context,
     error::Error,
+    filter::Selection,
     lookup::{bounds_of, check_retries},
 };
 
@@ -79,6 +80,11 @@ impl PopService {
                 .reserve(&node.metrics, body.len() + found.bytes())
                 .await?;
             found.read(node).await?;
+            let everything = Selection::default();
+            found.select(
+                &everything.after_read(node, queues.group, &source.topic),
+                wanted,
+            );
             leave_unwanted(node, queues.group, &source, &mut found, wanted);
             if *source.topic == *queues.topic {
                 check_retries(request.caller(), &source.topic, &found.body)?;

@@ -213,7 +213,7 @@ impl PopService {
         {
             return Ok(None);
         }
-        let skipped = found.select(&selection, MESSAGES_MAX);
+        let skipped = found.select(&selection.after_read(node, group, topic), MESSAGES_MAX);
         if !skipped.is_empty() {
             let skipping = Skipping::by(&selection, source.queue, skipped);
             node.record_skips((group, topic), skipping).await?;

@@ -236,6 +236,7 @@ async fn choose<'a>(
     let (parts, node) = (&service.parts, &service.parts.node);
     let (expected, begin) = begin_of(service, pop, &source).await?;
     let selection = batch.selection_for(&source);
+    let current = || selection.after_read(node, pop.queues.group, &source.topic);
     let wanted = pop.messages_max - batch.messages;
     let bytes_max = pop.bytes_max.saturating_sub(batch.bytes);
     let range_of = |filter, messages_max| Range {
@@ -251,7 +252,7 @@ async fn choose<'a>(
             let span = usize::try_from(last.saturating_sub(begin) + 1).unwrap_or(usize::MAX);
             range_of(None, span.min(HELD_SPAN_MAX))
         }
-        None => range_of(selection.hashes(), selection.at_a_time(wanted)),
+        None => range_of(selection.hashes(), current().at_a_time(wanted)),
     };
     let Some(mut found) = read(parts, context, pop, &source, (range, expected), batch).await?
     else {
@@ -259,7 +260,7 @@ async fn choose<'a>(
     };
     let mut skipped = Vec::new();
     if repeated.is_empty() {
-        skipped = found.select(&selection, wanted);
+        skipped = found.select(&current(), wanted);
     } else {
         found.keep(|view| repeated.contains(&view.queue_offset()), wanted);
     }

@@ -308,14 +308,18 @@ impl<'a, F: PullForwarder> Call<'a, F> {
     /// Reads until there is something to return. Also returns the offsets of the messages that the consumer skips.
     async fn select(&mut self, target: &Target<'_>) -> Result<(Step<F::Answer>, Vec<u64>), Error> {
         let deadline = Instant::now() + self.suspend;
-        let (selection, mut looked) = (&target.filter.selection, 0);
+        let (Pull { group, topic, .. }, mut looked) = (self.pull, 0);
         loop {
             let mut found = match self.find(target, deadline).await? {
-                Step::Found(found) if found.messages > 0 && selection.needs_messages() => found,
+                Step::Found(found) if found.messages > 0 => found,
                 other => return Ok((other, Vec::new())),
             };
+            let selection = (target.filter.selection).after_read(&self.parts.node, group, topic);
+            if !selection.needs_messages() {
+                return Ok((Step::Found(found), Vec::new()));
+            }
             looked += found.messages;
-            let skipped = found.select(selection, self.pull.messages_max);
+            let skipped = found.select(&selection, self.pull.messages_max);
             let is_decided = found.messages > 0 || !skipped.is_empty() || selection.is_doubtful();
             let is_enough = is_decided || looked >= FILTERED_MESSAGES_MAX;
             let is_at_end = found.next >= found.max && self.suspend.is_zero();

@@ -431,8 +431,11 @@ impl Found {
         if self.messages == 0 || !selection.needs_messages() {
             return skipped;
         }
-        let decide = |view: &MessageView<'_>| match selection.judge(view.properties()) {
+        let decide = |view: &MessageView<'_>| match selection
+            .judge(view.physical_offset(), view.properties())
+        {
             Verdict::Delivered => Decision::Keep,
+            Verdict::Foreign => Decision::Leave,
             _ if selection.is_doubtful() => Decision::Stop,
             verdict => {
                 if verdict == Verdict::Skipped {

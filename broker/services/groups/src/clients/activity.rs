@@ -156,6 +156,18 @@ impl ConsumerActivity {
         topics.any(|reader| lock(reader).reads(way, within))
     }
 
+    /// Whether a group has pulled or popped within this time, or has lately read or committed an offset.
+    pub fn is_active(&self, group: &str, within: Duration) -> bool {
+        let groups = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = groups.get(group).into_iter().flat_map(BTreeMap::values);
+        topics.any(|reader| {
+            let reader = lock(reader);
+            reader.reads(Way::Pull, within)
+                || reader.reads(Way::Pop, within)
+                || !reader.tended.is_empty()
+        })
+    }
+
     /// Returns by queue id where the group's last pulls have ended.
     pub fn pulled(&self, group: &str, topic: &str) -> BTreeMap<u32, u64> {
         let reader = self.get(group, topic);

@@ -13,6 +13,7 @@ use super::{
     ClientService,
     elsewhere::{ListLocalFilters, LocalFilters},
     subscriptions,
+    usage::FindUsedGroups,
 };
 
 /// Time after its start in which a node may not know all its clients, whose heartbeats come every 30 s. Unit: ms.
@@ -38,6 +39,17 @@ pub trait ClientPeers: Debug + Send + Sync {
         _asked: &ListLocalFilters,
         _deadline: Instant,
     ) -> BoxFuture<'a, Option<LocalFilters>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Returns `None` if the member is unreachable.
+    #[doc(hidden)]
+    fn used_groups<'a>(
+        &'a self,
+        _member: u64,
+        _asked: &FindUsedGroups,
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Option<Vec<String>>> {
         Box::pin(std::future::ready(None))
     }
 }

@@ -19,6 +19,8 @@ pub mod subscriptions;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod testing;
+#[doc(hidden)]
+pub mod usage;
 
 use std::{sync::Arc, time::Duration};
 

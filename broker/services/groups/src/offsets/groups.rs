@@ -270,13 +270,18 @@ impl OffsetService {
             queue_id,
             offset,
         } = *request;
-        let (has_group, has_topic, has_queue) = {
+        let (has_group, has_topic, has_queue, is_closed_lane) = {
             let state = self.node.machine.state();
             let has_group = state.group(group).is_some() || name::is_system_group(group);
             let topic = state.topic(topic);
             let queue_id = u32::try_from(queue_id).ok();
             let queue = topic.and_then(|topic| topic.queue(queue_id?));
-            (has_group, topic.is_some(), queue.is_some())
+            (
+                has_group,
+                topic.is_some(),
+                queue.is_some(),
+                state.lanes.is_closed(group),
+            )
         };
         if !has_group && !self.awaits_creation(group) {
             let text = format!("Group {group} not exist!");
@@ -298,7 +303,12 @@ impl OffsetService {
             topic,
             queue_id,
             offset,
-            mode: CommitMode::Set,
+            // The broker moves the offsets of a closed lane. A canary that still runs must not take them back, or the
+            // base would be handed its messages again.
+            mode: match is_closed_lane {
+                true => CommitMode::Max,
+                false => CommitMode::Set,
+            },
         };
         Ok((commit, has_queue))
     }

@@ -170,6 +170,9 @@ impl Starts {
         if node.machine.level() < LEVEL_DELIVERY {
             return Ok((None, None));
         }
+        if let Some(first) = self.first_of_lane(group, topic, queue).await? {
+            return Ok((Some(first), None));
+        }
         let (own, adopted_ms) = {
             let state = node.machine.state();
             let adopted = state.claims.adopted(group, topic);
@@ -194,6 +197,22 @@ impl Starts {
         Ok((node.cold_reads.run(find).await??, backlog.start_ms))
     }
 
+    /// Returns the first offset after the opening, if the group is a lane. Its starts under other broker names do not
+    /// matter: until it opens here, the base gets the messages.
+    async fn first_of_lane(
+        &self,
+        group: &str,
+        topic: &str,
+        queue: u32,
+    ) -> Result<Option<u64>, Error> {
+        let Some(span) = self.node.machine.state().lanes.span(group, topic) else {
+            return Ok(None);
+        };
+        let machine = Arc::clone(&self.node.machine);
+        let find = move || lag::first_from(&machine, queue, span.start);
+        Ok(Some(self.node.cold_reads.run(find).await??))
+    }
+
     /// Returns the latest offset at which a consumer group without a committed offset may begin, and the oldest offset
     /// of the queue; `None` if the consumer may choose freely. If the consumer group may skip messages by beginning
     /// there, this is recorded for [`late`].
@@ -203,6 +222,10 @@ impl Starts {
         topic: &str,
         queue: u32,
     ) -> Result<Option<(u64, u64)>, Error> {
+        if let Some(first) = self.first_of_lane(group, topic, queue).await? {
+            // No older message is a lane's, so its consumers have no choice.
+            return Ok(Some((first, first)));
+        }
         let reader = Arc::clone(&self.node);
         let is_young = move || lookup::is_young(&reader, queue);
         if self.node.cold_reads.run(is_young).await?? {

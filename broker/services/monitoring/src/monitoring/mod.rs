@@ -4,6 +4,7 @@ mod consumers;
 mod flows;
 mod group_watch;
 mod history;
+mod lanes;
 mod names;
 mod progress;
 mod releases;

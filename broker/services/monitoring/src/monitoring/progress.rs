@@ -319,10 +319,10 @@ impl MonitoringService {
 
     fn read_progress(&self, group: &str, topic: String) -> Result<TopicProgress, Error> {
         let mut queues = Vec::from_iter(self.lite_progress(group, &topic));
-        for (number, committed) in self.committed(group, &topic) {
+        for (number, committed, end) in self.committed(group, &topic) {
             let (min_offset, max_offset) = self.node.machine.index().bounds(number);
             queues.push(QueueProgress {
-                max_offset,
+                max_offset: end.max(min_offset).min(max_offset),
                 // Messages that were deleted are lost, and no longer part of the lag.
                 committed: committed.max(min_offset),
                 consumed_ms: self.store_time(number, committed.checked_sub(1))?,
@@ -364,7 +364,7 @@ impl MonitoringService {
         }
         let now_ms = self.node.clock.now_ms();
         let mut spans = Vec::new();
-        for (number, committed) in self.committed(group, topic) {
+        for (number, committed, _) in self.committed(group, topic) {
             let (min, max) = self.node.machine.index().bounds(number);
             let time_of = |offset: Option<u64>| {
                 self.store_time(number, offset.filter(|at| (min..max).contains(at)))
@@ -386,12 +386,12 @@ impl MonitoringService {
         Ok(spans)
     }
 
-    /// Returns the number of each queue with the group's offset; nothing for a missing topic.
-    fn committed(&self, group: &str, topic: &str) -> impl Iterator<Item = (u32, u64)> + use<> {
+    /// Returns the number of each queue with the group's offset and the end of its lag; nothing for a missing topic.
+    fn committed(&self, group: &str, topic: &str) -> impl Iterator<Item = (u32, u64, u64)> + use<> {
         let queues = lag::queues_of(&self.node.machine, group, topic).into_iter();
         let is_lite = lag::parent_of(&self.node.machine.state(), group) == Some(topic);
         let ordinary = queues.filter(move |_| !is_lite);
-        ordinary.map(|queue| (queue.number, queue.committed.unwrap_or(0)))
+        ordinary.map(|queue| (queue.number, queue.committed.unwrap_or(0), queue.end))
     }
 
     fn store_time(&self, queue: u32, offset: Option<u64>) -> Result<Option<u64>, Error> {

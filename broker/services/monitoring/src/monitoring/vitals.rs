@@ -70,8 +70,7 @@ impl MonitoringService {
             vitals.group_troubles = seen.groups;
             vitals.transaction_troubles = seen.transactions;
             if let Some(troubles) = &mut vitals.group_troubles {
-                let note = Cause::ConsumerTypesDiffer.name();
-                vitals.group_notes = troubles.extract_if(.., |one| one.reason == note).collect();
+                vitals.group_notes = troubles.extract_if(.., |one| one.is_note()).collect();
             }
             vitals.findings.extend(seen.findings);
             vitals

@@ -129,7 +129,10 @@ impl MonitoringService {
                 .copies_missing
                 .set(self.missing_copies().into());
             let rest = (began.elapsed() * REST_FACTOR).saturating_sub(INTERVAL);
-            let of_releases = self.check_releases(&mut lasting).await;
+            let mut of_releases = self.check_releases(&mut lasting).await;
+            let of_lanes = self.check_lanes(&mut lasting).await;
+            let troubles = troubles.filter(|_| of_lanes.is_some());
+            of_releases.extend(of_lanes.into_iter().flatten());
             self.last_look.lock().groups =
                 troubles.map(|all| all.into_iter().chain(of_releases).collect());
             let findings = self.check_cluster(&mut lasting).await;

@@ -5,14 +5,19 @@
 //! clients compare the tags again, and drop the others. Leaving the queue to the other member would stop it for as long
 //! as the release takes. So such a message is *skipped*, and the caller records that (`node/skips.rs`).
 //!
+//! A base and its lanes divide the messages among them. Who owns a message is asked first, and a message of another group is
+//! no skip.
+//!
 //! The consume queue has the hash of each tag, so a scan of it finds the candidates ([`Selection::hashes`]). With one
 //! tag filter and a client that compares tags, that is all, and no message is judged.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use raftmq_replica::long_poll::TagFilter;
+use raftmq_state::lane::Share;
 
-use super::{Filter, Subscription, selected_at_a_time};
+use super::{Filter, SELECTED_MESSAGES, Subscription, selected_at_a_time};
+use crate::node::Node;
 
 /// What becomes of a message when a consumer comes to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +28,8 @@ pub enum Verdict {
     Unwanted,
     /// The consumer passes it, although such a member subscribes to it.
     Skipped,
+    /// It belongs to a lane of the consumer's group, or to the base of its lane.
+    Foreign,
 }
 
 /// Who compares the tags themselves. Different tags can have one hash.
@@ -51,6 +58,7 @@ pub struct Selection {
     hashes: TagFilter,
     disagreement: Option<Arc<Disagreement>>,
     is_doubtful: bool,
+    share: Option<Share>,
 }
 
 impl Selection {
@@ -87,8 +95,22 @@ impl Selection {
         self.is_doubtful
     }
 
-    /// Judges a message by its encoded properties.
-    pub fn judge(&self, properties: &str) -> Verdict {
+    /// Returns the selection for what a group has just read of a topic. A lane may have opened or closed during the read.
+    pub fn after_read(&self, node: &Node, group: &str, topic: &str) -> Cow<'_, Self> {
+        match node.machine.state().share(group, topic) {
+            None => Cow::Borrowed(self),
+            share => Cow::Owned(Self {
+                share,
+                ..self.clone()
+            }),
+        }
+    }
+
+    /// Judges a message by its physical offset and its encoded properties.
+    pub fn judge(&self, address: u64, properties: &str) -> Verdict {
+        if (self.share.as_ref()).is_some_and(|share| !share.has(address, properties)) {
+            return Verdict::Foreign;
+        }
         let is_dropped = || self.tag_check == TagCheck::ByClient && !self.own.has_tag(properties);
         if self.own.selects(properties) || self.is_extra(properties) && !is_dropped() {
             return Verdict::Delivered;
@@ -100,7 +122,7 @@ impl Selection {
         }
     }
 
-    /// Whether a message is sent whatever its verdict is. The client may have a filter that it has not announced yet.
+    /// Whether a message of the group is sent whatever its verdict is. The client may have a filter that it has not announced yet.
     pub fn is_extra(&self, properties: &str) -> bool {
         let mut extra = self.disagreement.iter().flat_map(|all| &all.extra);
         extra.any(|extra| extra.selects(properties))
@@ -117,12 +139,17 @@ impl Selection {
             || self.own.names.is_some() && self.tag_check == TagCheck::ByBroker
             || self.disagreement.is_some()
             || self.is_doubtful
+            || self.share.is_some()
     }
 
     /// Returns how many messages to read and judge before yielding, for a consumer that asks for `wanted`.
     pub fn at_a_time(&self, wanted: usize) -> usize {
         let selectors = self.filters().filter_map(|one| one.selector.as_ref());
         match selectors.map(|one| one.text_bytes()).sum() {
+            // Most messages are not a lane's, and a pop takes a log entry for each step.
+            0 if self.share.as_ref().is_some_and(Share::is_of_lane) => {
+                wanted.max(SELECTED_MESSAGES)
+            }
             0 => wanted,
             bytes => selected_at_a_time(bytes),
         }
@@ -181,7 +208,7 @@ mod tests {
 
     /// Returns the first letter of the verdict for each tag.
     fn verdicts(selection: &Selection, tags: &[&str]) -> String {
-        let verdict = |tag| format!("{:?}", selection.judge(&format!("TAGS\u{1}{tag}\u{2}")));
+        let verdict = |tag| format!("{:?}", selection.judge(0, &format!("TAGS\u{1}{tag}\u{2}")));
         tags.iter().map(|tag| verdict(tag).remove(0)).collect()
     }
 

@@ -76,6 +76,13 @@ pub struct Exchange {
     pub wants_inventory: bool,
     #[doc(hidden)]
     pub wants_waits: bool,
+    /// Asks about a base and its lane.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lane: Option<(String, String)>,
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expiry: Option<ExpiryStep>,
     /// Asks for the records after a cursor, unless the copy has this digest.
     #[doc(hidden)]
     pub pull: Option<(Cursor, u64)>,
@@ -132,6 +139,45 @@ pub struct Exchanged {
     /// The feature level of the name. Releases that do not support level 16 leave it out.
     #[doc(hidden)]
     pub level: u8,
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lane: Option<LaneStanding>,
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expiry: Option<Expired>,
+}
+
+/// What one broker name knows of a lane.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LaneStanding {
+    /// Why it cannot be opened.
+    pub obstacle: Option<String>,
+    /// Whether its group has consumed without being a lane.
+    pub is_ordinary: bool,
+    /// Whether it is closed, and may end.
+    pub is_finished: bool,
+}
+
+/// The steps by which the owner of the catalog deletes idle groups.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ExpiryStep {
+    /// Asks for the groups that have been idle for their time.
+    List,
+    /// Asks which of these groups may go.
+    Confirm(Vec<String>),
+    /// Deletes those of these groups that may still go.
+    Delete(Vec<String>),
+}
+
+/// The answer to an [`ExpiryStep`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Expired {
+    pub groups: BTreeSet<String>,
+    /// The topics of retries and dead letters that were deleted with them.
+    pub topics: Vec<String>,
 }
 
 /// What the groups of a topic have yet to consume under one name.

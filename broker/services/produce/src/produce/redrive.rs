@@ -130,7 +130,9 @@ impl ProduceService {
         Ok(progress)
     }
 
-    fn why_no_retries(&self, group: &str) -> Option<&'static str> {
+    /// Says why a group would not get messages that are stored as its retries.
+    #[doc(hidden)]
+    pub fn why_no_retries(&self, group: &str) -> Option<&'static str> {
         let (is_lite, has_broadcast) = {
             let state = self.node.machine.state();
             (
@@ -159,9 +161,68 @@ impl ProduceService {
         is_deaf.then_some("its members are pull consumers that read no retries")
     }
 
-    async fn compose(&self, group: &str, batch: Batch) -> Result<Command, Error> {
+    /// Returns the records that bring messages to a group as retries with all their attempts, and creates their topic.
+    #[doc(hidden)]
+    pub async fn retries_for(
+        &self,
+        group: &str,
+        messages: Vec<MessageRecord>,
+    ) -> Result<Vec<(i64, Bytes)>, Error> {
         let node = &self.node;
-        check_broker(node)?;
+        check_room(node)?;
+        writable_queues(node, &name::retry_topic(group), 1).await?;
+        let records = messages
+            .into_iter()
+            .map(|message| again(node, message, group));
+        records.collect()
+    }
+
+    /// Makes the next dead letters of one group those of another. Returns how many it has moved, and whether there were any.
+    #[doc(hidden)]
+    pub async fn move_dead_letters(&self, from: &str, to: &str) -> Result<(u64, bool), Error> {
+        let (node, source, target) = (&self.node, name::dlq_topic(from), name::dlq_topic(to));
+        let (reader, topic) = (Arc::clone(node), source.clone());
+        let read = move || next_batch(&reader, &topic, &RedriveSelection::default());
+        let batch = node.cold_reads.run(read).await??;
+        if batch.messages.is_empty() {
+            return Ok((0, false));
+        }
+        check_room(node)?;
+        writable_queues(node, &target, 1).await?;
+        let mut records = Vec::new();
+        for message in batch.messages {
+            let (letter, mut bytes) = (moved(node, message, target.clone()), BytesMut::new());
+            letter.encode(&mut bytes).map_err(illegal)?;
+            records.push((
+                tags_code(letter.properties.get(PROPERTY_TAGS)),
+                bytes.freeze(),
+            ));
+        }
+        let (count, value) = (
+            records.len() as u64,
+            batch.redriven.value_with(&batch.offsets, batch.min),
+        );
+        let redrive = Redrive::new(
+            key_of(&source, batch.queue_id),
+            batch.redriven.stored,
+            value,
+            records,
+        );
+        match node
+            .proposer
+            .propose(Command::Redrive(redrive).encode())
+            .await?
+        {
+            Reply::Rejected {
+                reason: Reject::StaleDelivery,
+            } => Ok((0, true)),
+            Reply::Rejected { reason } => Err(Error::rejected(reason, to)),
+            _ => Ok((count, true)),
+        }
+    }
+
+    async fn compose(&self, group: &str, batch: Batch) -> Result<Command, Error> {
+        check_broker(&self.node)?;
         if let Some(reason) = self.why_no_retries(group) {
             let text = format!(
                 "the group would not get them: {reason}. Read them from {}, or send them to their topic with `raftmq message resend`",
@@ -169,21 +230,13 @@ impl ProduceService {
             );
             return Err(Error::new(Cause::InvalidArgument, text));
         }
-        if !node.accepts_message(BYTES_MAX) {
-            return Err(Error::disk_full());
-        }
         let value = batch.redriven.value_with(&batch.offsets, batch.min);
         if value.len() > VALUE_BYTES_MAX.max(batch.redriven.stored.len()) {
             let text =
                 "too many single dead letters were redriven to remember more; redrive all of them";
             return Err(Error::new(Cause::LimitReached, text));
         }
-        writable_queues(node, &name::retry_topic(group), 1).await?;
-        let records = batch
-            .messages
-            .into_iter()
-            .map(|message| again(node, message, group));
-        let records = records.collect::<Result<_, _>>()?;
+        let records = self.retries_for(group, batch.messages).await?;
         let key = key_of(&name::dlq_topic(group), batch.queue_id);
         Ok(Command::Redrive(Redrive::new(
             key,
@@ -191,6 +244,14 @@ impl ProduceService {
             value,
             records,
         )))
+    }
+}
+
+fn check_room(node: &Node) -> Result<(), Error> {
+    check_broker(node)?;
+    match node.accepts_message(BYTES_MAX) {
+        true => Ok(()),
+        false => Err(Error::disk_full()),
     }
 }
 

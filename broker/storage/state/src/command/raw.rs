@@ -50,6 +50,7 @@ pub(crate) enum Tag {
     LeaveTopic = 37,
     SkipBacklog = 38,
     SettleOrdered = 39,
+    EndLane = 40,
 }
 
 impl Tag {

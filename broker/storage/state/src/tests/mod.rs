@@ -6,6 +6,7 @@ mod checkpoint;
 mod claims;
 mod fuzz;
 mod kept;
+mod lanes;
 mod level;
 mod lite;
 mod metadata;

@@ -121,6 +121,9 @@ impl MessageService {
             let groups = pairs.filter_map(|(group, of)| (of == topic).then_some(group));
             let groups = groups.chain(state.offsets.groups_of_topic(topic));
             all.extend(groups.map(str::to_owned));
+            let lanes = state.lanes.iter().map(|lane| &lane.group);
+            all.extend(lanes.filter(|lane| state.has_started(lane, topic)).cloned());
+            all.retain(|group| !state.lanes.is_void(group));
         }
         all.retain(|group| !name::is_system_group(group));
         let mut groups: Vec<String> = match asked.group {

@@ -15,7 +15,7 @@ use raftmq_remoting::{
     tags::{TagExpression, tags_code},
 };
 use raftmq_replica::lag;
-use raftmq_state::TimerPlace;
+use raftmq_state::{State, TimerPlace};
 use raftmq_store::{StoreError, index::IndexUnit};
 use raftmq_telemetry::advice::shell_word;
 
@@ -84,6 +84,23 @@ impl Evidence<'_> {
         let mut outcome = TraceOutcome::new(state, text);
         outcome.holder = self.holder();
         outcome
+    }
+}
+
+/// Says whose a message is, if a lane or its base has it in the place of this group.
+fn of_other_group(state: &State, group: &str, copy: &MessageRecord) -> Option<String> {
+    let (address, properties) = (copy.physical_offset, copy.properties.as_str());
+    let share = state.share(group, &copy.topic)?;
+    match share.lane_of(address, properties) {
+        _ if share.has(address, properties) => None,
+        Some(lane) => Some(format!("It belongs to the lane {lane}.")),
+        None if state.lanes.is_void(group) => {
+            Some("The group is a lane that has ended.".to_owned())
+        }
+        None => Some(
+            "It belongs to the base of this lane: it lacks the mark, or the lane was not open."
+                .to_owned(),
+        ),
     }
 }
 
@@ -271,6 +288,9 @@ impl Judge<'_> {
             let text = "The group reads lite topics, and a trace does not follow those.";
             return Ok(TraceOutcome::new(TraceState::Unknown, text));
         }
+        if let Some(text) = of_other_group(&state, group, evidence.copy) {
+            return Ok(TraceOutcome::new(TraceState::Filtered, text));
+        }
         let mut batch = state
             .offsets
             .ordered
@@ -393,7 +413,8 @@ impl Judge<'_> {
             .of_subscription(subscription)
             .is_ok_and(|filter| {
                 let selection = Selection::new(filter, TagCheck::ByBroker);
-                selection.judge(copy.properties.as_str()) != Verdict::Delivered
+                selection.judge(copy.physical_offset, copy.properties.as_str())
+                    != Verdict::Delivered
             })
     }
 

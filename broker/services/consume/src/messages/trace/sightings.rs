@@ -179,14 +179,16 @@ impl MessageService {
                 let number = queue.map(|queue| queue.number);
                 drop(state);
                 for span in spans.into_iter().filter(|span| Some(span.queue) == number) {
-                    let verdict = span.selection.map(|one| one.judge(&copy.properties));
+                    let selection = span.selection.unwrap_or_default();
+                    let verdict = (selection.after_read(&self.node, group, &copy.topic))
+                        .judge(copy.address, &copy.properties);
                     seen.pulls.push(SeenPull {
                         address: copy.address,
                         consumer: canonical(span.consumer),
                         first_ms: span.first_ms,
                         last_ms: span.last_ms,
-                        is_filtered: verdict.is_some_and(|one| one != Verdict::Delivered),
-                        is_skipped: verdict == Some(Verdict::Skipped),
+                        is_filtered: verdict != Verdict::Delivered,
+                        is_skipped: verdict == Verdict::Skipped,
                     });
                 }
             }

@@ -65,7 +65,8 @@ impl Listing<'_> {
     fn own(&self, group: &str, topic: &str) -> Option<Row> {
         let start = self.state.start_of(group, topic);
         let age_ms = start.map(|start| self.now_ms.saturating_sub(start.time_ms));
-        (self.state.group(group).is_some() && has_shared_start(group, topic))
+        let is_lane = self.state.lanes.span(group, topic).is_some();
+        (self.state.group(group).is_some() && !is_lane && has_shared_start(group, topic))
             .then(|| (group.to_owned(), topic.to_owned(), age_ms))
     }
 
