@@ -8,10 +8,11 @@ use std::path::PathBuf;
 const PROTO_ROOT: &str = "proto";
 
 /// Files to compile, relative to [`PROTO_ROOT`].
-const PROTO_FILES: [&str; 3] = [
+const PROTO_FILES: [&str; 4] = [
     "raftmq/admin/v1/admin.proto",
     "raftmq/admin/v1/catalog.proto",
     "raftmq/admin/v1/import.proto",
+    "raftmq/admin/v1/lanes.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use raftmq_api::admin::{Security, User};
 use raftmq_catalog::{
     catalog::{AskCatalog, CatalogSummary},
-    metadata::{ForgetRoute, GetGroup, GetTopic},
+    metadata::{ChangeLane, ForgetRoute, GetGroup, GetTopic, LaneView},
     users::{DeleteUser, ListUsers, PutUser},
 };
 use raftmq_config::{AuthMode, Followed};
@@ -33,7 +33,7 @@ use raftmq_node::{
 };
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
-    body::{CatalogAnswer, CatalogRequest, SubscriptionGroupConfig, TopicConfig},
+    body::{CatalogAnswer, CatalogRequest, LaneChange, SubscriptionGroupConfig, TopicConfig},
 };
 use raftmq_replica::raft::Consensus;
 use raftmq_server::server;
@@ -113,6 +113,17 @@ impl Admin {
         match error.cause {
             Cause::PermissionDenied => AdminError::permission_denied(error.text),
             Cause::Forbidden => AdminError::Invalid(error.text),
+            _ => self.change_error(error),
+        }
+    }
+
+    /// Translates the failure of a change of a lane. `FAILED_PRECONDITION` is left to a node that does not lead.
+    fn lane_error(&self, error: Error) -> AdminError {
+        match error.cause {
+            Cause::PermissionDenied => AdminError::permission_denied(error.text),
+            Cause::Conflict | Cause::GroupNotFound | Cause::FeatureDisabled => {
+                AdminError::Invalid(error.text)
+            }
             _ => self.change_error(error),
         }
     }
@@ -428,6 +439,29 @@ impl AdminOps for Admin {
             let needed = self.broker.services.storage.read_queues_needed(asked).await;
             needed.map(Some).map_err(|error| self.change_error(error))
         })
+    }
+
+    fn view_lane<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<LaneView, AdminError>> {
+        Box::pin(async move {
+            let get = self.authorize(GetGroup {
+                group,
+                or_default: false,
+            })?;
+            self.check_leads().await?;
+            Ok(self.broker.services.metadata.view_lane(get))
+        })
+    }
+
+    fn change_lane(&self, change: LaneChange) -> BoxFuture<'_, Result<(), AdminError>> {
+        let admin = self.clone();
+        let changed = async move {
+            let asked = admin.authorize(ChangeLane(change))?;
+            admin.check_leads().await?;
+            let done = admin.broker.services.metadata.change_lane(asked).await;
+            done.map_err(|error| admin.lane_error(error))
+        };
+        // It takes several log entries. In its own task it is completed even if the call is dropped.
+        Box::pin(async move { tokio::spawn(changed).await.map_err(|_| unanswered())? })
     }
 
     fn forget_name<'a>(

@@ -6,14 +6,14 @@ use axum::extract::Request;
 use futures::future::BoxFuture;
 use raftmq_api::admin::{Security, User};
 use raftmq_auth::Permission;
-use raftmq_catalog::catalog::CatalogSummary;
+use raftmq_catalog::{catalog::CatalogSummary, metadata::LaneView};
 use raftmq_config::Followed;
 use raftmq_console::SignInError;
 use raftmq_maintenance::archive::{CreatedBackup, RestorePlan};
 pub use raftmq_maintenance::membership::{DrainStatus, Promotion};
 use raftmq_remoting::{
     RemotingCommand,
-    body::{CatalogAnswer, CatalogRequest, SubscriptionGroupConfig, TopicConfig},
+    body::{CatalogAnswer, CatalogRequest, LaneChange, SubscriptionGroupConfig, TopicConfig},
 };
 use raftmq_telemetry::{
     health::Vitals,
@@ -208,6 +208,18 @@ pub trait AdminOps: Send + Sync {
         _topic: &'a str,
     ) -> BoxFuture<'a, Result<Option<u32>, AdminError>> {
         Box::pin(async { Ok(None) })
+    }
+
+    /// Returns what a group has to do with lanes, like [`topic`](Self::topic).
+    #[doc(hidden)]
+    fn view_lane<'a>(&'a self, _group: &'a str) -> BoxFuture<'a, Result<LaneView, AdminError>> {
+        Box::pin(async { Ok(LaneView::default()) })
+    }
+
+    /// Opens or closes a lane, if this node leads. Idempotent.
+    #[doc(hidden)]
+    fn change_lane(&self, _change: LaneChange) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async { Err(AdminError::Invalid("this node has no lanes".to_owned())) })
     }
 
     /// Gives up a broker name that no name server lists, if this node leads. Idempotent.

@@ -12,6 +12,7 @@ mod catalog;
 mod change;
 mod drain;
 mod import;
+mod lanes;
 mod listener;
 mod promotion;
 mod security;
@@ -39,6 +40,7 @@ use futures::future::OptionFuture;
 use prometheus::TEXT_FORMAT;
 use raftmq_api::admin::admin_server::{AdminServer, SERVICE_NAME};
 use raftmq_api::admin::catalog_server::{self, CatalogServer};
+use raftmq_api::admin::lanes_server::{self, LanesServer};
 use raftmq_host::{log_output, process::blocking, usage};
 use raftmq_telemetry::{
     health::{Finding, GroupTrouble},
@@ -146,6 +148,8 @@ fn router(
         let service = AdminServer::new(service).max_decoding_message_size(GRPC_REQUEST_BYTES_MAX);
         let catalog = CatalogServer::new(catalog::CatalogCalls)
             .max_decoding_message_size(GRPC_REQUEST_BYTES_MAX);
+        let lanes =
+            LanesServer::new(lanes::LaneCalls).max_decoding_message_size(GRPC_REQUEST_BYTES_MAX);
         let guarded = |calls: MethodRouter<Shared>| {
             let sign_in = map_request_with_state(Arc::clone(ops), authentication::for_call);
             calls.route_layer(sign_in).layer(from_fn(browsers::refuse))
@@ -169,6 +173,10 @@ fn router(
             .route(
                 &format!("/{}/{{method}}", catalog_server::SERVICE_NAME),
                 guarded(post_service(catalog)),
+            )
+            .route(
+                &format!("/{}/{{method}}", lanes_server::SERVICE_NAME),
+                guarded(post_service(lanes)),
             );
     }
     router

@@ -3,6 +3,7 @@
 mod attributes;
 mod deletion;
 mod groups;
+mod lane_view;
 mod lanes;
 mod leaving;
 mod registration;
@@ -30,7 +31,7 @@ pub use self::{
     topics::{GetTopic, ListTopics, PutTopics, TopicChange},
 };
 #[doc(hidden)]
-pub use self::{lanes::ChangeLane, removal::Remover};
+pub use self::{lane_view::LaneView, lanes::ChangeLane, removal::Remover};
 use crate::catalog::CatalogService;
 
 /// Begins the refusal of a duration with a unit, below its feature level.
