@@ -157,6 +157,17 @@ def test_an_example_receives_what_it_sent(name, local):
     assert stored(name, local) == sorted(first + second)
 
 
+def test_only_the_canary_gets_marked_orders():
+    (opening,) = re.findall(r"`(raftmq lane open .*?)`", pages.read(PAGE))
+    with prepared_cluster(is_secured=False) as home:
+        place_orders("spring-boot", home)
+        home.must(opening)
+        marked, received = place_orders("spring-boot", home, CANARY="gray")
+        assert received == marked
+        _, received = place_orders("spring-boot", home)
+        assert not set(received) & set(marked)
+
+
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_an_example_signs_in_at_another_cluster(name, secured):
     rights = {"Topic:Orders": "Pub,Sub", f"Group:{name}-billing": "Sub"}

@@ -19,7 +19,7 @@ CLUSTER = "Cluster:E2eCluster"
 LIST_STARTS, LIST_NAMES, FORGET_NAME, EXCHANGE_CATALOG, CATALOG, TRANSFER_LEADER = range(21106, 21112)
 TOPIC_USAGE, PURGE_TOPIC, TRACE, LIST_MESSAGES, GROUP_TOTALS, REDRIVE, FIND_GROUP = range(21112, 21119)
 DELETE_OFFSETS, VITALS, TOPIC_TOTALS, DESCRIBE_FILTERS, REPLAY_SKIPPED = range(21119, 21124)
-LIST_TRANSACTIONS, DECIDE_TRANSACTION = range(21124, 21126)
+LIST_TRANSACTIONS, DECIDE_TRANSACTION, LIST_LANES, CHANGE_LANE, HAND_OVER_LANE = range(21124, 21129)
 
 PUBLISH = {TOPIC: "Pub"}
 CONSUME = {TOPIC: "Sub", GROUP: "Sub"}
@@ -73,6 +73,7 @@ GROUPS = [stock.group_config(groupName=group) for group in ("$G", "$P")]
 USER = Request(3001, {"username": "$U"}, {"password": "first-secret"})
 ENTRY = {"resource": "Topic:$T", "actions": ["Pub"], "decision": "Allow"}
 ACL = Request(3006, {"subject": "User:$U"}, {"subject": "User:$U", "policies": [{"entries": [ENTRY]}]})
+LANE = {"base": "$G", "lane": "$P", "property": "env", "value": ""}
 
 SENDING = [
     *stock_rows(PUBLISH, 10, 310, 320),
@@ -153,6 +154,8 @@ INSPECTING = [
     Row(Request(GROUP_TOTALS), VIEW),
     Row(Request(GROUP_TOTALS, {"group": "$G"}), {GROUP: "Get"}),
     Row(Request(FIND_GROUP, {"group": "$G"}), {GROUP: "Get"}),
+    Row(Request(LIST_LANES), {CLUSTER: "List"}),
+    Row(Request(LIST_LANES, {"lane": "$G"}), {GROUP: "Get|Create"}),
     Row(Request(DESCRIBE_FILTERS, {"group": "$G"}), {GROUP: "Get"}),
     Row(Request(REDRIVE, {"group": "$G"}, b"{}"), {"Topic:%DLQ%group*": "Sub|Get", GROUP: "Sub"}),
     Row(Request(45), VIEW),
@@ -183,6 +186,8 @@ MANAGING = [
     Row(Request(225, {}, {"groupConfigList": GROUPS}), {GROUP: "Create", SECOND_GROUP: "Create"}),
     Row(Request(5003, {}, {"groupNameList": ["$G", "$P"]}), {GROUP: "Delete", SECOND_GROUP: "Delete"}),
     *stock_rows({TOPIC: "Update", GROUP: "Update"}, 222, before=(MESSAGE, OFFSET)),
+    Row(Request(CHANGE_LANE, {}, {"open": LANE}), {GROUP: "Create", SECOND_GROUP: "Create"}, (), 29, "a mark is"),
+    Row(Request(HAND_OVER_LANE, {"lane": "$G"}), {GROUP: "Create"}),
     Row(Request(REPLAY_SKIPPED, {"group": "$G", "topic": "$T"}), {TOPIC: "Update", GROUP: "Update"}),
     Row(Request(DELETE_OFFSETS, {"group": "$G", "topic": "$T"}), {TOPIC: "Update", GROUP: "Update"}, (MESSAGE, OFFSET)),
     *stock_rows({TOPIC: "Update", GROUP: "Get", SECOND_GROUP: "Update"}, 314, before=(MESSAGE, OFFSET)),

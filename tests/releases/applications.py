@@ -1,7 +1,8 @@
 """An application with a consumer group and a topic of one name, whose instances are real push consumers.
 
 The programs `Instances` of tests/compat read `start|broadcast|subscribe INSTANCE GROUP TAG|SQL92 EXPRESSION` and
-`stop INSTANCE`. They answer as tests/e2e/members.py describes.
+`stop INSTANCE`. They answer as tests/e2e/members.py describes. That for Java also takes `GROUP@TOPIC`, and
+`fail INSTANCE`, after which the instance fails every message and reports it as `INSTANCE-failed`.
 """
 
 import contextlib
@@ -74,12 +75,13 @@ class Application:
         names = instances or self.processes
         return [body for name in names for body in self.processes[name].got(f"{self.name}-{name}")]
 
-    def send(self, tag: str, count: int = QUEUES) -> set[str]:
+    def send(self, tag: str, count: int = QUEUES, **properties: str) -> set[str]:
         """Spreads messages evenly over the queues, and returns their bodies."""
         bodies = [f"m{next(self.numbers)}" for _ in range(count)]
         with Client(self.brokers) as producer:
             for number, body in enumerate(bodies):
-                answer = producer.try_send(self.name, body.encode(), {"TAGS": tag}, queueId=number % QUEUES)
+                tagged = {"TAGS": tag} | properties
+                answer = producer.try_send(self.name, body.encode(), tagged, queueId=number % QUEUES)
                 assert answer["code"] == 0, answer
         return set(bodies)
 

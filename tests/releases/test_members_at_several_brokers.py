@@ -169,8 +169,14 @@ def test_the_commands_of_the_page_print_what_it_shows(local_cluster):
             return lines(sample) <= lines(done.stdout + done.stderr)
 
         samples = re.findall(r"^```text\n(.*?)^```", pages.read(PAGE), re.DOTALL | re.MULTILINE)
-        for command, sample in zip(pages.commands(pages.read(PAGE)), samples, strict=True):
+        *replay, rollback = zip(pages.commands(pages.read(PAGE)), samples, strict=True)
+        for command, sample in replay:
             e2e.await_that(f"the output of {command}", SOON, functools.partial(shows, command, sample))
+
+        assert raftmq(local_cluster, "lane", "open", "billing", "billing_gray", "--mark", "env=gray").returncode == 0
+        for _ in range(2):
+            assert new.call(SEND, remoting.send_fields("Orders", "TAGS\1A\2env\1gray\2"), b"order")[0]["code"] == 0
+        assert shows(*rollback)
 
 
 @pytest.fixture

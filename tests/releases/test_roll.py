@@ -1,4 +1,4 @@
-"""Brokers roll from the last release to this one while the members of a consumer group differ."""
+"""Brokers roll from the last release to this one while an application is released."""
 
 import os
 import signal
@@ -7,7 +7,7 @@ import pytest
 
 import cluster as e2e
 import configured
-from delivery import SOON, Client
+from delivery import SOON, Client, command
 from releases.applications import GO, JAVA, Application, process
 
 pytestmark = pytest.mark.upgrade
@@ -81,3 +81,28 @@ def test_members_that_differ_lose_nothing_in_a_roll_and_skips_are_counted_after_
         replayed = app.replay()
         assert replayed.returncode == 0, replayed.stderr
         assert app.delivered(sent) == 20
+
+
+def test_a_lane_opens_only_after_the_roll_and_then_outlasts_a_failover(rolled, tmp_path):
+    with process(JAVA, rolled, tmp_path) as java, Application(rolled) as app:
+        app.start(java, "base", "*")
+        app.await_rebalance("paid")
+        opening = ["lane", "open", app.name, "gray", "--mark", "env=gray"]
+        for name in rolled.all_nodes:
+            refusal = command(rolled, *opening)
+            assert (refusal.returncode, "feature level 20" in refusal.stderr) == (1, True), refusal.stderr
+            assert app.delivered(app.send("paid", env="gray")) == 4
+            rolled.upgrade(name)
+        e2e.await_that("the new feature level", SOON, rolled.has_newest_level)
+
+        assert command(rolled, *opening).returncode == 0
+        marked = app.send("paid", 20, env="gray")
+        leader = rolled.await_leader()
+        rolled.kill(leader)
+        rolled.restart(leader)
+        rolled.await_ready()
+        assert app.delivered(app.send("paid")) == 4
+        assert not marked & set(app.got())
+        removal = command(rolled, "lane", "remove", "gray", "--yes")
+        assert removal.returncode == 0, removal.stderr
+        assert app.delivered(marked) == 20

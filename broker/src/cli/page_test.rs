@@ -42,6 +42,7 @@ const OTHER_PAGES: &[&str] = &[
     include_str!("../../docs/internals/failover.md"),
     include_str!("../../docs/internals/http.md"),
     include_str!("../../docs/internals/import.md"),
+    include_str!("../../docs/internals/lanes.md"),
     include_str!("../../docs/internals/networking.md"),
     include_str!("../../docs/internals/repair.md"),
     include_str!("../../docs/internals/restore.md"),

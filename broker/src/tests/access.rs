@@ -93,7 +93,7 @@ impl Authorizer for NoClients {
 /// Returns a request with every field that some handler requires.
 fn well_formed(code: RequestCode) -> RemotingCommand {
     const NAMES: &str = "topic b group groupName consumerGroup producerGroup clientId key statsName statsKey username \
-        brokerName";
+        brokerName lane";
     const NUMBERS: &str = "queueId queueOffset offset commitOffset maxMsgNums maxNum sysFlag flag e f g h timestamp \
         bornTimestamp beginTimestamp endTimestamp delayLevel tranStateTableOffset commitLogOffset commitOrRollback \
         readQueueNums writeQueueNums perm invisibleTime pollTime bornTime initMode brokerId";
@@ -112,8 +112,11 @@ fn well_formed(code: RequestCode) -> RemotingCommand {
     }
     // Older clients are told of some refusals in other ways.
     request.version = raftmq_remoting::version::V5_0_0;
-    let is_catalog = code == RequestCode::RAFTMQ_CATALOG;
-    request.with_body(if is_catalog { r#""status""# } else { body })
+    request.with_body(match code {
+        RequestCode::RAFTMQ_CATALOG => r#""status""#,
+        RequestCode::RAFTMQ_CHANGE_LANE => r#"{"close":{"lane":"T"}}"#,
+        _ => body,
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -340,6 +340,12 @@ impl Gathered<Vec<GroupTotals>> {
             if sum.settings.is_none() || crate::text::is_paused(row) {
                 sum.settings = row.settings;
             }
+            if sum.lane.is_none() {
+                sum.lane.clone_from(&row.lane);
+            }
+            sum.lanes.extend(row.lanes.iter().cloned());
+            sum.lanes.sort_unstable();
+            sum.lanes.dedup();
             sum.members = sum.members.max(row.members);
             sum.topics = sum.topics.max(row.topics);
             sum.is_partial |= row.is_partial || !self.notes.is_empty();

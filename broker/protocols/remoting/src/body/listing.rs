@@ -88,6 +88,12 @@ pub struct GroupTotals {
     pub lost: u64,
     /// Its last minutes. Only from a leader, and only if one group is asked for.
     pub trend: Vec<TrendPoint>,
+    /// If it is a lane: its base, its mark, and whether it is open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lane: Option<(String, String, bool)>,
+    /// The lanes that it is the base of.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lanes: Vec<String>,
 }
 
 /// The traffic and the lag of a topic or a consumer group in one interval.

@@ -146,6 +146,16 @@ fn row(machine: &Machine, name: String, left: &mut usize) -> GroupTotals {
             .sum::<u64>();
         row.lag += lag::delayed_in(machine, &name, &topic);
     }
+    let state = machine.state();
+    row.lane = (state.lanes.get(&name))
+        .map(|one| (one.base.clone(), one.mark.to_string(), one.closed.is_none()));
+    row.lanes = Vec::from_iter(
+        state
+            .lanes
+            .of_base(&name)
+            .iter()
+            .map(|one| one.group.clone()),
+    );
     row.name = name;
     row
 }

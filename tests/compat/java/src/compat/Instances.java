@@ -5,6 +5,8 @@ import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.MessageSelector;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
@@ -17,6 +19,8 @@ import org.apache.rocketmq.common.message.MessageExt;
  * input, which tests/releases/applications.py describes.
  */
 public final class Instances {
+    private static final Set<String> FAILING = ConcurrentHashMap.newKeySet();
+
     private Instances() {
     }
 
@@ -40,10 +44,12 @@ public final class Instances {
             String name = words[1];
             if (command.equals("stop")) {
                 instances.remove(name).shutdown();
+            } else if (command.equals("fail")) {
+                FAILING.add(name);
             } else if (command.equals("subscribe")) {
                 subscribe(instances.get(name), words);
             } else {
-                DefaultMQPushConsumer consumer = create(namesrv, name, words[2], command.equals("broadcast"));
+                DefaultMQPushConsumer consumer = create(namesrv, name, words[2].split("@")[0], command.equals("broadcast"));
                 subscribe(consumer, words);
                 consumer.start();
                 instances.put(name, consumer);
@@ -54,7 +60,8 @@ public final class Instances {
 
     private static void subscribe(DefaultMQPushConsumer consumer, String[] words) throws Exception {
         boolean isSql = words[3].equals("SQL92");
-        consumer.subscribe(words[2], isSql ? MessageSelector.bySql(words[4]) : MessageSelector.byTag(words[4]));
+        String topic = words[2].substring(words[2].indexOf('@') + 1);
+        consumer.subscribe(topic, isSql ? MessageSelector.bySql(words[4]) : MessageSelector.byTag(words[4]));
     }
 
     private static DefaultMQPushConsumer create(String namesrv, String name, String group, boolean broadcasts)
@@ -67,10 +74,12 @@ public final class Instances {
             Version.broadcasting(consumer);
         }
         consumer.registerMessageListener((MessageListenerConcurrently) (batch, context) -> {
+            boolean fails = FAILING.contains(name);
+            String who = fails ? name + "-failed" : name;
             for (MessageExt message : batch) {
-                System.out.println("got " + name + " " + new String(message.getBody(), StandardCharsets.UTF_8));
+                System.out.println("got " + who + " " + new String(message.getBody(), StandardCharsets.UTF_8));
             }
-            return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
+            return fails ? ConsumeConcurrentlyStatus.RECONSUME_LATER : ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
         });
         return consumer;
     }

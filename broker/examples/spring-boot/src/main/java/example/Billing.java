@@ -16,7 +16,7 @@ import org.springframework.stereotype.Component;
 @RocketMQMessageListener(
     topic = "Orders",
     selectorExpression = "spring-boot",
-    consumerGroup = "spring-boot-billing",
+    consumerGroup = "${billing.group}",
     tlsEnable = "${tls.enable:false}")
 public class Billing implements RocketMQListener<Order>, RocketMQPushConsumerLifecycleListener {
     private final BlockingQueue<Order> received = new LinkedBlockingQueue<>();
