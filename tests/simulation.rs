@@ -4,8 +4,8 @@
 //! `RAFTMQ_SIM_SEEDS` sets the number of seeds, `RAFTMQ_SIM_SEED` the first one, `RAFTMQ_SIM_SECONDS`
 //! how long each has faults, in simulated time, `RAFTMQ_SIM_JOBS` how many run in parallel. With
 //! `RAFTMQ_SIM_MODE=master-slave` the brokers are a master and its slaves, and `delivery`, `positions`,
-//! `receipts`, `releases`, `retention` and `backlogs` run the lives of the files with these names in `sim`. Use the dev
-//! profile, whose line tables `sim/cost.rs` needs:
+//! `receipts`, `releases`, `lanes`, `expiry`, `retention` and `backlogs` run the lives of the files with these names in `sim`.
+//! Use the dev profile, whose line tables `sim/cost.rs` needs:
 //!
 //!     RAFTMQ_SIM_SEEDS=200 RAFTMQ_SIM_SECONDS=1800 cargo run -p raftmq-tests --bin simulation
 //!
@@ -34,7 +34,9 @@ use raftmq_tests::sim::classes::Classes;
 use raftmq_tests::sim::cluster::{STEP_MS, STEPS};
 use raftmq_tests::sim::random::Random;
 use raftmq_tests::sim::trial::{Plan, Report, run};
-use raftmq_tests::sim::{backlogs, delivery, positions, receipts, releases, retention};
+use raftmq_tests::sim::{
+    backlogs, delivery, expiry, lanes, positions, receipts, releases, retention,
+};
 
 /// Environment variable with the seed of a child process.
 const CHILD: &str = "RAFTMQ_SIM_CHILD";
@@ -75,13 +77,14 @@ fn master_of(seed: u64) -> Option<BrokerRole> {
     match mode.as_deref() {
         None
         | Some(
-            "group" | "delivery" | "positions" | "receipts" | "releases" | "retention" | "backlogs",
+            "group" | "delivery" | "positions" | "receipts" | "releases" | "lanes" | "expiry"
+            | "retention" | "backlogs",
         ) => None,
         Some("master-slave") if seed.is_multiple_of(2) => Some(BrokerRole::AsyncMaster),
         Some("master-slave") => Some(BrokerRole::SyncMaster),
         Some(other) => {
             panic!(
-                "RAFTMQ_SIM_MODE is group, master-slave, delivery, positions, receipts, releases, retention or backlogs, not {other}"
+                "RAFTMQ_SIM_MODE is group, master-slave, delivery, positions, receipts, releases, lanes, expiry, retention or backlogs, not {other}"
             )
         }
     }
@@ -94,6 +97,8 @@ fn kind_of_life() -> (fn(Plan) -> Report, &'static str) {
         Ok("positions") => (positions::run, "positions "),
         Ok("receipts") => (receipts::run, "receipts "),
         Ok("releases") => (releases::run, "releases "),
+        Ok("lanes") => (lanes::run, "lanes "),
+        Ok("expiry") => (expiry::run, "expiry "),
         Ok("retention") => (retention::run, "retention "),
         Ok("backlogs") => (backlogs::run, "backlogs "),
         _ => (run, ""),

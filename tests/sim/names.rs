@@ -9,7 +9,7 @@ use raftmq::status::RaftRole;
 use self::world::{NAMES, World};
 use super::cluster::{Cluster, STEP_MS};
 use super::image::Crash;
-use super::net::HostId;
+use super::net::{HostId, Way};
 use super::node::{End, Node, NodeSettings, SharedLedger, lock};
 use super::random::Random;
 use super::trial::Report;
@@ -114,6 +114,59 @@ impl Names {
                 let problem = format!("V6: node {id} ended at {now_ms} ms: {}", end.reason);
                 self.cluster.problems.push(problem);
             }
+        }
+    }
+
+    /// Advances time until `done`, which is asked every second, or by `most_ms`; returns whether it was done.
+    pub(super) fn step_until(&mut self, most_ms: u64, mut done: impl FnMut(&Self) -> bool) -> bool {
+        let end_ms = self.cluster.now_ms + most_ms;
+        while !done(self) {
+            if self.cluster.now_ms >= end_ms {
+                return false;
+            }
+            (0..1_000 / STEP_MS).for_each(|_| self.step());
+        }
+        true
+    }
+
+    /// Runs a client task to its end, or until the time limit.
+    pub(super) fn await_client<T: Send + 'static>(
+        &mut self,
+        most_ms: u64,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let task = self.cluster.with_clients(|| tokio::spawn(task));
+        self.step_until(most_ms, |_| task.is_finished());
+        let ended = futures::FutureExt::now_or_never(task)?;
+        Some(ended.expect("a panic ends the simulation"))
+    }
+
+    /// Returns the broker of any name but the first.
+    pub(super) fn single(&self, name: usize) -> &Node {
+        &self.singles[name - 1].node
+    }
+
+    /// Keeps a name of one broker, which must be down, from starting before this time.
+    pub(super) fn start_at(&mut self, name: usize, when_ms: u64) {
+        self.singles[name - 1].starts_ms = when_ms;
+    }
+
+    /// Switches a name of one broker off for good.
+    pub(super) fn remove(&mut self, name: usize) {
+        self.singles[name - 1].node.kill(End::Killed);
+        self.start_at(name, u64::MAX);
+    }
+
+    /// Cuts or mends the links between a name of one broker and all other brokers. Clients still reach it.
+    pub(super) fn cut_off(&self, name: usize, cut: bool) {
+        let (own, network) = (self.single(name).id, &self.cluster.network);
+        let way = Way {
+            cut,
+            ..Way::default()
+        };
+        for (_, other) in self.brokers().filter(|(other, _)| *other != name) {
+            network.set_way(own, other.id, way);
+            network.set_way(other.id, own, way);
         }
     }
 

@@ -6,7 +6,7 @@
 
 mod admin;
 mod consumer;
-mod sdk;
+pub(super) mod sdk;
 mod tally;
 
 use std::sync::{Arc, Mutex, MutexGuard};

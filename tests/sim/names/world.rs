@@ -16,7 +16,7 @@ pub(in crate::sim) const SEGMENT_BYTES: u64 = 16 << 10;
 /// Time after which a queue is no longer young, unless its broker name was down.
 pub(in crate::sim) const AGED: Duration = Duration::from_secs(8);
 /// Time after which a request without an answer can no longer take effect.
-const OUTCOME_KNOWN: Duration = Duration::from_secs(10);
+pub(in crate::sim) const OUTCOME_KNOWN: Duration = Duration::from_secs(10);
 
 /// A broker name, as its place in [`NAMES`], and a queue id.
 pub(in crate::sim) type Queue = (usize, u64);

@@ -34,12 +34,13 @@ struct Consumer {
 pub(super) async fn consume(scene: Arc<Scene>, group: usize, mut random: Random) {
     loop {
         let world = Arc::clone(&scene.world);
+        let (name, is_push) = (GROUPS[group].name, GROUPS[group].is_push);
         let consumer = Consumer {
             scene: Arc::clone(&scene),
             group,
-            sdk: Sdk::new(world, &GROUPS[group], Random::new(random.number())),
+            sdk: Sdk::new(world, (name, name), is_push, Random::new(random.number())),
         };
-        match GROUPS[group].is_push {
+        match is_push {
             true => consumer.push_until_crash(&mut random).await,
             false => consumer.receive_in_turn(&mut random).await,
         }

@@ -10,7 +10,6 @@ use raftmq_proto::v2::{self, Code, receive_message_response::Content};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::tally::Group;
 use crate::sim::names::world::{NAMES, World};
 use crate::sim::node::CLIENT_PORT;
 use crate::sim::random::Random;
@@ -26,15 +25,17 @@ const INVISIBLE: Duration = Duration::from_secs(10);
 type Connection = (String, SendRequest<Bytes>);
 
 /// One process of a consumer. It has one connection at a time, to any broker, as behind a load balancer.
-pub(super) struct Sdk {
+pub(in crate::sim) struct Sdk {
     world: Arc<World>,
-    group: &'static Group,
+    group: String,
+    topic: String,
+    is_push: bool,
     client_id: String,
     connection: Mutex<(Option<Connection>, Random)>,
 }
 
 /// The outcome of a receive.
-pub(super) struct Received {
+pub(in crate::sim) struct Received {
     /// The address for remoting clients of the broker that was called.
     pub broker: String,
     /// `None` without an answer.
@@ -55,12 +56,19 @@ fn handle_of(message: &v2::Message) -> String {
 }
 
 impl Sdk {
-    pub(super) fn new(world: Arc<World>, group: &'static Group, random: Random) -> Self {
+    pub(in crate::sim) fn new(
+        world: Arc<World>,
+        (group, topic): (&str, &str),
+        is_push: bool,
+        random: Random,
+    ) -> Self {
         Self {
             client_id: format!("client{}", world.number()),
             connection: Mutex::new((None, random)),
             world,
-            group,
+            group: group.to_owned(),
+            topic: topic.to_owned(),
+            is_push,
         }
     }
 
@@ -135,12 +143,12 @@ impl Sdk {
     }
 
     /// Returns `None` if no broker was reached.
-    pub(super) async fn receive(&self, name: usize, attempt_id: u64) -> Option<Received> {
+    pub(in crate::sim) async fn receive(&self, name: usize, attempt_id: u64) -> Option<Received> {
         let (broker, sender) = self.connect().await?;
         let request = v2::ReceiveMessageRequest {
-            group: resource(self.group.name),
+            group: resource(&self.group),
             message_queue: Some(v2::MessageQueue {
-                topic: resource(self.group.name),
+                topic: resource(&self.topic),
                 id: -1,
                 broker: Some(v2::Broker {
                     name: NAMES[name].to_owned(),
@@ -149,10 +157,10 @@ impl Sdk {
                 ..v2::MessageQueue::default()
             }),
             batch_size: BATCH,
-            auto_renew: self.group.is_push,
-            invisible_duration: INVISIBLE.try_into().ok().filter(|_| !self.group.is_push),
+            auto_renew: self.is_push,
+            invisible_duration: INVISIBLE.try_into().ok().filter(|_| !self.is_push),
             long_polling_timeout: POLL.try_into().ok(),
-            attempt_id: self.group.is_push.then(|| attempt_id.to_string()),
+            attempt_id: self.is_push.then(|| attempt_id.to_string()),
             ..v2::ReceiveMessageRequest::default()
         };
         let method = ("ReceiveMessage", POLL + REQUEST_TIMEOUT);
@@ -173,10 +181,10 @@ impl Sdk {
         Some(received)
     }
 
-    pub(super) async fn ack(&self, message: &v2::Message) -> Option<Code> {
+    pub(in crate::sim) async fn ack(&self, message: &v2::Message) -> Option<Code> {
         let request = v2::AckMessageRequest {
-            group: resource(self.group.name),
-            topic: resource(self.group.name),
+            group: resource(&self.group),
+            topic: resource(&self.topic),
             entries: vec![v2::AckMessageEntry {
                 receipt_handle: handle_of(message),
                 ..v2::AckMessageEntry::default()
@@ -186,10 +194,10 @@ impl Sdk {
     }
 
     /// Has the message delivered again after a second.
-    pub(super) async fn nack(&self, message: &v2::Message) -> Option<Code> {
+    pub(in crate::sim) async fn nack(&self, message: &v2::Message) -> Option<Code> {
         let request = v2::ChangeInvisibleDurationRequest {
-            group: resource(self.group.name),
-            topic: resource(self.group.name),
+            group: resource(&self.group),
+            topic: resource(&self.topic),
             receipt_handle: handle_of(message),
             invisible_duration: Duration::from_secs(1).try_into().ok(),
             ..v2::ChangeInvisibleDurationRequest::default()
@@ -199,8 +207,8 @@ impl Sdk {
 
     pub(super) async fn give_up(&self, message: &v2::Message) -> Option<Code> {
         let request = v2::ForwardMessageToDeadLetterQueueRequest {
-            group: resource(self.group.name),
-            topic: resource(self.group.name),
+            group: resource(&self.group),
+            topic: resource(&self.topic),
             receipt_handle: handle_of(message),
             ..v2::ForwardMessageToDeadLetterQueueRequest::default()
         };
