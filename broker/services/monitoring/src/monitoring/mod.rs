@@ -128,8 +128,15 @@ impl MonitoringService {
     }
 }
 
+/// Samples between two searches for the counters of expired groups.
+const SAMPLES_PER_SWEEP: u64 = 10;
+
 async fn sample_stats(node: &Node, stats: &Stats) {
-    loop {
+    for tick in 0_u64.. {
+        if tick.is_multiple_of(SAMPLES_PER_SWEEP) && !node.config().group_expiry.is_off() {
+            let can_expire = |group: &str| node.config().group_expiry.time_of(group).is_some();
+            stats.forget_groups(|group| can_expire(group) && node.group(group).is_none());
+        }
         let local_ms = node.clock.now_ms() + node.clock.local_offset_ms();
         stats.sample(node.uptime_ms(), local_ms / MS_PER_DAY);
         sleep(node.until_tick(SAMPLE_INTERVAL)).await;

@@ -177,7 +177,7 @@ impl Item {
     }
 }
 
-/// Items by key. Its lock is taken for writing only when a key is added, or removed after an idle day.
+/// Items by key. Its lock is taken for writing only when a key is added, or removed.
 #[derive(Debug, Default)]
 struct Table {
     items: RwLock<BTreeMap<String, Box<Item>>>,
@@ -220,6 +220,15 @@ impl Table {
         for (key, counts) in &read {
             note(key, [counts.messages, counts.bytes]);
         }
+    }
+
+    fn remove(&self, is_gone: impl Fn(&str) -> bool) {
+        self.read(|key, _| {
+            if is_gone(key) {
+                let mut items = self.items.write().unwrap_or_else(PoisonError::into_inner);
+                items.remove(key);
+            }
+        });
     }
 
     fn sample(&self, tick: u64, now_ms: u64) {
@@ -389,6 +398,15 @@ impl Stats {
         let now_ms = self.sampled_ms.load(Ordering::Relaxed);
         self.returned_by_group
             .add(&group_key(group, topic), 1, 0, now_ms);
+    }
+
+    /// Drops the counters of groups that are gone. Others stay until they have been idle for a day.
+    #[doc(hidden)]
+    pub fn forget_groups(&self, is_gone: impl Fn(&str) -> bool) {
+        let tables = [&self.pulled_by_group, &self.returned_by_group];
+        for table in tables.into_iter().chain(&self.delivered_by_group) {
+            table.remove(|key| key.split_once('@').is_some_and(|(_, group)| is_gone(group)));
+        }
     }
 
     /// Counts a message of `bytes` bytes that was stored in a delay level.

@@ -125,3 +125,17 @@ fn a_name_that_no_topic_can_have_is_not_kept() {
         assert_eq!(kept.is_some(), is_kept);
     }
 }
+
+#[test]
+fn a_group_that_is_gone_leaves_no_counter() {
+    let stats = Stats::new(0);
+    for group in ["gone", "kept"] {
+        stats.messages_pulled(group, "T", 1, 100);
+        stats.message_returned(group, "T");
+    }
+    stats.forget_groups(|group| group == "gone");
+    for name in ["GROUP_GET_NUMS", "SNDBCK_PUT_NUMS"] {
+        let has = |key| stats.view(name, key, 0).is_some();
+        assert_eq!((has("T@gone"), has("T@kept")), (false, true), "{name}");
+    }
+}
