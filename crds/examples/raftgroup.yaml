@@ -20,4 +20,7 @@ spec:
   # retryMaxTimes: 16                # then a message goes to the dead letters
   # attributes:
   #   lite.bind.topic: chat          # the group consumes the lite topics of this parent
+  # lane:                            # a canary, which gets the marked messages in place of its base
+  #   base: shipping
+  #   mark: {property: env, value: gray}
   # deletionPolicy: Delete           # offsets, retries and dead letters go too; Retain keeps them

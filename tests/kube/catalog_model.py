@@ -185,6 +185,7 @@ class Story:
         fields = dict(self.specs[key][-1])
         fields |= fields.pop("attributes", {})
         fields.pop("accept.loss", None)
+        fields |= {"expiry": "never"} if key[0] == "RaftGroup" else {}
         self.stored[key] = (self.stored.get(key) or DEFAULTS[key[0]]) | fields
 
     def drop(self, key):

@@ -161,10 +161,21 @@ GOOD_TOPIC_CHANGES = [
 
 GOOD_GROUP = {**GOOD_TOPIC, "kind": "RaftGroup"}
 
+
+def lane(base="billing", **mark):
+    return {"spec.lane": {"base": base, "mark": {"property": "env", "value": "gray", **mark}}}
+
+
 BAD_GROUPS = [
     ("a group name that is too long", {"spec.groupName": "g" * 121}, ["spec.groupName", "120"]),
     ("fewer retries than none", {"spec.retryMaxTimes": -1}, ["spec.retryMaxTimes", "greater than or equal to 0"]),
     ("a retry policy without pauses", {"spec.groupRetryPolicy": {}}, ["spec.groupRetryPolicy", "one of"]),
+    ("a lane without a mark", {"spec.lane": {"base": "billing"}}, ["spec.lane.mark", "Required"]),
+    ("a lane of itself", lane("good"), ["spec.lane.base", "another group"]),
+    ("a base with a dot", lane("a.b"), ["spec.lane.base", "letters"]),
+    ("a property with a colon", lane(property="a:b"), ["spec.lane.mark.property", "':'"]),
+    ("a mark with a space", lane(value="a b"), ["spec.lane.mark.value", "spaces"]),
+    ("a lane in order", lane() | {"spec.consumeMessageOrderly": True}, ["spec.lane", "no order"]),
 ]
 
 GOOD_USER = {**GOOD_TOPIC, "kind": "RaftUser"}
@@ -208,7 +219,7 @@ def run(checks):
     mq.make_namespace(client, NAMESPACE)
     judge_kind(checks, client, "raftclusters", GOOD, (BAD, BAD_CHANGES, GOOD_CHANGES))
     judge_kind(checks, client, "rafttopics", GOOD_TOPIC, (BAD_TOPICS, BAD_TOPIC_CHANGES, GOOD_TOPIC_CHANGES))
-    judge_kind(checks, client, "raftgroups", GOOD_GROUP, (BAD_GROUPS, [], []))
+    judge_kind(checks, client, "raftgroups", GOOD_GROUP, (BAD_GROUPS, [], [("a lane", lane(value="v1:灰"))]))
     judge_kind(checks, client, "raftusers", GOOD_USER, (BAD_USERS, BAD_USER_CHANGES, GOOD_USER_CHANGES))
     judge_kind(checks, client, "raftbackups", GOOD_BACKUP, (BAD_BACKUPS, [], []))
     mq.delete_namespace(client, NAMESPACE)

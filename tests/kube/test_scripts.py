@@ -34,6 +34,7 @@ BED = [
     "groups.py",
     "resizing.py",
     "topics.py",
+    "lanes.py",
     "catalog_model.py 1 2 3",
     "users.py",
     "listeners.py",

@@ -180,7 +180,8 @@ def created(checks, cluster, events, billing):
     agents.await_ready()
     agents.set(retryMaxTimes=5).await_ready()
     found = group_at(address, "agents")
-    checks.check(found["attributes"] == bound, "a group is bound to a parent topic, also after another change", found)
+    is_bound = found["attributes"] == bound | {"expiry": "never"}
+    checks.check(is_bound, "a group is bound to a parent topic, also after another change, and never expires", found)
     smallest = Declared("topic", "smallest").make()
     smallest.await_ready()
     found = topic_at(address, "smallest")

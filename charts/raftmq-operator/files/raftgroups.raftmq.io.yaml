@@ -48,7 +48,7 @@ spec:
                   maxLength: 127
                   minLength: 1
                   type: string
-                description: Attributes, such as `lite.bind.topic`. The brokers keep their values for all others.
+                description: Attributes, such as `lite.bind.topic`. The brokers keep their values for all others. Those that begin with `lane.` belong to the brokers, and are ignored.
                 maxProperties: 16
                 type: object
               clusterRef:
@@ -135,6 +135,45 @@ spec:
                 x-kubernetes-validations:
                 - message: groupRetryPolicy needs exactly one of customized and exponential
                   rule: has(self.customized) != has(self.exponential)
+              lane:
+                description: Makes the group a lane, which gets the marked messages of a base group in its place. A group that has consumed before gives up its backlog. Removing this field or the resource closes the lane.
+                nullable: true
+                properties:
+                  base:
+                    description: The group that gets all other messages, by the name that its consumers use.
+                    maxLength: 120
+                    minLength: 1
+                    type: string
+                    x-kubernetes-validations:
+                    - message: base may only have letters, digits, '%', '|', '_' and '-'
+                      rule: self.matches('^[%|a-zA-Z0-9_-]+$')
+                  mark:
+                    description: Messages whose property has this value belong to the lane.
+                    properties:
+                      property:
+                        description: Name of the property, such as `env`. All lanes of a base have the same.
+                        maxLength: 128
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: property must not have spaces, ',', '=' or ':'
+                          rule: self.matches('^[^[:space:][:cntrl:],=:]+$')
+                      value:
+                        description: Its value, such as `gray`.
+                        maxLength: 128
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: value must not have spaces, ',' or '='
+                          rule: self.matches('^[^[:space:][:cntrl:],=]+$')
+                    required:
+                    - property
+                    - value
+                    type: object
+                required:
+                - base
+                - mark
+                type: object
               retryMaxTimes:
                 description: Retries of a message before it becomes a dead letter. A new group has 16.
                 format: int32
@@ -234,6 +273,10 @@ spec:
           rule: has(self.spec.groupName) || (self.metadata.name.size() <= 120 && self.metadata.name.matches('^[-a-z0-9]+$'))
         - message: 'spec.groupName cannot be changed: create another resource for the other name'
           rule: '(has(self.spec.groupName) ? self.spec.groupName : self.metadata.name) == (has(oldSelf.spec.groupName) ? oldSelf.spec.groupName : oldSelf.metadata.name)'
+        - message: 'spec.lane.base must be another group: declare a lane in the RaftGroup of the canary'
+          rule: '!has(self.spec.lane) || self.spec.lane.base != (has(self.spec.groupName) ? self.spec.groupName : self.metadata.name)'
+        - message: 'spec.lane cannot be combined with consumeMessageOrderly: no order is kept between a lane and its base'
+          rule: '!has(self.spec.lane) || !has(self.spec.consumeMessageOrderly) || !self.spec.consumeMessageOrderly'
     served: true
     storage: true
     subresources:

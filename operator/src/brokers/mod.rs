@@ -5,6 +5,7 @@ pub mod archive;
 pub(crate) mod catalog;
 mod diagnosis;
 mod keyring;
+pub(crate) mod lanes;
 mod stream;
 pub mod topics;
 mod transport;

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::rules;
 use crate::names::CLUSTER_NAME_LENGTH_MAX;
 
+/// The type of the condition in which a `RaftGroup` remembers that it has opened its lane.
+pub(crate) const LANE_OPENED: &str = "LaneOpened";
+
 /// The RaftCluster that it belongs to.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]

@@ -19,6 +19,9 @@ const RETRY_QUEUES_MAX: i32 = 1_024;
 /// Largest number of pauses in a retry policy; RocketMQ's own policy has 18.
 const PAUSES_MAX: usize = 64;
 
+/// Longest property, and longest value, of a mark. Unit: characters. The brokers count bytes.
+const MARK_LENGTH_MAX: usize = 128;
+
 /// A consumer group on every broker name of a RaftCluster. The fields are those of `mqadmin updateSubGroup`; where one
 /// is left out, the brokers keep their value.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq)]
@@ -35,6 +38,8 @@ const PAUSES_MAX: usize = 64;
     doc = "A consumer group of a RaftCluster.",
     validation = rules::name_is_legal("groupName", GROUP_NAME_LENGTH_MAX),
     validation = rules::name_stays("groupName"),
+    validation = rules::lane_has_another_base(),
+    validation = rules::lane_is_unordered(),
     printcolumn(
         name = "Group", type_ = "string", json_path = ".status.name",
         description = "Name that consumers use"
@@ -94,10 +99,16 @@ pub struct RaftGroupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_retry_policy: Option<GroupRetryPolicy>,
 
-    /// Attributes, such as `lite.bind.topic`. The brokers keep their values for all others.
+    /// Attributes, such as `lite.bind.topic`. The brokers keep their values for all others. Those that begin with
+    /// `lane.` belong to the brokers, and are ignored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "attributes_schema")]
     pub attributes: BTreeMap<String, String>,
+
+    /// Makes the group a lane, which gets the marked messages of a base group in its place. A group that has consumed
+    /// before gives up its backlog. Removing this field or the resource closes the lane.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lane: Option<Lane>,
 
     /// What happens to the group, its offsets, retries and dead letters when this resource is deleted.
     #[serde(default)]
@@ -110,6 +121,34 @@ fn attributes_schema(_: &mut SchemaGenerator) -> Schema {
         "maxProperties": 16,
         "additionalProperties": {"type": "string", "minLength": 1, "maxLength": TOPIC_NAME_LENGTH_MAX}
     })
+}
+
+/// The base and the mark of a lane. A change closes the lane, and opens it again once it has ended.
+#[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Lane {
+    /// The group that gets all other messages, by the name that its consumers use.
+    #[schemars(length(min = 1, max = GROUP_NAME_LENGTH_MAX))]
+    #[x_kube(validation = rules::legal_characters("base"))]
+    pub base: String,
+    /// Messages whose property has this value belong to the lane.
+    pub mark: LaneMark,
+}
+
+/// A property of messages, with its value.
+#[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct LaneMark {
+    /// Name of the property, such as `env`. All lanes of a base have the same.
+    #[schemars(length(min = 1, max = MARK_LENGTH_MAX))]
+    #[x_kube(validation = rules::mark_property())]
+    pub property: String,
+    /// Its value, such as `gray`.
+    #[schemars(length(min = 1, max = MARK_LENGTH_MAX))]
+    #[x_kube(validation = rules::mark_value())]
+    pub value: String,
 }
 
 /// Delays between retries. Set one of the two fields. The policy applies to clients of RocketMQ's gRPC protocol;

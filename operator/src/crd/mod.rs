@@ -29,10 +29,12 @@ pub use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 pub use self::archive::{ArchiveStatus, Backup, RestoreFrom, RestorePhase, RestoreStatus};
 pub use self::backup::{CompletedBackup, RaftBackup, RaftBackupSpec, RaftBackupStatus};
+pub(crate) use self::declared::LANE_OPENED;
 pub use self::declared::{AppliedTo, ClusterRef, DeclaredStatus, DeletionPolicy};
 pub use self::files::definitions;
 pub use self::group::{
-    ExponentialRetryPolicy, GROUP_NAME_LENGTH_MAX, GroupRetryPolicy, RaftGroup, RaftGroupSpec,
+    ExponentialRetryPolicy, GROUP_NAME_LENGTH_MAX, GroupRetryPolicy, Lane, LaneMark, RaftGroup,
+    RaftGroupSpec,
 };
 pub use self::inherited::InheritedMetadata;
 pub use self::listener::{

@@ -487,3 +487,34 @@ pub(super) fn one_policy() -> Rule {
         "groupRetryPolicy needs exactly one of customized and exponential",
     )
 }
+
+pub(super) fn lane_has_another_base() -> Rule {
+    rule(
+        "!has(self.spec.lane) || self.spec.lane.base != \
+         (has(self.spec.groupName) ? self.spec.groupName : self.metadata.name)",
+        "spec.lane.base must be another group: declare a lane in the RaftGroup of the canary",
+    )
+}
+
+pub(super) fn lane_is_unordered() -> Rule {
+    rule(
+        "!has(self.spec.lane) || !has(self.spec.consumeMessageOrderly) || \
+         !self.spec.consumeMessageOrderly",
+        "spec.lane cannot be combined with consumeMessageOrderly: no order is kept between a lane \
+         and its base",
+    )
+}
+
+pub(super) fn mark_property() -> Rule {
+    rule(
+        "self.matches('^[^[:space:][:cntrl:],=:]+$')",
+        "property must not have spaces, ',', '=' or ':'",
+    )
+}
+
+pub(super) fn mark_value() -> Rule {
+    rule(
+        "self.matches('^[^[:space:][:cntrl:],=]+$')",
+        "value must not have spaces, ',' or '='",
+    )
+}

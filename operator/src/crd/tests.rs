@@ -150,7 +150,7 @@ fn every_rule_has_a_message() {
         (RaftBackup::crd(), 2),
         (RaftCluster::crd(), 52),
         (RaftTopic::crd(), 8),
-        (RaftGroup::crd(), 5),
+        (RaftGroup::crd(), 10),
         (RaftUser::crd(), 10),
     ] {
         let crd = serde_json::to_value(crd).unwrap();

@@ -9,6 +9,7 @@ use k8s_openapi::jiff::Timestamp;
 use crate::crd::{AppliedTo, AuthMode, DeclaredStatus, DeletionPolicy, RaftCluster};
 
 use super::conditions::{merge, readiness};
+use super::lanes;
 use super::notices::{Notice, normal, warning};
 use super::settings::Settings;
 
@@ -20,7 +21,7 @@ pub const DELETION_PATIENCE: Duration = Duration::from_mins(2);
 const AWAY_AGAIN_MIN: Duration = Duration::from_secs(2);
 const AWAY_AGAIN_MAX: Duration = Duration::from_mins(1);
 
-/// Longest time until a resize is looked at again.
+/// Longest time until a resize, or a lane whose end is awaited, is looked at again.
 const RESIZING_AGAIN_MAX: Duration = Duration::from_secs(5);
 
 /// Reason of a problem that may disappear by itself.
@@ -33,6 +34,8 @@ const QUEUES_IN_USE: &str = "QueuesInUse";
 const PENDING: &str = "Pending";
 /// Reason when a broker rejects the configuration.
 const REFUSED: &str = "Refused";
+/// Reason when the brokers lack the release or the feature level.
+pub(super) const TOO_OLD: &str = "BrokersTooOld";
 /// Reason when the cluster is paused.
 const PAUSED: &str = "ClusterPaused";
 /// Reason when the cluster hibernates.
@@ -40,6 +43,17 @@ const HIBERNATES: &str = "ClusterHibernates";
 /// Reasons when the cluster does not exist, or is being deleted.
 const NOT_FOUND: &str = "ClusterNotFound";
 const DELETED: &str = "ClusterDeleted";
+
+/// Reasons that may go away without a change of the resource or its cluster.
+const PASSING: [&str; 7] = [
+    AWAY,
+    PENDING,
+    RESIZING,
+    QUEUES_IN_USE,
+    lanes::OPENING,
+    lanes::REFUSED,
+    lanes::NOT_ENDED,
+];
 
 /// Why something is not as specified: reason and message of condition Ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,7 +105,7 @@ impl Problem {
             "the brokers of {broker_name} run a release that does not support this kind of \
              resource: choose a newer image in the RaftCluster"
         );
-        Self::new("BrokersTooOld", message)
+        Self::new(TOO_OLD, message)
     }
 
     /// A broker rejects the configuration, with its reason.
@@ -430,9 +444,8 @@ pub fn status(
 #[must_use]
 pub fn again(status: &DeclaredStatus, outcome: &Outcome, now: Timestamp) -> Option<Duration> {
     let mut problems = outcome.problems().into_iter();
-    let first = problems
-        .find(|problem| [AWAY, PENDING, RESIZING, QUEUES_IN_USE].contains(&problem.reason))?;
-    let most = if first.reason == RESIZING {
+    let first = problems.find(|problem| PASSING.contains(&problem.reason))?;
+    let most = if [RESIZING, lanes::NOT_ENDED].contains(&first.reason) {
         RESIZING_AGAIN_MAX
     } else {
         AWAY_AGAIN_MAX

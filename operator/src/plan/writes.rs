@@ -47,7 +47,7 @@ pub(crate) struct Write<C> {
     pub(crate) puts: Vec<Put<C>>,
 }
 
-fn is_creation<C>(put: &Put<C>) -> bool {
+pub(crate) fn is_creation<C>(put: &Put<C>) -> bool {
     matches!(put.why, Why::Missing | Why::Deleted)
 }
 

@@ -11,11 +11,14 @@ use super::Shared;
 use super::pass::{PassError, reconcile};
 use crate::apply::Custom;
 use crate::brokers::BrokerError;
+use crate::brokers::lanes::LaneDefinition;
 use crate::brokers::topics::{
     ExponentialRetryPolicy, GroupRetryPolicy, Leader, SubscriptionGroupConfig, TopicConfig,
 };
 use crate::crd::{self, DeclaredStatus, DeletionPolicy, RaftGroup, RaftTopic};
 use crate::plan::declared::Problem;
+use crate::plan::expiry::to_exempt;
+use crate::plan::lanes::{is_lane, without_lanes, without_resuming};
 use crate::plan::surplus_queues::without_hiding;
 use crate::plan::writes::{Divisible, Seen, Survey};
 
@@ -49,6 +52,19 @@ pub(super) trait Declared: Reconciled {
 
     /// What each broker name has to delete by itself after the catalog has deleted the rest.
     const OWN_PART: Option<&'static str>;
+
+    /// Whether it can be a lane, or the base of one.
+    const HAS_LANES: bool = false;
+
+    /// Returns the lane that the specification declares.
+    fn lane(&self) -> Option<LaneDefinition> {
+        None
+    }
+
+    /// Returns the broker names that must be told not to let it expire, given the `members` of the catalog.
+    fn to_exempt(_survey: &Survey<Self::Config>, _members: &BTreeSet<String>) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Whether the catalog brings something of this name to all broker names.
     fn is_shared(_name: &str) -> bool {
@@ -206,16 +222,34 @@ impl Declared for RaftGroup {
 
     const NOUN: &'static str = "consumer group";
     const OWN_PART: Option<&'static str> = Some("its dead letters");
+    const HAS_LANES: bool = true;
+
+    fn lane(&self) -> Option<LaneDefinition> {
+        let lane = self.spec.lane.clone()?;
+        Some(LaneDefinition {
+            base: lane.base,
+            property: lane.mark.property,
+            value: lane.mark.value,
+        })
+    }
+
+    fn to_exempt(survey: &Survey<Self::Config>, members: &BTreeSet<String>) -> Vec<String> {
+        to_exempt(survey, members)
+    }
+
+    fn wanted_now(&self, survey: &Survey<Self::Config>) -> (Self::Config, Option<Problem>) {
+        without_resuming(self.wanted(), survey)
+    }
 
     fn unspecified_block(&self, present: &SubscriptionGroupConfig) -> Option<String> {
         let text = "stays paused, because the resource does not set consumeEnable; `consumeEnable: true` resumes it";
-        (self.spec.consume_enable.is_none() && present.consume_enable == Some(false))
-            .then(|| text.to_owned())
+        let is_paused = present.consume_enable == Some(false) && !is_lane(present);
+        (self.spec.consume_enable.is_none() && is_paused).then(|| text.to_owned())
     }
 
     fn wanted(&self) -> SubscriptionGroupConfig {
         let spec = &self.spec;
-        SubscriptionGroupConfig {
+        without_lanes(SubscriptionGroupConfig {
             consume_enable: spec.consume_enable,
             consume_broadcast_enable: spec.consume_broadcast_enable,
             consume_message_orderly: spec.consume_message_orderly,
@@ -223,7 +257,7 @@ impl Declared for RaftGroup {
             retry_max_times: spec.retry_max_times,
             group_retry_policy: spec.group_retry_policy.as_ref().map(retry_policy),
             attributes: spec.attributes.clone(),
-        }
+        })
     }
 
     fn deletion_policy(&self) -> DeletionPolicy {
@@ -249,7 +283,7 @@ impl Declared for RaftGroup {
         name: &str,
         config: SubscriptionGroupConfig,
     ) -> Result<(), BrokerError> {
-        leader.put_group(name, config).await
+        leader.put_group(name, without_lanes(config)).await
     }
 
     async fn delete_everywhere(

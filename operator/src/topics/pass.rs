@@ -1,5 +1,7 @@
 //! A pass over one resource: reads its state from the brokers, lets `plan::declared` decide, and carries that out.
 
+mod groups;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,15 +26,19 @@ use crate::plan::declared::{
     Deletion, Outcome, Problem, Standing, Why, after_failure, again, blocker, deletion, notice,
     puts, status, without_guesses,
 };
+use crate::plan::lanes::{self, LanePlan, Record};
 use crate::plan::users::is_expected_at;
-use crate::plan::writes::{Survey, Write, heading_for, verdict, writes};
-use crate::plan::{Notice, WATCH_FAILING};
+use crate::plan::writes::{Survey, Write, heading_for, is_creation, verdict, writes};
+use crate::plan::{Notice, WATCH_FAILING, expiry};
 
 /// Interval between attempts to delete something at the brokers.
 const DELETION_AGAIN: Duration = Duration::from_secs(2);
 
 /// Interval between looks at a resource of which too little is known.
 const UNKNOWN_AGAIN: Duration = Duration::from_secs(1);
+
+/// Time until the pass that acts on what the status has recorded of a lane. A change of the status triggers none.
+const RECORDED_AGAIN: Duration = Duration::from_millis(200);
 
 /// Why a pass has failed.
 #[derive(Debug, Error)]
@@ -166,35 +172,58 @@ impl<K: Declared> Pass<'_, K> {
         let is_gone = self.blocker.as_ref().is_some_and(Problem::has_no_cluster);
         let is_younger = matches!(self.standing, Standing::Younger(_));
         let deletes = self.resource.deletion_policy() == DeletionPolicy::Delete;
+        let has_duties = deletes || self.has_lane();
         // The finalizer must be set before anything is created that it protects.
         if self
             .shared
-            .set_finalizer(self.resource, deletes && !is_younger && !is_gone)
+            .set_finalizer(self.resource, has_duties && !is_younger && !is_gone)
             .await?
         {
             return Ok(Action::await_change());
         }
+        let (mut record, mut is_exempt) = (self.lane_record(), true);
         let outcome = match (&self.standing, &self.blocker) {
             (Standing::Younger(other), _) => {
                 Outcome::Blocked(Problem::conflict(&self.shared.kind, other, &self.name))
             }
             (_, Some(problem)) => Outcome::Blocked(problem.clone()),
-            _ => Outcome::Asked(self.compare().await),
+            _ => {
+                let lane = self.keep_lane().await;
+                let (mut results, lacking) = self.compare(&lane).await;
+                is_exempt = self.exempt(&lacking).await;
+                for (broker_name, problem) in lane.problems {
+                    results.insert(broker_name, Err(problem));
+                }
+                record = lane.record;
+                Outcome::Asked(results)
+            }
         };
-        self.report(&outcome).await
+        self.report(&outcome, record, is_exempt).await
     }
 
     /// Reads the configuration from every broker name and writes what is missing. Returns whether each one is now as
-    /// specified.
-    async fn compare(&self) -> BTreeMap<String, Result<(), Problem>> {
+    /// specified, and those that are to exempt it from expiry.
+    async fn compare(
+        &self,
+        lane: &LanePlan,
+    ) -> (BTreeMap<String, Result<(), Problem>>, Vec<String>) {
         let before = self.resource.status().cloned().unwrap_or_default();
+        let is_lane = self.resource.lane().is_some();
+        let may_resume =
+            is_lane && lane.problems.is_empty() && lanes::may_resume(&before, self.generation());
+        let wanted_now = |survey: &Survey<K::Config>| match may_resume {
+            true => (self.resource.wanted(), None),
+            false => self.resource.wanted_now(survey),
+        };
         let mut survey = self.survey().await;
-        let (wanted, _) = self.resource.wanted_now(&survey);
+        let (wanted, _) = wanted_now(&survey);
         let found = without_guesses(&wanted, heading_for(&survey));
-        let (puts, members) = (
+        let (mut puts, members) = (
             puts(&wanted, self.generation(), &before, &found),
             self.members(),
         );
+        // Only its opening creates the group of a lane: as an ordinary one, it would get every message.
+        puts.retain(|put| !is_lane || !is_creation(put));
         let writes = writes(puts, &found, &members);
         let found = found.into_iter();
         let mut problems =
@@ -226,7 +255,7 @@ impl<K: Declared> Pass<'_, K> {
                 .publish(self.resource, &notice)
                 .await;
         }
-        let waits = self.resource.wanted_now(&survey).1;
+        let waits = wanted_now(&survey).1;
         let mut all = survey.values().flatten();
         let resizing = all.find_map(|seen| seen.resizing.as_deref());
         let judge = |(name, seen): (&String, &Result<_, Problem>)| {
@@ -238,7 +267,8 @@ impl<K: Declared> Pass<'_, K> {
             };
             (name.clone(), result)
         };
-        survey.iter().map(judge).collect()
+        let results = survey.iter().map(judge).collect();
+        (results, K::to_exempt(&survey, &members))
     }
 
     async fn survey(&self) -> Survey<K::Config> {
@@ -282,7 +312,9 @@ impl<K: Declared> Pass<'_, K> {
             if put.why.is_drift() {
                 context.metrics.drift_repaired(&self.shared.kind);
             }
-            if let Some(notice) = notice(&what, put) {
+            // A lane begins with the settings of its base.
+            let is_inherited = put.why == Why::Adopted && self.resource.lane().is_some();
+            if let Some(notice) = notice(&what, put).filter(|_| !is_inherited) {
                 context.events.publish(self.resource, &notice).await;
             }
         }
@@ -322,7 +354,12 @@ impl<K: Declared> Pass<'_, K> {
     }
 
     /// Writes the status if it has changed.
-    async fn report(&self, outcome: &Outcome) -> Result<Action, PassError> {
+    async fn report(
+        &self,
+        outcome: &Outcome,
+        record: Option<Record>,
+        is_exempt: bool,
+    ) -> Result<Action, PassError> {
         let before = self.resource.status().cloned().unwrap_or_default();
         let was_well = before.is_ready() && before.observed_generation == Some(self.generation());
         let problems = outcome.problems();
@@ -333,7 +370,8 @@ impl<K: Declared> Pass<'_, K> {
             return Ok(Action::await_change());
         }
         let now = Timestamp::now();
-        let after = status(&self.name, self.generation(), &before, outcome, now);
+        let mut after = status(&self.name, self.generation(), &before, outcome, now);
+        lanes::store(&mut after, record, now);
         if after != before {
             let context = &self.shared.context;
             let applier = &context.applier;
@@ -341,9 +379,15 @@ impl<K: Declared> Pass<'_, K> {
                 .write_status(self.resource, &after, &context.metrics)
                 .await?;
         }
+        if record != self.lane_record() {
+            return Ok(Action::requeue(RECORDED_AGAIN));
+        }
         let again = again(&after, outcome, now);
         let again = again.unwrap_or_else(|| self.shared.resync());
-        Ok(Action::requeue(again))
+        Ok(Action::requeue(match is_exempt {
+            true => again,
+            false => again.min(expiry::again(&after, now)),
+        }))
     }
 
     /// Removes our finalizer from a resource that is being deleted, once everything else is done.
@@ -353,19 +397,27 @@ impl<K: Declared> Pass<'_, K> {
         }
         let policy = self.resource.deletion_policy();
         let blocker = self.blocker.as_ref();
-        let mut next = deletion(
-            policy,
-            &self.standing,
-            blocker,
-            deleted_at,
-            Timestamp::now(),
-        );
+        let has_waited = policy == DeletionPolicy::Delete
+            && self.resource.status().is_some_and(lanes::has_held_deletion);
+        let since = if has_waited {
+            Timestamp::now()
+        } else {
+            deleted_at
+        };
+        let mut next = match self.close_lane(since).await {
+            Some(next) => next,
+            None => deletion(policy, &self.standing, blocker, since, Timestamp::now()),
+        };
         if next == Deletion::AtBrokers {
+            if let Some(problem) = self.lane_in_the_way().await {
+                let outcome = Outcome::Blocked(problem);
+                return self.report(&outcome, self.lane_record(), true).await;
+            }
             let problems = self.delete().await;
             let problems: Vec<&Problem> = problems.iter().collect();
             next = match problems.is_empty() {
                 true => Deletion::Release(None),
-                false => after_failure(&problems, deleted_at, Timestamp::now()),
+                false => after_failure(&problems, since, Timestamp::now()),
             };
         }
         let Deletion::Release(why) = next else {
@@ -384,6 +436,18 @@ impl<K: Declared> Pass<'_, K> {
         }
         self.shared.set_finalizer(self.resource, false).await?;
         Ok(Action::await_change())
+    }
+
+    /// Closes the lane of a resource that is being deleted. Returns what to do if it may still be open.
+    async fn close_lane(&self, since: Timestamp) -> Option<Deletion> {
+        if !self.has_lane() || matches!(self.standing, Standing::Younger(_)) {
+            return None;
+        }
+        let problems: Vec<Problem> = match &self.blocker {
+            Some(problem) => vec![problem.clone()],
+            None => self.withdraw_lane().await.problems.into_values().collect(),
+        };
+        lanes::after_closing(&problems, since, Timestamp::now())
     }
 
     /// Deletes it in the catalog, which also reaches the names that are down or were removed, and then whatever that leaves
