@@ -270,17 +270,18 @@ impl OffsetService {
             queue_id,
             offset,
         } = *request;
-        let (has_group, has_topic, has_queue, is_closed_lane) = {
+        let (has_group, has_topic, has_queue, is_moved_for_it) = {
             let state = self.node.machine.state();
             let has_group = state.group(group).is_some() || name::is_system_group(group);
             let topic = state.topic(topic);
             let queue_id = u32::try_from(queue_id).ok();
             let queue = topic.and_then(|topic| topic.queue(queue_id?));
+            let is_lane = state.lanes.get(group).is_some() || state.lanes.is_void(group);
             (
                 has_group,
                 topic.is_some(),
                 queue.is_some(),
-                state.lanes.is_closed(group),
+                state.lanes.is_closed(group) || is_lane && name::is_retry_topic(request.topic),
             )
         };
         if !has_group && !self.awaits_creation(group) {
@@ -304,8 +305,8 @@ impl OffsetService {
             queue_id,
             offset,
             // The broker moves the offsets of a closed lane. A canary that still runs must not take them back, or the
-            // base would be handed its messages again.
-            mode: match is_closed_lane {
+            // base would be handed its messages again. The offsets in its retries outlast its end and the next opening.
+            mode: match is_moved_for_it {
                 true => CommitMode::Max,
                 false => CommitMode::Set,
             },
