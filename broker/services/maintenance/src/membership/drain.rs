@@ -12,7 +12,7 @@
 //! repeatedly, because an offset reset, for example, gives consumers new work. The leader measures the times,
 //! and a new leader starts over.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use raftmq_groups::{
     clients::session::{ConsumerGroup, Sessions},
@@ -24,7 +24,10 @@ use raftmq_node::{
     layout,
     node::Node,
 };
-use raftmq_produce::timers::{Upcoming, schedule};
+use raftmq_produce::{
+    dead_letters,
+    timers::{Upcoming, schedule},
+};
 use raftmq_remoting::{body::TopicConfig, name};
 use raftmq_replica::{lag, machine::Machine};
 use raftmq_state::{Command, Drain, QueueState, retention::Retention};
@@ -269,6 +272,8 @@ fn of_closed(mut left: Vec<String>, in_term: Duration) -> DrainStatus {
 /// does.
 fn left(backlog: &Backlog) -> Vec<String> {
     let mut left = Vec::new();
+    // Before and after the groups, since a message may become a dead letter or stop being one meanwhile.
+    let mut dead = BTreeSet::from_iter(unread_dead_letters(&backlog.node.machine));
     // Before the state is locked: the timers read it under their own lock.
     let has_timers = backlog.timers.count() != Some(0);
     let groups: Vec<String> = {
@@ -304,8 +309,8 @@ fn left(backlog: &Backlog) -> Vec<String> {
     });
     left.extend(behind.take(NAMED_MAX));
     if backlog.node.config().drain_waits_for_dead_letters {
-        let dead = unread_dead_letters(&backlog.node.machine).take(NAMED_MAX);
-        left.extend(dead.map(|topic| {
+        dead.extend(unread_dead_letters(&backlog.node.machine));
+        left.extend(dead.into_iter().take(NAMED_MAX).map(|topic| {
             format!(
                 "the dead letters in {topic} to be consumed or deleted (drainWaitsForDeadLetters=false leaves them behind)"
             )
@@ -371,7 +376,11 @@ fn unread_dead_letters(machine: &Machine) -> impl Iterator<Item = String> {
             let queues = lag::queues_of(machine, group, topic);
             queues.iter().all(|queue| queue.messages(machine) == 0)
         };
-        !queues.iter().all(is_empty) && !readers.iter().any(has_read)
+        // A redrive or the removal of a lane leaves the originals behind, and the drain waits for the copies.
+        let is_moved = |group| dead_letters::waiting(machine, group) == 0;
+        !queues.iter().all(is_empty)
+            && !readers.iter().any(has_read)
+            && !topic.strip_prefix(name::DLQ_PREFIX).is_some_and(is_moved)
     });
     unread.map(|(topic, ..)| topic)
 }
