@@ -31,7 +31,7 @@ const INVISIBLE_MS: u64 = 4_000;
 const BATCH: usize = 8;
 /// Retries of a pulled message before it is a dead letter.
 const RETRIES_MAX: u32 = 2;
-/// One in this many readers pulls from a broker that it has chosen, as after a suggestion.
+/// One in this many readers sends half of its pulls to a broker that it has chosen, as after a suggestion.
 const STRAYS_ONE_IN: u64 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -151,7 +151,7 @@ struct Reader {
     queue_id: u64,
     client: Client,
     random: Random,
-    /// The broker that it pulls from, if it does not follow the leader.
+    /// The broker that it pulls from besides the leader.
     chosen: Option<String>,
     /// Where the next pull begins; `None` until the broker was asked.
     position: Option<u64>,
@@ -298,8 +298,10 @@ impl Reader {
             .with_ext("suspendTimeoutMillis", SUSPEND_MS)
             .with_ext("subscription", "*");
         let answer = match &self.chosen {
-            Some(broker) => self.client.call(broker, request).await.ok()?,
-            None => self.call(request).await?,
+            Some(broker) if self.random.once_in(2) => {
+                self.client.call(broker, request).await.ok()?
+            }
+            _ => self.call(request).await?,
         };
         let next = number(&answer, "nextBeginOffset")?;
         for message in views(&answer.body) {
