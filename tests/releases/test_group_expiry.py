@@ -19,11 +19,13 @@ EXPIRY = 600
 @pytest.mark.timeout(3 * EXPIRY)
 def test_a_thousand_instances_leave_nothing_behind():
     with names.running("a", "b", groupExpiry=f"cache-*:{EXPIRY}s") as cluster:
-        cluster.run("topic create T --queues 1")
+        for topic in ["T", "Other"]:
+            cluster.run(f"topic create {topic} --queues 1")
         for line in ["cache-shared", "cache-paused --enabled false", "cache-kept --attribute expiry=never", "g"]:
             cluster.run(f"group create {line}")
         cluster.run("group reset g T --to earliest --yes")
-        cluster.run("lane open g cache-lane --mark env=gray")
+        for line in ["cache-lane --mark env=gray", "busy --mark env=blue"]:
+            cluster.run(f"lane open g {line}")
         began = time.monotonic()
         with Client(cluster["a"]) as first, Client(cluster["b"]) as second:
             for number, client in enumerate([first, second] * (INSTANCES // 2)):
@@ -36,15 +38,19 @@ def test_a_thousand_instances_leave_nothing_behind():
         def groups():
             with Client(cluster["b"]) as client:
                 client.pull("cache-used", "T")
+                client.send("T", b"of the base")
+            with Client(cluster["a"]) as canary:
+                canary.pull("cache-lane", "Other")
             return sorted(row["group"] for row in cluster.result("group list"))
 
         while time.monotonic() - began < EXPIRY - 15:
-            assert len(groups()) == INSTANCES + 6
+            assert len(groups()) == INSTANCES + 7
             time.sleep(10)
         problems = json.loads(cluster.command("health -o json").stdout)["problems"]
-        assert ("LaneForgotten", "cache-lane") in [(one["reason"], one["group"]) for one in problems]
+        (forgotten,) = [one["message"] for one in problems if one["reason"] == "LaneForgotten"]
+        assert "cache-lane is a lane with messages of T that" in forgotten
 
-        kept = ["cache-kept", "cache-lane", "cache-paused", "cache-used", "g"]
+        kept = ["busy", "cache-kept", "cache-lane", "cache-paused", "cache-used", "g"]
         e2e.await_that("the expiry", 5 * SOON, lambda: groups() == kept)
         assert {row["group"] for row in cluster.result("group lag")} <= set(kept)
 

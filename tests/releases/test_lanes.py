@@ -80,6 +80,9 @@ def test_a_closed_lane_ends_after_its_base_and_can_open_again():
         assert cluster.result("group lag gray")["lag"] == 0
         assert "has ended" in cluster.run("group update gray --enabled true", 1).stderr
         assert cluster.result("lane remove gray --yes")["removed"]
+        with Client(cluster["a"]) as canary:
+            canary.heartbeat("gray", ["T"])
+            assert "Stop its consumers" in cluster.run("group delete gray --yes", 1).stderr
 
         cluster.run(OPEN)
         send(client, b"second", GRAY)
@@ -141,6 +144,19 @@ def test_a_removal_needs_the_filters_of_the_base_and_counts_what_they_reject():
             assert bodies(client.pull("g", "%RETRY%g")) == [b"old"]
 
 
+def test_a_removal_names_the_way_past_a_topic_that_the_base_has_dropped():
+    with names.running("a") as cluster, prepare(cluster) as client:
+        cluster.run("topic create Old --queues 1")
+        client.commit("g", "Old", 0)
+        cluster.run(OPEN)
+        for topic in ["T", "Old"]:
+            send(client, b"marked", GRAY, topic)
+        assert "`raftmq group delete-offsets g Old`" in cluster.run("lane remove gray --yes", 1).stderr
+        cluster.run("group delete-offsets g Old --yes")
+        assert cluster.result("lane remove gray --yes")["removed"]
+        assert bodies(client.pull("g", "%RETRY%g")) == [b"marked"]
+
+
 def test_lag_traces_and_the_console_agree_on_the_owner():
     with names.running("a") as cluster, prepare(cluster) as client:
         send(client, b"before")
@@ -177,6 +193,7 @@ def test_what_cannot_work_is_refused_with_its_reason():
             ("orderly gray --mark env=gray", "in order"),
             ("keys gray --mark env=gray", "the ordered topic Ordered"),
             ("missing gray --mark env=gray", "there is no group missing"),
+            ("missing g --mark env=gray", "there is no group missing"),
             ("g shipping --mark env=gray", "--force"),
             ("g gray --mark env=a,b", "a mark is"),
         ]:

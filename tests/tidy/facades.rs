@@ -6,7 +6,11 @@ use crate::tables::FACADES;
 
 pub(crate) fn check_facades(files: &[SourceFile]) -> Vec<String> {
     let mut problems = Vec::new();
-    for file in files.iter().filter(|file| file.is_rust()) {
+    // The quotation marks in this file's own literals would mislead it.
+    for file in files
+        .iter()
+        .filter(|file| file.is_rust() && file.path != "tests/tidy/facades.rs")
+    {
         let lines = file.code(true);
         let code = Vec::from_iter(lines.iter().map(|(_, line)| *line)).join("\n");
         // Every second piece is a string, which may name a log target of an earlier release.

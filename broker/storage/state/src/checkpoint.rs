@@ -198,22 +198,10 @@ impl State {
             claims = Claims::read(reader)?;
             schedule.retries = WaitingRetries::read(reader)?;
         }
-        let catalog = match version >= LEVEL_CATALOG {
-            true => Catalog::read(reader)?,
-            false => Catalog::default(),
-        };
-        let kept = match version >= LEVEL_RETENTION {
-            true => Kept::read(reader)?,
-            false => Kept::default(),
-        };
-        let moves = match version >= LEVEL_MOVES {
-            true => Moves::read(reader)?,
-            false => Moves::default(),
-        };
-        let lanes = match version >= LEVEL_LANES {
-            true => Lanes::read(reader)?,
-            false => Lanes::default(),
-        };
+        let catalog = read_if(version >= LEVEL_CATALOG, reader, Catalog::read)?;
+        let kept = read_if(version >= LEVEL_RETENTION, reader, Kept::read)?;
+        let moves = read_if(version >= LEVEL_MOVES, reader, Moves::read)?;
+        let lanes = read_if(version >= LEVEL_LANES, reader, Lanes::read)?;
         Ok(Self {
             applied_index,
             level: Level(version),
@@ -249,6 +237,18 @@ impl State {
             + halves * 40
             + self.timers.recalled.len() * 64
             + self.pops.run_count() * 32
+    }
+}
+
+/// Reads a table that the checkpoints of lower feature levels lack.
+fn read_if<T: Default>(
+    is_present: bool,
+    reader: &mut Reader<'_>,
+    read: fn(&mut Reader<'_>) -> Result<T, DecodeError>,
+) -> Result<T, DecodeError> {
+    match is_present {
+        true => read(reader),
+        false => Ok(T::default()),
     }
 }
 

@@ -20,6 +20,8 @@ use crate::topic::{messages_of, remove_topic};
 
 /// The attribute that keeps the unconsumed messages of a group up to an age.
 const UNREAD: &str = "retention.unread";
+/// The attribute of a group that is or was a lane.
+const BASE: &str = "lane.of.base";
 
 /// `raftmq group create`.
 #[derive(Debug, Args)]
@@ -336,6 +338,9 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
     if found.is_empty() && lag_of(&mut context, &all, group, None).await?.lag == 0 {
         return Err(super::show::not_found(group, context.down.names()));
     }
+    let is_lane = found
+        .iter()
+        .any(|(_, config)| config.attributes.contains_key(BASE));
     let mut deletion = GroupDeletion {
         group: group.clone(),
         brokers: found.into_iter().map(|(broker, _)| broker).collect(),
@@ -352,6 +357,12 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<(), CliError> {
         }
     }
     deletion.members = super::members(&mut context, &all, group).await?.len();
+    if is_lane && deletion.members > 0 {
+        return Err(CliError::Failed(format!(
+            "group {group} is or was a lane. Stop its consumers first, or they would create it again as an ordinary group, \
+             and get every message"
+        )));
+    }
     for (topic, brokers) in topics.iter().filter(|(topic, _)| name::is_dlq_topic(topic)) {
         for broker in brokers {
             deletion.dead_letters += messages_of(&mut context, broker, topic).await?;

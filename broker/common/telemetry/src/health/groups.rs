@@ -298,7 +298,8 @@ fn of_lane(
     } else if is(Cause::LaneForgotten) {
         (
             format!(
-                "{who} is a lane with messages that no consumer reads, and its base does not get them"
+                "{who} is a lane with messages{} that no consumer reads, and its base does not get them",
+                topics(parts)
             ),
             format!(
                 "before they expire, start its consumers, or hand them to the base with `raftmq lane remove {word}`"

@@ -118,15 +118,6 @@ impl Backlog {
     pub fn is_empty(&self) -> bool {
         self.unread.is_empty() && self.popped + self.delayed == 0
     }
-
-    /// Counts the messages, among which may be some of the base.
-    pub fn messages_at_most(&self) -> u64 {
-        let unread = self
-            .unread
-            .iter()
-            .map(|one| one.offsets.end - one.offsets.start);
-        unread.sum::<u64>() + self.popped + self.delayed
-    }
 }
 
 /// Counts the messages that were ever stored in a group's topics of retries.

@@ -20,7 +20,7 @@ use raftmq_node::{
     error::Error,
     registry::exchange::{Exchange, Expired, ExpiryStep},
 };
-use raftmq_remoting::name::is_system_group;
+use raftmq_remoting::{body::SubscriptionGroupConfig, name::is_system_group};
 use raftmq_replica::lag;
 use raftmq_state::{State, catalog::Kind, lane::settings::LaneSettings, level::LEVEL_LANES};
 use tokio::time::{Instant, sleep};
@@ -37,35 +37,46 @@ const LISTED_MAX: usize = 4_096;
 /// Groups that are deleted by one call, which must end within the timeout of an exchange.
 const DELETED_AT_A_TIME: usize = 16;
 
+/// The settings of a group at a look. One that was changed, or deleted and created again, has other settings than these,
+/// even if they are equal.
+type Settings = Option<Arc<SubscriptionGroupConfig>>;
+
 /// For how long the groups that can expire have been idle.
 #[derive(Debug, Default)]
 pub(super) struct Idle {
-    groups: BTreeMap<String, Duration>,
+    groups: BTreeMap<String, (Settings, Duration)>,
     /// When the last look was, if all members answered it.
     looked: Option<Instant>,
 }
 
 impl Idle {
     /// Takes in the groups that a look has found unused. With a silent member, they may have been used there.
-    fn note(&mut self, unused: Vec<String>, is_complete: bool, now: Instant) {
+    fn note(&mut self, unused: Vec<(String, Settings)>, is_complete: bool, now: Instant) {
         let looked = std::mem::replace(&mut self.looked, is_complete.then_some(now));
         // A process that was suspended has not seen its clients.
         let passed = looked
             .filter(|_| is_complete)
             .map_or(Duration::ZERO, |looked| (now - looked).min(2 * INTERVAL));
-        let idle_for = |group: String| {
-            let time = self
+        let idle_for = |(group, settings): (String, Settings)| {
+            let before = self
                 .groups
                 .get(&group)
-                .map_or(Duration::ZERO, |time| *time + passed);
-            (group, time)
+                .filter(|(known, _)| is_same(known, &settings));
+            let time = before.map_or(Duration::ZERO, |(_, time)| *time + passed);
+            (group, (settings, time))
         };
         self.groups = unused.into_iter().map(idle_for).collect();
     }
 
-    fn has_lasted(&self, group: &str, time: Duration) -> bool {
-        self.looked.is_some() && self.groups.get(group).is_some_and(|idle| *idle >= time)
+    fn has_lasted(&self, (group, settings): (&str, &Settings), time: Duration) -> bool {
+        let is_due =
+            |(known, idle): &(Settings, Duration)| is_same(known, settings) && *idle >= time;
+        self.looked.is_some() && self.groups.get(group).is_some_and(is_due)
     }
+}
+
+fn is_same(one: &Settings, other: &Settings) -> bool {
+    one.as_ref().map(Arc::as_ptr) == other.as_ref().map(Arc::as_ptr)
 }
 
 fn is_exempt(state: &State, group: &str) -> bool {
@@ -103,6 +114,11 @@ impl CatalogService {
                     && !is_exempt(&self.node.machine.state(), group)
             });
             let (unused, is_complete) = self.clients.unused_groups(groups).await;
+            let with_settings = |group: String| {
+                let settings = self.node.group(&group);
+                (group, settings)
+            };
+            let unused = unused.into_iter().map(with_settings).collect();
             self.known().idle.note(unused, is_complete, Instant::now());
             if let Err(error) = self.expire().await {
                 tracing::debug!(%error, "no group expires for now");
@@ -210,7 +226,9 @@ impl CatalogService {
             (is_exempt(&state, group), is_known(&state, group))
         };
         let time = self.node.config().group_expiry.time_of(group);
-        let is_due = time.is_some_and(|time| self.known().idle.has_lasted(group, time));
+        let settings = self.node.group(group);
+        let is_due =
+            time.is_some_and(|time| self.known().idle.has_lasted((group, &settings), time));
         !is_exempt && (is_due || !is_known) && !self.clients.is_used_here(group)
     }
 
@@ -255,7 +273,6 @@ fn of_all(answers: &[Expired]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use raftmq_node::testing::state_with;
-    use raftmq_remoting::body::SubscriptionGroupConfig;
     use raftmq_state::Command;
 
     use super::*;
@@ -265,10 +282,10 @@ mod tests {
     fn idle_after(looks: &[(u64, bool, bool)]) -> Option<u64> {
         let (mut idle, begin) = (Idle::default(), Instant::now());
         for (seconds, is_unused, is_complete) in looks {
-            let unused = Vec::from_iter(is_unused.then(|| "g".to_owned()));
+            let unused = Vec::from_iter(is_unused.then(|| ("g".to_owned(), None)));
             idle.note(unused, *is_complete, begin + Duration::from_secs(*seconds));
         }
-        (0..=3_600).rfind(|seconds| idle.has_lasted("g", Duration::from_secs(*seconds)))
+        (0..=3_600).rfind(|seconds| idle.has_lasted(("g", &None), Duration::from_secs(*seconds)))
     }
 
     #[test]
@@ -281,6 +298,26 @@ mod tests {
             idle_after(&[(0, true, true), (5, false, true), (10, true, true)]),
             Some(0)
         );
+    }
+
+    #[test]
+    fn a_group_that_was_created_again_begins_its_time_again() {
+        let (mut idle, begin) = (Idle::default(), Instant::now());
+        let [old, new] = [(); 2].map(|()| Some(Arc::new(SubscriptionGroupConfig::new("g"))));
+        for looks in 0..2 {
+            idle.note(
+                vec![("g".to_owned(), old.clone())],
+                true,
+                begin + looks * INTERVAL,
+            );
+        }
+        assert!(idle.has_lasted(("g", &old), INTERVAL) && !idle.has_lasted(("g", &new), INTERVAL));
+        idle.note(
+            vec![("g".to_owned(), new.clone())],
+            true,
+            begin + 2 * INTERVAL,
+        );
+        assert!(!idle.has_lasted(("g", &new), INTERVAL));
     }
 
     #[test]

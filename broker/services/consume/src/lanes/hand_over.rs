@@ -20,6 +20,7 @@ use raftmq_remoting::{
 };
 use raftmq_replica::lag::lanes::Unread;
 use raftmq_state::{Command, Pop, Redrive, Reject, Reply, lane::Lane};
+use raftmq_telemetry::advice::shell_word;
 use tokio::time::Instant;
 
 use super::{LaneService, READS_WITHIN};
@@ -119,9 +120,15 @@ impl<'a> BaseFilters<'a> {
             );
             state.has_started(base, topic)
         };
-        if !is_running || filters.is_empty() && has_started {
+        if !is_running {
+            return refuse(format!("group {base} has no member; start its consumers"));
+        }
+        if filters.is_empty() && has_started {
             return refuse(format!(
-                "it is not known what group {base} subscribes to in topic {topic}; start its consumers"
+                "it is not known what group {base} subscribes to in topic {topic}. Start its consumers of that topic, or if \
+                 it no longer reads the topic, run `raftmq group delete-offsets {} {}`",
+                shell_word(base),
+                shell_word(topic)
             ));
         }
         if name::is_retry_topic(topic) {

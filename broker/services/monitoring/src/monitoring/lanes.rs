@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use raftmq_groups::clients::activity::Way;
 use raftmq_produce::dead_letters;
-use raftmq_replica::lag::lanes::{Backlog, conflict};
+use raftmq_remoting::name;
+use raftmq_replica::lag::lanes::{Backlog, Unread, conflict};
 use raftmq_telemetry::health::{Cause, GroupTrouble};
 
 use super::{
@@ -24,8 +25,8 @@ impl MonitoringService {
         for lane in lanes {
             let (group, is_open) = (lane.group.as_str(), lane.closed.is_none());
             let seconds = now_ms.saturating_sub(lane.opened.time_ms) / 1_000;
-            let mut report = |cause, messages| {
-                troubles.push(GroupTrouble::new(cause, (group, ""), messages, seconds))
+            let mut report = |cause, topic: &str, messages| {
+                troubles.push(GroupTrouble::new(cause, (group, topic), messages, seconds));
             };
             report(
                 if is_open {
@@ -33,29 +34,59 @@ impl MonitoringService {
                 } else {
                     Cause::LaneClosed
                 },
+                "",
                 0,
             );
             if is_open && conflict(&node.machine.state(), &lane.base, now_ms).is_some() {
-                report(Cause::LaneConflict, 0);
+                report(Cause::LaneConflict, "", 0);
             }
             let (machine, record) = (Arc::clone(&node.machine), lane.clone());
             let count = move || {
                 (
-                    Backlog::of(&machine, &record).messages_at_most(),
+                    Backlog::of(&machine, &record),
                     dead_letters::waiting(&machine, &record.group),
                 )
             };
-            let (waiting, dead) = node.cold_reads.run(count).await.ok()?;
-            let reads = |way| self.sessions.activity.reads_any(group, way, READS_WITHIN);
-            let is_read =
-                (self.sessions.has_consumers(group) || reads(Way::Pull) || reads(Way::Pop))
-                    && !is_paused(node, group);
+            let (backlog, dead) = node.cold_reads.run(count).await.ok()?;
+            for Unread {
+                topic,
+                queue_id,
+                offsets,
+                ..
+            } in &backlog.unread
+            {
+                // The leader moves a lane past the messages of its base, so it stands still only at one of its own.
+                let key = format!("lane {group} {topic} {queue_id} {}", offsets.start);
+                let origin = Some(topic.as_str()).filter(|topic| !name::is_retry_topic(topic));
+                if !self.is_read(group, origin) && lasting.has_lasted(key, SPREADING) {
+                    report(Cause::LaneForgotten, topic, offsets.end - offsets.start);
+                }
+            }
             // Dead letters keep a closed lane from ending, and no consumer takes them.
-            let left = if is_read { 0 } else { waiting } + if is_open { 0 } else { dead };
+            let pending = if self.is_read(group, None) {
+                0
+            } else {
+                backlog.popped + backlog.delayed
+            };
+            let left = pending + if is_open { 0 } else { dead };
             if left > 0 && lasting.has_lasted(format!("lane {group}"), SPREADING) {
-                report(Cause::LaneForgotten, left);
+                report(Cause::LaneForgotten, "", left);
             }
         }
         Some(largest(troubles))
+    }
+
+    /// Whether a group has a consumer that can get the messages of this topic, or else of any.
+    fn is_read(&self, group: &str, topic: Option<&str>) -> bool {
+        let sessions = &self.sessions;
+        let reads = |way| match topic {
+            Some(topic) => sessions.activity.reads(group, topic, way, READS_WITHIN),
+            None => sessions.activity.reads_any(group, way, READS_WITHIN),
+        };
+        let has_member = topic.map_or_else(
+            || sessions.has_consumers(group),
+            |topic| sessions.subscribes(group, topic),
+        );
+        (has_member || reads(Way::Pull) || reads(Way::Pop)) && !is_paused(&self.node, group)
     }
 }

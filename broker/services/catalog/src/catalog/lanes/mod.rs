@@ -86,6 +86,10 @@ impl CatalogService {
         for (_, answer) in self.ask_all_names(asked, "lanes need").await? {
             let standing = answer.lane.unwrap_or_default();
             let ordinary = (standing.is_ordinary && !force).then(|| {
+                // The two names may have been swapped, and then `--force` is bad advice.
+                if self.node.group(base).is_none() {
+                    return format!("there is no group {base}");
+                }
                 format!(
                     "group {lane} has consumed as an ordinary group. As a lane it would give up its backlog, and get only \
                      marked messages. Choose a new name, or open the lane with `raftmq lane open --force`"

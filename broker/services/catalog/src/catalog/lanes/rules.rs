@@ -129,10 +129,11 @@ fn check_settings(group: &Group) -> Result<(), Error> {
         None if group.consume_message_orderly => "is set to consume in order",
         None => return Ok(()),
     };
-    refuse(format!(
+    let text = format!(
         "group {} {what}, and no order is kept between a lane and its base",
         group.group_name
-    ))
+    );
+    Err(Error::new(Cause::InvalidArgument, text))
 }
 
 /// Returns the group of a lane that `base` has just got. A new one has the settings of its base.
