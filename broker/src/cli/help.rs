@@ -12,6 +12,7 @@ const TASKS: [(&str, &[&str]); 8] = [
         &[
             "topic",
             "group",
+            "lane",
             "produce",
             "consume",
             "message",

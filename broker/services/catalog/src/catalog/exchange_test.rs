@@ -76,9 +76,14 @@ fn a_name_that_may_still_join_says_neither_on_nor_off() {
     let follow = Command::Catalog(CatalogChange::Intend(Intent::Follow));
     let owner = merge(Kind::Owner, "", 1, "{}");
     assert_eq!(standing(&[], true), Standing::Undecided);
-    assert_eq!(standing(&[topic], true), Standing::Unable);
-    assert_eq!(standing(&[RAISE], true), Standing::Off);
-    assert_eq!(standing(&[RAISE, follow], true), Standing::Undecided);
+    assert_eq!(
+        standing(std::slice::from_ref(&topic), true),
+        Standing::Unable
+    );
+    assert_eq!(standing(&[topic.clone(), RAISE], true), Standing::Off);
+    // A log that is empty when it reaches the level follows by itself.
+    assert_eq!(standing(&[RAISE], true), Standing::Undecided);
+    assert_eq!(standing(&[topic, RAISE, follow], true), Standing::Undecided);
     assert_eq!(
         standing(&[RAISE, owner.clone()], false),
         Standing::Undecided
