@@ -477,7 +477,7 @@ mod tests {
     fn what_tells_a_consumer_where_to_go_on_needs_a_confirmed_leader() {
         let confirmed = RequestCode::all().filter(|code| code.needs_confirmed_leader());
         let confirmed: Vec<i32> = confirmed.map(|code| code.0).collect();
-        assert_eq!(confirmed, [14, 29, 30, 21_109]);
+        assert_eq!(confirmed, [14, 29, 30, 21_109, 21_126, 21_128]);
         for code in confirmed {
             assert!(RequestCode(code).needs_leader(), "{code}");
         }
