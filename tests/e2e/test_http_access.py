@@ -245,7 +245,7 @@ def put_user(group, call):
 def test_every_call_and_route_has_a_case(admin_pb):
     assert set(admin_pb.DESCRIPTOR.services_by_name["Admin"].methods_by_name) == set(CALLS)
     found = set()
-    for crate in ("console", "frontend"):
+    for crate in ("console", "http"):
         for source in (e2e.REPOSITORY / "broker/frontends" / crate / "src").rglob("*.rs"):
             for route in re.split(r"\.(?:route|route_service|nest|nest_service)\(", source.read_text())[1:]:
                 path, handlers = route.split(";")[0].split(",", 1)
