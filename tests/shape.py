@@ -21,7 +21,7 @@ import tempfile
 import tomllib
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[1]
-FRONTENDS = ("admin", "frontend", "server", "shared")
+FRONTENDS = ("http", "remoting-admin", "remoting-clients", "shared")
 SERVICES = ("catalog", "consume", "groups", "maintenance", "monitoring", "node", "produce", "service")
 PROCESS = ("broker", *(f"broker/frontends/{name}" for name in FRONTENDS), *(f"broker/services/{name}" for name in SERVICES))
 USE = re.compile(r"^\s*(?:pub(?:\([^)]*\))?\s+)?use\s+([^;]+);", re.MULTILINE)
