@@ -90,7 +90,8 @@ def test_a_lane_opens_only_after_the_roll_and_then_outlasts_a_failover(rolled, t
         opening = ["lane", "open", app.name, "gray", "--mark", "env=gray"]
         for name in rolled.all_nodes:
             refusal = command(rolled, *opening)
-            assert (refusal.returncode, "feature level 20" in refusal.stderr) == (1, True), refusal.stderr
+            reason = "has no lanes" if rolled.await_leader() in rolled.are_old else "feature level 20"
+            assert (refusal.returncode, reason in refusal.stderr) == (1, True), refusal.stderr
             assert app.delivered(app.send("paid", env="gray")) == 4
             rolled.upgrade(name)
         e2e.await_that("the new feature level", SOON, rolled.has_newest_level)
@@ -103,6 +104,8 @@ def test_a_lane_opens_only_after_the_roll_and_then_outlasts_a_failover(rolled, t
         rolled.await_ready()
         assert app.delivered(app.send("paid")) == 4
         assert not marked & set(app.got())
+        # A removal needs the filters of the base, which its next heartbeat tells the restarted broker.
+        app.await_members(1)
         removal = command(rolled, "lane", "remove", "gray", "--yes")
         assert removal.returncode == 0, removal.stderr
         assert app.delivered(marked) == 20
