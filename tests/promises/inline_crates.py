@@ -28,10 +28,15 @@ def name_of(crate: Crate) -> str:
     return str(crate["index"][str(crate["root"])]["name"])
 
 
+def used_ids(crate: Crate) -> set[int]:
+    """Returns the ids of what a crate re-exports."""
+    uses = (item["inner"].get("use") for item in crate["index"].values() if item["visibility"] == "public")
+    return {use["id"] for use in uses if use}
+
+
 def reexported(crate: Crate) -> set[str]:
     """Returns the names of the crates that define what this one re-exports."""
-    uses = (item["inner"].get("use") for item in crate["index"].values() if item["visibility"] == "public")
-    summaries = (crate["paths"].get(str(use["id"])) for use in uses if use)
+    summaries = (crate["paths"].get(str(used)) for used in used_ids(crate))
     return {summary["path"][0] for summary in summaries if summary}
 
 
@@ -58,6 +63,9 @@ def inlined(facade: Crate, others: dict[str, Crate]) -> Crate:
         base = number * IDS_PER_CRATE
         foreign = ((int(old), definition(one)) for old, one in crate["paths"].items() if one["crate_id"] != OWN)
         ids = {old: defined[key] for old, key in foreign if key in defined}
+        if crate is facade:
+            # Other types stay foreign. As its own they would be unnameable, and seal the traits whose methods take them.
+            ids = {old: ids[old] for old in used_ids(crate) & ids.keys()}
         for table in ("index", "paths"):
             for old, entry in crate[table].items():
                 if int(old) not in ids:
