@@ -64,7 +64,7 @@ def inlined(facade: Crate, others: dict[str, Crate]) -> Crate:
         foreign = ((int(old), definition(one)) for old, one in crate["paths"].items() if one["crate_id"] != OWN)
         ids = {old: defined[key] for old, key in foreign if key in defined}
         if crate is facade:
-            # Other types stay foreign. As its own they would be unnameable, and seal the traits whose methods take them.
+            # Other types stay foreign. As its own they could not be named, which seals the traits that take them.
             ids = {old: ids[old] for old in used_ids(crate) & ids.keys()}
         for table in ("index", "paths"):
             for old, entry in crate[table].items():
