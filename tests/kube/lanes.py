@@ -37,6 +37,7 @@ def run(checks):
         removed(checks, shop, canary, running)
         marked_anew(checks, shop, canary)
         withdrawn(checks, shop, canary)
+        mistaken(checks, shop)
         deleted(checks, shop, base)
         below_the_level(checks, cluster)
         mq.delete_namespace(topics.api(), NAMESPACE)
@@ -154,6 +155,23 @@ def withdrawn(checks, shop, canary):
     kept.delete()
     checks.check(shop.lane("kept") == ("closed", "env=green", 2), "so it is without the resource", shop.lane("kept"))
     shop.remove("kept")
+
+
+def mistaken(checks, shop):
+    """Adds the field to the resource of a group that has consumed."""
+    busy = Declared("group", "busy", {}).make()
+    busy.await_ready()
+    for address in shop.addresses:
+        remoting.commit_offset(address, "busy", TOPIC, 0, 1)
+    message = busy.set(lane=lane_of("pink")).await_ready("False", "LaneRefused")
+    offsets = [remoting.committed_offset(address, "busy", TOPIC, 0) for address in shop.addresses]
+    is_kept = "--force" in message and shop.lane("busy") is None and offsets == [1, 1]
+    checks.check(is_kept, "a group that has consumed keeps its backlog", (message, offsets))
+    shop.raftmq(f"lane open {BASE} busy --mark env=pink --force")
+    busy.await_ready()
+    checks.check(shop.lane("busy") == ("open", "env=pink", 0), "until somebody forces it", shop.lane("busy"))
+    busy.delete()
+    e2e.await_that("the lane to end", SOON, lambda: shop.lane("busy") is None)
 
 
 def deleted(checks, shop, base):

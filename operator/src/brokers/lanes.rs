@@ -54,7 +54,7 @@ impl Leader {
         })
     }
 
-    /// Opens a lane, also if its group has consumed as an ordinary one.
+    /// Opens a lane. The brokers refuse that for a group that has consumed as an ordinary one, which would lose its backlog.
     pub(crate) async fn open_lane(
         &self,
         lane: &str,
@@ -63,7 +63,7 @@ impl Leader {
         let request = admin::OpenLaneRequest {
             lane: lane.to_owned(),
             definition: Some(definition),
-            force: true,
+            force: false,
         };
         self.answer(self.lanes().open_lane(request)).await.map(drop)
     }
