@@ -111,6 +111,7 @@ def test_a_change_that_would_reach_only_one_broker_is_refused(cluster):
     assert "nothing was changed" in cluster.run(f"cluster config * --set maxMessageSize=123456 -n {address}", 1).stderr
     assert "123456" not in cluster.run("cluster config *").stdout
     assert "nothing was changed" in cluster.run(f"cluster clean --yes -n {address}", 1).stderr
+    assert "only one of them is shown" in cluster.run(f"cluster clean -n {address}").stderr
     for view in ("config a", "list", "namesrv-config"):
         assert "only one of them is shown" in cluster.command(f"cluster {view} -n {address}").stderr, view
 

@@ -193,7 +193,10 @@ async fn clean(args: &CleanArgs) -> Result<(), CliError> {
     let brokers = context.broker_names(&args.brokers).await?;
     for broker in &brokers {
         if let Some(why) = one_address::describe(&mut context, broker).await? {
-            return Err(one_address::refusal(&why));
+            if args.yes {
+                return Err(one_address::refusal(&why));
+            }
+            one_address::warn(&why);
         }
     }
     for broker in brokers {
