@@ -121,7 +121,10 @@ impl<'a> BaseFilters<'a> {
             state.has_started(base, topic)
         };
         if !is_running {
-            return refuse(format!("group {base} has no member; start its consumers"));
+            return refuse(format!(
+                "no member of group {base} has reached this broker. Start its consumers, or after a failover wait up to \
+                 30 s for their next heartbeat"
+            ));
         }
         if filters.is_empty() && has_started {
             return refuse(format!(
