@@ -9,6 +9,7 @@ import cluster as e2e
 import disks
 from speed import report
 from speed.cases import CASES, EARLIER, IDLE, PRODUCTION, ROCKETMQ, SOAK, STEADY, SYSTEMS
+from speed.page_cache import Ballast
 from speed.results import BARE, Results
 from speed.rounds import Rounds
 from speed.sites import CLOUD, DISK_CAP, LOCAL
@@ -55,7 +56,11 @@ def run(checks: e2e.Checks, options: argparse.Namespace, machine: str) -> None:
     if options.profile == CLOUD:
         disks.private_mounts()
     results = Results(options.profile, {"machine": machine, "rounds": f"{options.rounds} of {options.seconds} s"})
-    with e2e.temporary_folder() as folder, Rounds(options, folder, results) as rounds:
+    with (
+        e2e.temporary_folder() as folder,
+        Ballast(folder) as ballast,
+        Rounds(options, folder, results, ballast) as rounds,
+    ):
         for system, program in rounds.builds.items():
             results.setting[system] = subprocess.check_output([program, "--version"], text=True, timeout=10).strip()
         try:

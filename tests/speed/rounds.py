@@ -16,6 +16,7 @@ from speed.cases import CASES, EARLIER, IDLE, OURS, PRODUCTION, ROCKETMQ, SOAK, 
 from speed.group import Group
 from speed.kafka import Kafka
 from speed.nats import Nats
+from speed.page_cache import Ballast
 from speed.results import BARE, Figures, Results
 from speed.rocketmq import RocketMq
 from speed.sites import Site
@@ -26,9 +27,9 @@ FAILURES = (e2e.Broken, OSError, subprocess.SubprocessError)
 class Rounds(contextlib.ExitStack):
     """One comparison. Leaving it stops the peers."""
 
-    def __init__(self, options: argparse.Namespace, folder: pathlib.Path, results: Results) -> None:
+    def __init__(self, options: argparse.Namespace, folder: pathlib.Path, results: Results, ballast: Ballast) -> None:
         super().__init__()
-        self.options, self.folder, self.results = options, folder, results
+        self.options, self.folder, self.results, self.ballast = options, folder, results, ballast
         self.cases = {name: case for name, case in CASES.items() if name in options.cases}
         builds = {OURS: e2e.binary(), EARLIER: str(options.beside)}
         self.builds = {system: program for system, program in builds.items() if system in options.systems}
@@ -62,6 +63,9 @@ class Rounds(contextlib.ExitStack):
             self._record(SOAK, OURS, self._soak)
 
     def _record(self, case: str, system: str, measure: Callable[[], Figures]) -> None:
+        # The run before has deleted its files, whose pages are free again.
+        if case != IDLE:
+            self.ballast.fill()
         try:
             figures = measure()
             error = f"{figures['failed']} requests failed" if figures.get("failed") else ""
