@@ -65,6 +65,7 @@ NODE = [
     "invalid.py",
     "plugin.py",
     "secure.py --java",
+    "memory_limit.py",
 ]
 
 HARNESS = [
