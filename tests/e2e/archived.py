@@ -77,6 +77,22 @@ def decode(content):
         at += size
 
 
+def messages_at(address, topic=TOPIC, queues=QUEUES):
+    found = []
+    with remoting.Connection(address) as connection:
+        for queue in range(queues):
+            offset, end = remoting.queue_bounds(address, topic, queue)
+            while offset < end:
+                found += decode(remoting.pull(connection, topic, queue, offset)[1])
+                offset = found[-1].offset + 1
+    return found
+
+
+def addresses(path):
+    """Returns the part of the log that a slice has."""
+    return range(*(int(boundary[:20]) for boundary in path.name.split("_")[:2]))
+
+
 class Broker(configured.Brokers):
     """A group of one. It is not running yet."""
 
@@ -107,14 +123,7 @@ class Broker(configured.Brokers):
                 self.sent += 1
 
     def messages(self, topic=TOPIC, queues=QUEUES):
-        found = []
-        with remoting.Connection(self.address) as connection:
-            for queue in range(queues):
-                offset, end = remoting.queue_bounds(self.address, topic, queue)
-                while offset < end:
-                    found += decode(remoting.pull(connection, topic, queue, offset)[1])
-                    offset = found[-1].offset + 1
-        return found
+        return messages_at(self.address, topic, queues)
 
     def backup(self, name):
         """Makes a backup, so everything so far is in the archive."""
@@ -140,6 +149,10 @@ class Site:
         broker.start()
         remoting.create_topic(broker.address, TOPIC, QUEUES)
         return broker
+
+    def slices(self):
+        """Returns the slices of an archive in a folder, without those that are being written."""
+        return sorted(path for path in self.folder.glob("bucket/*/*/*/log/*") if "#" not in path.name)
 
     def __enter__(self):
         return self
