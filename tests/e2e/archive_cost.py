@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the archive, with a real S3 server on this machine.
+"""Measures the archive, with a real S3 server on this machine, and bodies that cannot be compressed.
 
 cost     CPU time a message and peak memory of three brokers together, with and without an archive. Each round runs
          both, in alternating order. The time until the last message is archived counts too.
@@ -26,6 +26,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import bodies
 import cluster as e2e
 import configured
 import measure
@@ -36,7 +37,7 @@ from support import s3  # noqa: E402
 
 PREFIX = TOPIC = "cost"
 MIB = 1 << 20
-SIZE = 1024
+SIZE = bodies.NOISE_BYTES
 # The options of `raftmq bench produce`. At a fixed rate, the CPU time of the server cannot change how sends are merged.
 LOADS = {
     "paced": ["-c", 8, "--rate", 10_000],
@@ -64,6 +65,7 @@ class Group(configured.Brokers):
     def __init__(self, folder: Path, server: s3.Server | None, count: int = 3) -> None:
         super().__init__(folder, {}, count)
         self.server = server
+        self.bodies = bodies.noise(folder / "noise")
         self.settings = {"namesrvAddr": self.name_server()}
         if server:
             credentials = server.credentials_file(folder / "credentials")
@@ -84,17 +86,20 @@ class Group(configured.Brokers):
 
     def produce(self, *load: object) -> dict:
         """Sends messages, and waits until they are archived."""
-        report = measure.bench(self, "produce", TOPIC, ARCHIVE_TIMEOUT, "--size", SIZE, *load)
+        report = measure.bench(self, "produce", TOPIC, ARCHIVE_TIMEOUT, "--bodies", self.bodies, *load)
         if self.server:
-            address = self.all_nodes[self.await_leader()]["httpAddress"]
-            # A backup has the rest uploaded at once. It gives up on an archive that is far behind.
-            command = [e2e.binary(), "backup", "create", "--address", address]
-            e2e.await_that(
-                "the archive to catch up",
-                ARCHIVE_TIMEOUT,
-                lambda: subprocess.run([*command, str(time.time_ns())], capture_output=True).returncode == 0,
-            )
+            self.await_archive()
         return report
+
+    def await_archive(self) -> None:
+        address = self.all_nodes[self.await_leader()]["httpAddress"]
+        # A backup has the rest uploaded at once. It gives up on an archive that is far behind.
+        command = [e2e.binary(), "backup", "create", "--address", address]
+        e2e.await_that(
+            "the archive to catch up",
+            ARCHIVE_TIMEOUT,
+            lambda: subprocess.run([*command, str(time.time_ns())], capture_output=True).returncode == 0,
+        )
 
 
 @dataclass(frozen=True)

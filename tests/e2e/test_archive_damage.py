@@ -33,7 +33,7 @@ def filled(site, **settings):
         original.backup(name)
     messages = original.messages()
     original.halt()
-    return original, messages, min(path for path in site.folder.glob("bucket/*/*/*/log/*") if path.stat().st_size > 1e5)
+    return original, messages, min(path for path in site.slices() if len(archived.addresses(path)) > 1e5)
 
 
 def cut(path):
@@ -201,7 +201,7 @@ def change_format(bucket, **fields):
     ids=["feature level", "format", "other fields"],
 )
 def test_the_archive_of_a_later_release_is_not_called_damaged(site, renew):
-    original = site.original()
+    original = site.original(archiveCompressionEnable="false")
     original.send(3)
     original.backup("all")
     original.halt()

@@ -198,7 +198,7 @@ def test_a_broker_restores_the_folder_that_restore_into_names_and_only_once(site
 
 
 def test_local_retention_waits_for_the_archive(site):
-    original = site.original(fileReservedTime=0)
+    original = site.original(fileReservedTime=0, archiveCompressionEnable="false")
     original.backup("first")
     bucket, away = site.folder / "bucket", site.folder / "away"
     bucket.rename(away)

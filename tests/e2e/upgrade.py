@@ -24,7 +24,7 @@ import remoting
 import transactions
 
 # The feature level of the old release, and the one to which this release raises a group.
-OLD_LEVEL, NEW_LEVEL = 1, 20
+OLD_LEVEL, NEW_LEVEL = 1, 21
 LOAD = {"rate": 400, "connections": 4, "in_flight": 1, "queues": 4}
 # Number of messages between two steps.
 MESSAGES = 200

@@ -137,6 +137,8 @@ pub struct BrokerConfig {
     pub health_lag_seconds: u32,
     /// `groupExpiry` (own key): the consumer groups that are deleted when nobody uses them.
     pub group_expiry: GroupExpiry,
+    /// `archiveCompressionEnable` (own key): whether the archive compresses what it uploads.
+    pub archive_compression_enable: bool,
     /// `metricsExporterType`: with `PROM`, the metrics at `httpPort` also have the names of RocketMQ 5.
     pub metrics_exporter_type: String,
     /// `metricsLabel`: more labels for the metrics with those names, as in `zone:east,team:shop`.
@@ -349,6 +351,7 @@ impl BrokerConfig {
             metrics_names_max: 2_000,
             health_lag_seconds: 600,
             group_expiry: GroupExpiry::default(),
+            archive_compression_enable: true,
             metrics_exporter_type: "DISABLE".to_owned(),
             metrics_label: String::new(),
             console_enable: true,

@@ -257,6 +257,7 @@ pub(super) static BROKER: Table<BrokerConfig> = Table {
         row!("archiveEncryptionKeyPath", archive.location.key_path),
         row!("archiveRetentionHours", archive.retention),
         row!("archiveIntervalMillis", archive.interval_ms),
+        row!("archiveCompressionEnable", archive_compression_enable),
         row!("archiveLabel", archive.label),
         row!("restoreUrl", restore.location.url),
         row!("restoreCredentialsPath", restore.location.credentials_path),

@@ -1,9 +1,11 @@
-//! The bytes of a slice or a base in the bucket, plain or encrypted.
+//! The bytes of a slice or a base in the bucket, plain or encrypted, and compressed or not.
 //!
 //! ```text
-//!  plain      "RMQA" 1 0 0 0 | content
-//!  encrypted  "RMQA" 1 1 0 0 | key id, 8 bytes | salt, 16 bytes | content | tag, 16 bytes
+//!  plain      "RMQA" 1 0 C 0 | content
+//!  encrypted  "RMQA" 1 1 C 0 | key id, 8 bytes | salt, 16 bytes | content | tag, 16 bytes
 //! ```
+//! C is 1 if the content was compressed (`compression.rs`), which happens before the encryption, and otherwise 0.
+//!
 //! The cipher is AES-256-GCM. Each object has a key of its own, derived by HKDF-SHA256 from the configured key and the
 //! random salt, so the nonce is zero. The tag also covers the head and the object's name. Plain content needs no
 //! checksum here: it has its own.
@@ -19,8 +21,12 @@ use ring::{
     rand::{SecureRandom as _, SystemRandom},
 };
 
+use crate::compression::{self, Compression};
+
 const PLAIN: [u8; 8] = *b"RMQA\x01\x00\x00\x00";
 const ENCRYPTED: [u8; 8] = *b"RMQA\x01\x01\x00\x00";
+/// Position of the byte that says whether the content is compressed.
+const COMPRESSED_AT: usize = 6;
 const ID_BYTES: usize = 8;
 const SALT_BYTES: usize = 16;
 const HEAD_BYTES: usize = ENCRYPTED.len() + ID_BYTES + SALT_BYTES;
@@ -78,7 +84,17 @@ impl Keys {
     }
 
     /// Completes an object that was begun with these keys.
-    pub(crate) fn seal(&self, mut object: Vec<u8>, name: &str) -> Bytes {
+    pub(crate) fn seal(&self, mut object: Vec<u8>, name: &str, compression: Compression) -> Bytes {
+        let (head, content) = object.split_at(match self.0.is_empty() {
+            true => PLAIN.len(),
+            false => HEAD_BYTES,
+        });
+        if compression == Compression::IfWorthwhile
+            && let Some(smaller) = compression::compress(head, content)
+        {
+            object = smaller;
+            object[COMPRESSED_AT] = 1;
+        }
         if let Some(key) = self.0.first() {
             let (head, content) = object.split_at_mut(HEAD_BYTES);
             let (cipher, nonce, covered) = cipher(key, head, name);
@@ -97,14 +113,25 @@ impl Keys {
         self.0.iter().any(|key| id_of(key) == id)
     }
 
-    /// Returns the content of an object.
-    pub(crate) fn open(&self, object: Bytes, name: &str) -> Result<Bytes, Fault> {
-        if object.starts_with(&PLAIN) {
-            return Ok(object.slice(PLAIN.len()..));
+    /// Returns the content of an object. If that is compressed, it may unpack to `bytes_max` bytes.
+    pub(crate) fn open(&self, object: Bytes, name: &str, bytes_max: u64) -> Result<Bytes, Fault> {
+        let mut kind: [u8; 8] = object.first_chunk().copied().unwrap_or_default();
+        let compressed = std::mem::take(&mut kind[COMPRESSED_AT]);
+        let content = match (kind, compressed) {
+            (PLAIN, 0 | 1) => object.slice(PLAIN.len()..),
+            (ENCRYPTED, 0 | 1) if object.len() >= HEAD_BYTES + TAG_BYTES => {
+                self.decrypt(object, name)?
+            }
+            _ => return Err(Fault::Damaged("it is not an object of an archive")),
+        };
+        if compressed == 0 {
+            return Ok(content);
         }
-        if !object.starts_with(&ENCRYPTED) || object.len() < HEAD_BYTES + TAG_BYTES {
-            return Err(Fault::Damaged("it is not an object of an archive"));
-        }
+        let unpacked = compression::unpack(&content, bytes_max);
+        unpacked.map(Bytes::from).map_err(Fault::Damaged)
+    }
+
+    fn decrypt(&self, object: Bytes, name: &str) -> Result<Bytes, Fault> {
         let id = &object[ENCRYPTED.len()..][..ID_BYTES];
         let key = self.0.iter().find(|key| id_of(key) == id);
         let key = key.ok_or(Fault::UnknownKey)?;
@@ -153,22 +180,25 @@ mod tests {
     fn sealed(keys: &Keys) -> Bytes {
         let mut object = keys.begin(0);
         object.extend_from_slice(b"a secret");
-        keys.seal(object, "name")
+        keys.seal(object, "name", Compression::IfWorthwhile)
     }
 
     #[test]
     fn objects_of_earlier_keys_and_plain_ones_stay_readable() {
         let rotated = keys(&[2, 1]);
         for earlier in [Keys::default(), keys(&[1]), keys(&[2])] {
-            assert_eq!(rotated.open(sealed(&earlier), "name").unwrap(), "a secret");
+            assert_eq!(
+                rotated.open(sealed(&earlier), "name", 8).unwrap(),
+                "a secret"
+            );
         }
         assert_eq!(sealed(&Keys::default()), &b"RMQA\x01\0\0\0a secret"[..]);
         assert_eq!(
-            keys(&[1]).open(sealed(&rotated), "name"),
+            keys(&[1]).open(sealed(&rotated), "name", 8),
             Err(Fault::UnknownKey)
         );
         assert_eq!(
-            Keys::default().open(sealed(&rotated), "name"),
+            Keys::default().open(sealed(&rotated), "name", 8),
             Err(Fault::UnknownKey)
         );
     }
@@ -179,15 +209,39 @@ mod tests {
         let object = sealed(&keys);
         assert!(!object.windows(6).any(|part| part == b"secret"));
         assert_ne!(object[HEAD_BYTES..], sealed(&keys)[HEAD_BYTES..]);
-        assert!(keys.open(object.clone(), "other").is_err());
+        assert!(keys.open(object.clone(), "other", 8).is_err());
         for at in 0..object.len() {
             let mut changed = object.to_vec();
             changed[at] ^= 2;
-            assert!(keys.open(changed.into(), "name").is_err(), "byte {at}");
+            assert!(keys.open(changed.into(), "name", 8).is_err(), "byte {at}");
             assert!(
-                keys.open(object.slice(..at), "name").is_err(),
+                keys.open(object.slice(..at), "name", 8).is_err(),
                 "length {at}"
             );
+        }
+    }
+
+    #[test]
+    fn content_is_compressed_before_it_is_encrypted() {
+        let content = b"an order ".repeat(100);
+        for keys in [Keys::default(), keys(&[1])] {
+            let [large, small] = [Compression::Off, Compression::IfWorthwhile].map(|compression| {
+                let mut object = keys.begin(0);
+                object.extend_from_slice(&content);
+                keys.seal(object, "name", compression)
+            });
+            assert!(large.len() > 900 && small.len() < 100);
+            assert_eq!((large[COMPRESSED_AT], small[COMPRESSED_AT]), (0, 1));
+            assert!(keys.open(small.clone(), "name", 899).is_err());
+            for object in [large, small] {
+                assert_eq!(keys.open(object.clone(), "name", 900).unwrap(), content);
+                let mut changed = object.to_vec();
+                changed[COMPRESSED_AT] ^= 1;
+                assert_ne!(
+                    keys.open(changed.into(), "name", 900).ok(),
+                    Some(content.clone().into())
+                );
+            }
         }
     }
 

@@ -6,18 +6,20 @@
 //!  leader: slices,     objects of one     timeline, base
 //!  bases, upkeep       broker name        and end
 //!                          │
-//!                      envelope, cloud    encryption; S3, GCS, Azure or a folder
+//!                      envelope, cloud    compression and encryption; S3, GCS, Azure or a folder
 //! ```
 //!
 //! Invariants:
-//! - A1: only committed entries are uploaded, so whoever uploads a range of a timeline uploads the same bytes.
+//! - A1: only committed entries are uploaded, so whoever uploads a range of a timeline uploads the same entries.
 //! - A2: the log is complete in the bucket up to every mark and backup, from the base before it.
 //! - A3: a slice is deleted only below the floor and outside of all backups, or inside a larger slice.
 //! - A4: a group writes and deletes only in a timeline whose end is in its own log, as far as it can compare them.
+//! - A5: no object with an entry from before feature level 21 is compressed, so earlier releases can restore their logs.
 
 mod chain;
 mod choice;
 mod cloud;
+mod compression;
 mod disk_limits;
 mod envelope;
 mod error;

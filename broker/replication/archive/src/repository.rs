@@ -20,6 +20,7 @@ use raftmq_store::{Boundary, StoreError, StoredEntry, checkpoint::Checkpoint, de
 use crate::{
     chain::Chain,
     cloud::{self, CloudBucket},
+    compression::UNPACKED_BYTES_MAX,
     envelope::{Fault, KeyId, Keys},
     error::ArchiveError,
     object::{Backup, Base, Meta, SLICE_BYTES_MAX, Slice, slices_from},
@@ -428,10 +429,12 @@ impl Archive {
         ArchiveError::damaged(object, reason).after(chain.point_before(chain.slices.len()))
     }
 
-    /// Reads an object and decodes its content off the calling thread; `None` if it does not exist.
+    /// Reads an object and decodes its content off the calling thread; `None` if it does not exist. It may unpack to
+    /// `bytes_max` bytes.
     async fn read<T: Send + 'static>(
         &self,
         object: String,
+        bytes_max: u64,
         decode: impl FnOnce(Bytes) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<Option<T>, ArchiveError> {
         let Some(bytes) = self.get(&object).await? else {
@@ -442,7 +445,7 @@ impl Archive {
             let shown = archive.shown(&object);
             let content = archive
                 .keys()?
-                .open(bytes, &object)
+                .open(bytes, &object, bytes_max)
                 .map_err(|fault| match fault {
                     Fault::Damaged(reason) => ArchiveError::damaged(shown.clone(), reason),
                     Fault::UnknownKey => ArchiveError::Settings(format!(
@@ -463,7 +466,7 @@ impl Archive {
         id: &str,
         slice: Slice,
     ) -> Result<Option<Vec<(StoredEntry, Boundary)>>, ArchiveError> {
-        self.read(slice_object(id, &slice), move |content| {
+        self.read(slice_object(id, &slice), slice.len(), move |content| {
             let entries = decode_slice(content, slice.start)?;
             match entries.last() {
                 Some((_, end)) if *end == slice.end => Ok(entries),
@@ -486,7 +489,7 @@ impl Archive {
             return Ok(None);
         }
         let object = meta_object(id, &Meta::Base(base));
-        let read = self.read(object.clone(), move |content| {
+        let read = self.read(object.clone(), UNPACKED_BYTES_MAX, move |content| {
             let checkpoint = Checkpoint::decode(content)?;
             match Boundary::from(&restore(&checkpoint)?.position) == base.at {
                 true => Ok(checkpoint),

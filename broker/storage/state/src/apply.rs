@@ -43,8 +43,12 @@ impl State {
                 payload_physical_offset,
             });
         }
+        let was_compressible = self.compressible_from().is_some();
         self.apply_commands(payload_physical_offset, payload, out)
             .map_err(|source| ApplyError::Payload { index, source })?;
+        if !was_compressible && self.compressible_from().is_some() {
+            self.compressible_from = index.saturating_add(1);
+        }
         self.applied_index = index;
         Ok(())
     }

@@ -44,6 +44,8 @@
 //!     from version 20 on:
 //!               lanes   count u32 (group | base | mark | opened at, time_ms, closed at or all ones u64)*
 //!                       | count u32 (group)*
+//!     from version 21 on:
+//!               index of the first entry that the archive may compress u64
 //!               CRC-32 of everything before it
 //! ```
 //! All numbers are little endian; JSON and text are preceded by a `u32` length. Equal states have equal bytes.
@@ -67,8 +69,8 @@ use crate::group::GroupTable;
 use crate::kept::Kept;
 use crate::lane::Lanes;
 use crate::level::{
-    LEVEL_CATALOG, LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_LANES, LEVEL_MAX, LEVEL_MIN, LEVEL_MOVES,
-    LEVEL_RETENTION, Level,
+    LEVEL_CATALOG, LEVEL_COMPRESSION, LEVEL_DELIVERY, LEVEL_GRPC, LEVEL_LANES, LEVEL_MAX,
+    LEVEL_MIN, LEVEL_MOVES, LEVEL_RETENTION, Level,
 };
 use crate::lite::Subscriptions;
 use crate::moves::Moves;
@@ -127,6 +129,9 @@ impl State {
         }
         if self.level.0 >= LEVEL_LANES {
             self.lanes.write(&mut out);
+        }
+        if let Some(index) = self.compressible_from() {
+            out.put_u64_le(index);
         }
         let checksum = crc32fast::hash(&out);
         out.put_u32_le(checksum);
@@ -202,9 +207,11 @@ impl State {
         let kept = read_if(version >= LEVEL_RETENTION, reader, Kept::read)?;
         let moves = read_if(version >= LEVEL_MOVES, reader, Moves::read)?;
         let lanes = read_if(version >= LEVEL_LANES, reader, Lanes::read)?;
+        let compressible_from = read_if(version >= LEVEL_COMPRESSION, reader, |rest| rest.u64())?;
         Ok(Self {
             applied_index,
             level: Level(version),
+            compressible_from,
             topics,
             groups: GroupTable {
                 groups,

@@ -23,6 +23,7 @@
 //! | 18 | commands 38-39; a repeated batch in order charges only its first message; between members, pops to give back |
 //! | 19 | key-values `skipped`; between members, the filters of their consumers |
 //! | 20 | command 40 and checkpoint version 20 (lanes); between members and broker names, which groups are idle |
+//! | 21 | checkpoint version 21 (where this level began); compressed objects in the archive |
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
@@ -44,7 +45,7 @@ use crate::output::Reject;
 pub const LEVEL_MIN: u8 = 1;
 
 /// Highest level that this build supports.
-pub const LEVEL_MAX: u8 = 20;
+pub const LEVEL_MAX: u8 = 21;
 
 /// Level of lite topics, and of all else that was added for gRPC clients.
 pub const LEVEL_GRPC: u8 = 6;
@@ -94,6 +95,9 @@ pub const LEVEL_SKIPS: u8 = 19;
 /// Level from which groups can have lanes, and can expire.
 #[doc(hidden)]
 pub const LEVEL_LANES: u8 = 20;
+
+/// Level from which the archive compresses the log.
+pub(crate) const LEVEL_COMPRESSION: u8 = 21;
 
 impl Tag {
     /// The level that this command belongs to.

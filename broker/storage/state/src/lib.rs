@@ -98,6 +98,8 @@ use crate::level::Level;
 pub struct State {
     applied_index: u64,
     level: Level,
+    /// See [`Self::compressible_from`]; 0 below its level.
+    compressible_from: u64,
     /// Topics and their queues.
     pub topics: TopicTable,
     /// Subscription groups.
@@ -147,6 +149,13 @@ impl State {
     /// The feature level of the group: commands above it are rejected.
     pub fn level(&self) -> u8 {
         self.level.0
+    }
+
+    /// Index of the first entry after the one that raised the level to 21 or more. Releases below that level cannot read
+    /// a compressed archive, nor the log from here on.
+    #[doc(hidden)]
+    pub fn compressible_from(&self) -> Option<u64> {
+        (self.level.0 >= level::LEVEL_COMPRESSION).then_some(self.compressible_from)
     }
 
     /// The topic with this name.

@@ -26,7 +26,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{error::ArchiveError, object::SLICE_BYTES_MAX, outline::Outline, repository::Archive};
+use crate::{
+    compression::Compression, error::ArchiveError, object::SLICE_BYTES_MAX, outline::Outline,
+    repository::Archive,
+};
 
 /// Pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -58,6 +61,7 @@ pub struct Archiver {
     interval: Duration,
     retention_ms: u64,
     slice_bytes: u64,
+    compresses: bool,
     known: watch::Sender<Known>,
     /// A backup waits for the entries before this index.
     wanted: watch::Sender<u64>,
@@ -107,6 +111,7 @@ impl Archiver {
             interval: Duration::from_millis(settings.interval_ms),
             retention_ms: settings.retention.ms,
             slice_bytes: SLICE_BYTES_MAX.min(machine.log().config().segment_bytes),
+            compresses: config.archive_compression_enable,
             known: watch::Sender::new(Known {
                 current_ms: clock.now_ms(),
                 ..Known::default()
@@ -258,6 +263,20 @@ impl Archiver {
             .min(log.flushed_index().map_or(0, |index| index + 1));
         let end = entries.checked_sub(1).and_then(|last| log.end_near(last));
         (entries, end.unwrap_or(0))
+    }
+
+    /// Returns the index of the first entry that may be compressed (A5).
+    fn compressible_from(&self) -> u64 {
+        let first = self.machine.state().compressible_from();
+        first.filter(|_| self.compresses).unwrap_or(u64::MAX)
+    }
+
+    /// Returns how to store a slice that begins before the entry with this index, or a base that stands there.
+    fn compression_at(&self, next_index: u64) -> Compression {
+        match next_index >= self.compressible_from() {
+            true => Compression::IfWorthwhile,
+            false => Compression::Off,
+        }
     }
 
     /// Returns the address up to which the log is known to be in the bucket.

@@ -193,7 +193,10 @@ impl Archiver {
         };
         while from.at.physical < end.physical {
             let limits = (end.next_index, end.physical - from.at.physical);
-            let (slice, content) = self.read_slice(id, from, limits, from.at.physical).await?;
+            let compression = self.compression_at(from.at.next_index);
+            let (slice, content) = self
+                .read_slice(id, from, limits, from.at.physical, compression)
+                .await?;
             self.put(slice_object(id, &slice), content).await?;
             (from.at, from.time_ms) = (slice.end, slice.time_ms);
         }
@@ -207,6 +210,7 @@ impl Archiver {
         }
         let (archive, log) = (self.archive.clone(), Arc::clone(self.machine.log()));
         let name = slice_object(id, &slice);
+        let compression = self.compression_at(slice.start.next_index);
         let sealed = blocking(move || {
             let keys = archive.sealing_keys()?;
             let mut object = keys.begin(slice.len() as usize);
@@ -216,7 +220,7 @@ impl Archiver {
                 &mut object,
                 |_| {},
             )?;
-            Ok((keys.seal(object, &name), name))
+            Ok((keys.seal(object, &name, compression), name))
         });
         let (content, name) = sealed.await?;
         self.put(name, content).await.map(|()| true)

@@ -9,8 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{Archiver, MARK_INTERVALS};
 use crate::{
+    compression::Compression,
     error::ArchiveError,
-    object::{Base, Mark, Meta, Slice},
+    object::{Base, Mark, Meta, SLICE_BYTES_MAX, Slice},
     outline::Outline,
     plan::time_of,
     repository::{meta_object, slice_object},
@@ -19,6 +20,8 @@ use crate::{
 
 /// Most uploads at a time. With one slice that is being read, they are all the memory that the archive takes.
 const UPLOADS_MAX: usize = 3;
+/// Full slices that wait when the archive counts as behind. It then spends no time on compression.
+const BEHIND_SLICES: u64 = 8;
 /// Most slices between two looks at everything else.
 const ROUND_SLICES: usize = 32;
 /// Pause between two looks at a log that grows: short enough that full slices are still in memory.
@@ -100,6 +103,7 @@ impl Archiver {
         from: Mark,
         (to_index, bytes): (u64, u64),
         complete: u64,
+        compression: Compression,
     ) -> Result<(Slice, Bytes), ArchiveError> {
         let (archive, id) = (self.archive.clone(), id.to_owned());
         let (log, bytes_max) = (Arc::clone(self.machine.log()), self.slice_bytes);
@@ -117,7 +121,10 @@ impl Archiver {
                 complete,
                 stored_ms: time_ms,
             };
-            Ok((slice, keys.seal(object, &slice_object(&id, &slice))))
+            Ok((
+                slice,
+                keys.seal(object, &slice_object(&id, &slice), compression),
+            ))
         })
         .await
     }
@@ -154,6 +161,7 @@ impl Archiver {
         );
         let (archive, timeline) = (self.archive.clone(), id.to_owned());
         let (applied, time_ms) = (self.applied(), self.clock.now_ms());
+        let compression = self.compression_at(log.first_index());
         let made = blocking(move || {
             let mut base = Base {
                 at: Boundary::default(),
@@ -191,7 +199,7 @@ impl Archiver {
                     .unwrap_or(time_ms);
             }
             let name = meta_object(&timeline, &Meta::Base(base));
-            let content = keys.seal(object, &name);
+            let content = keys.seal(object, &name, compression);
             Ok(Some((base, name, content)))
         });
         let Some((base, name, content)) = made.await? else {
@@ -232,9 +240,15 @@ impl Stream<'_> {
             let left = end.saturating_sub(read.at.physical);
             let has_more = read.at.next_index < entries && (is_due || left >= archiver.slice_bytes);
             if has_more && uploads.len() < UPLOADS_MAX && slices < ROUND_SLICES {
-                let complete = self.head.at.physical;
+                let (complete, first) = (self.head.at.physical, archiver.compressible_from());
+                // No slice reaches across the first entry that may be compressed, or all of it would stay as it is.
+                let (to_index, compression) = match read.at.next_index < first {
+                    true => (entries.min(first), Compression::Off),
+                    false if left > BEHIND_SLICES * SLICE_BYTES_MAX => (entries, Compression::Off),
+                    false => (entries, Compression::IfWorthwhile),
+                };
                 let (slice, content) = archiver
-                    .read_slice(self.id(), read, (entries, left), complete)
+                    .read_slice(self.id(), read, (to_index, left), complete, compression)
                     .await?;
                 if slice.time_ms < read.time_ms {
                     while let Some(reached) = uploads.next().await {
@@ -293,6 +307,7 @@ impl Stream<'_> {
                 Arc::clone(archiver.consensus.checkpoints()),
             );
             let (id, time_ms) = (self.id().to_owned(), archiver.clock.now_ms());
+            let compression = archiver.compression_at(roll.id.index + 1);
             let made = blocking(move || {
                 let index = roll.id.index;
                 let Some((checkpoint, restored)) =
@@ -313,7 +328,7 @@ impl Stream<'_> {
                 let keys = archive.sealing_keys()?;
                 let mut object = keys.begin(0);
                 object.extend_from_slice(&checkpoint.encode());
-                Ok(Some((keys.seal(object, &name), name)))
+                Ok(Some((keys.seal(object, &name, compression), name)))
             });
             if let Some((content, name)) = made.await? {
                 archiver.put(name, content).await?;

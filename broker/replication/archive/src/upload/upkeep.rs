@@ -184,7 +184,11 @@ impl Archiver {
             return Ok(());
         };
         let log = self.machine.log();
-        for run in runs(chain, self.slice_bytes) {
+        // One slice that must stay as it is would keep its whole run from being compressed.
+        let compressible = self.compressible_from();
+        let (older, newer) =
+            chain.split_at(chain.partition_point(|slice| slice.start.next_index < compressible));
+        for run in [runs(older, self.slice_bytes), runs(newer, self.slice_bytes)].concat() {
             let (start, end) = (run[0].start, run[run.len() - 1].end);
             if start.next_index < log.first_index() || end.next_index > self.uploadable().0 {
                 continue;
@@ -194,7 +198,10 @@ impl Archiver {
                 time_ms: run[0].until_ms(),
             };
             let limits = (end.next_index, end.physical - start.physical);
-            let (slice, content) = self.read_slice(id, from, limits, start.physical).await?;
+            let compression = self.compression_at(start.next_index);
+            let (slice, content) = self
+                .read_slice(id, from, limits, start.physical, compression)
+                .await?;
             self.put(slice_object(id, &slice), content).await?;
         }
         let slices = self

@@ -44,6 +44,19 @@ fn commands_above_the_level_of_the_group_change_nothing() {
 }
 
 #[test]
+fn the_archive_may_compress_from_the_entry_after_the_first_raise_to_21() {
+    let mut replica = Replica::default();
+    replica.apply(1, &[Command::RaiseLevel { level: 20 }]);
+    assert_eq!(replica.state.compressible_from(), None);
+    for index in [7, 9] {
+        replica.apply(index, &[Command::RaiseLevel { level: 21 }]);
+        assert_eq!(replica.state.compressible_from(), Some(8));
+    }
+    let decoded = State::decode(&replica.state.encode()).unwrap();
+    assert_eq!(decoded.compressible_from(), Some(8));
+}
+
+#[test]
 fn the_level_only_rises() {
     let mut replica = Replica::default();
     assert_eq!(replica.state.level(), LEVEL_MIN);
