@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Compares the archive with that of a release which does not compress, with a real S3 server on this machine.
 
-Each round gives both programs three new brokers and a new bucket for each load, in alternating order. Each program restores
-its own archive. The figures are medians of the ratios within a round.
+Each round gives both programs three new brokers and a new bucket for each load, in alternating order. Each program
+restores its own archive. The figures are medians of the ratios within a round.
 """
 
 import argparse
@@ -43,7 +43,7 @@ LATE_MAX = 5
 
 @dataclasses.dataclass(frozen=True)
 class Run:
-    """Messages a second, and for each message the µs of the brokers, the bytes in the bucket and the µs of a restore."""
+    """Messages a second, and for each message the brokers' µs, the bytes in the bucket and the µs of a restore."""
 
     rate: float
     cpu: float

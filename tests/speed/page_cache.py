@@ -1,6 +1,7 @@
 """Keeps the page cache full, as it is under a broker that has run for an hour.
 
-A write then takes a page that has held other data. The first use of a page can cost a virtual machine several times as much.
+A write then takes a page that has held other data. The first use of a page can cost a virtual machine several
+times as much.
 """
 
 import contextlib
