@@ -82,6 +82,15 @@ def test_a_span_of_time_is_appended_to_a_topic_with_fewer_queues(broker):
     assert keys == [f"key{number}" for number in (14, 4, 6, 8, 5, 7, 9)]
 
 
+def test_an_empty_topic_that_gets_more_queues_is_reported(broker):
+    broker.send(4)
+    broker.backup("all")
+    remoting.ask(broker.address, DELETE_TOPIC, {"topic": TOPIC})
+    remoting.create_topic(broker.address, TOPIC, 1)
+    assert f"had 1 queues, and now has {QUEUES}" in must(*restore(broker, TOPIC)).stderr
+    assert len(broker.messages()) == 4
+
+
 def test_a_topic_gets_its_queues_and_the_timers_that_fell_due_while_it_was_gone(broker):
     remoting.create_topic(broker.address, TOPIC, 8)
     broker.send(2)
@@ -152,6 +161,8 @@ def test_a_backup_and_a_restore_cover_all_broker_names(broker, tmp_path):
         must(*restore(broker, TOPIC, "--into", "Again", "--backup", "all", "--all-brokers"))
         assert [len(one.messages("Again")) for one in (broker, second)] == [2, 3]
         assert "also has Second" in must(*restore(broker, TOPIC, "--into", "One")).stderr
+        said = must(*restore(broker, TOPIC, "--into", "One", "--append", "--into-broker", "E2eBroker")).stderr
+        assert "also has Second; repeat this with --broker-name" in said
 
         second.halt()
         assert "Second: " in refusal("backup", "create", "later", *names)

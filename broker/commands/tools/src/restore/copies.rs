@@ -190,6 +190,12 @@ impl Copies {
             .max(queue_id + 1);
         if queues > self.queues {
             self.put(&self.broker.clone(), original, queues).await?;
+            if self.queues > 0 {
+                say(format_args!(
+                    "note: topic {} of {} had {} queues, and now has {queues} and the settings of the original",
+                    self.topic, self.broker, self.queues
+                ));
+            }
             self.queues = queues;
         }
         Ok(())

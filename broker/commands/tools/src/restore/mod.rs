@@ -188,8 +188,11 @@ async fn restore(
             true => all_names::restore_topic(name, args, config, source).await,
             false => {
                 topic::run(name, args, config, source.clone()).await?;
-                all_names::tell_others(config, source, "--all-brokers restores the topic for all")
-                    .await;
+                let advice = match args.topic.into_broker {
+                    Some(_) => "repeat this with --broker-name for each",
+                    None => "--all-brokers restores the topic for all",
+                };
+                all_names::tell_others(config, source, advice).await;
                 Ok(())
             }
         };

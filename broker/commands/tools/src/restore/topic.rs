@@ -53,7 +53,7 @@ pub(super) struct TopicArgs {
     into: Option<String>,
     /// Send them to this broker name [default: that of the archive].
     #[arg(long, value_name = "NAME", requires = "topic", help_heading = HEADING)]
-    into_broker: Option<String>,
+    pub(super) into_broker: Option<String>,
     /// Do this for every broker name that the archive has of the cluster.
     #[arg(long, requires = "topic", help_heading = HEADING,
           conflicts_with_all = ["into_broker", "broker_name", "timeline", "to_offset", "progress_file"])]
