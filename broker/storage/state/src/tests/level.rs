@@ -48,12 +48,13 @@ fn the_archive_may_compress_from_the_entry_after_the_first_raise_to_21() {
     let mut replica = Replica::default();
     replica.apply(1, &[Command::RaiseLevel { level: 20 }]);
     assert_eq!(replica.state.compressible_from(), None);
-    for index in [7, 9] {
-        replica.apply(index, &[Command::RaiseLevel { level: 21 }]);
-        assert_eq!(replica.state.compressible_from(), Some(8));
+    let first = replica.state.applied_index() + 2;
+    for time_ms in [2, 3] {
+        replica.apply(time_ms, &[Command::RaiseLevel { level: 21 }]);
+        assert_eq!(replica.state.compressible_from(), Some(first));
     }
     let decoded = State::decode(&replica.state.encode()).unwrap();
-    assert_eq!(decoded.compressible_from(), Some(8));
+    assert_eq!(decoded.compressible_from(), Some(first));
 }
 
 #[test]
