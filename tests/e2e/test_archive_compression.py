@@ -60,10 +60,14 @@ def test_orders_shrink_and_random_bodies_stay_as_they_are(site, is_encrypted):
 
 
 def test_the_first_merge_of_a_new_group_is_compressed(site):
-    original = site.original()
+    # A leader merges soon after its start, and then once an hour. The first merge must find all the slices.
+    original = site.original(archiveIntervalMillis=60_000)
     for number in range(12):
         original.send(1, size=10_000)
         original.backup(f"small-{number}")
+    original.halt()
+    original.settings |= archived.SETTINGS
+    original.start()
     e2e.await_that("the merge", TIMEOUT, lambda: any(len(addresses(path)) > 60_000 for path in site.slices()))
     original.halt()
     assert all(is_compressed(path) for path in site.slices() if len(addresses(path)) > 10_000)

@@ -131,7 +131,7 @@ def test_a_removal_needs_the_filters_of_the_base_and_counts_what_they_reject():
             send(client, b"old", GRAY | {"TAGS": "A"})
             send(client, b"new", GRAY | {"TAGS": "B"})
         e2e.await_that("the base to leave", SOON, lambda: not cluster.result("group show g")["members"])
-        assert "start its consumers" in cluster.run("lane remove gray --yes", 1).stderr
+        assert "Start its consumers" in cluster.run("lane remove gray --yes", 1).stderr
         assert lane(cluster)["state"] == "open"
 
         with Client(cluster["a"]) as client:
