@@ -40,6 +40,19 @@ def reexported(crate: Crate) -> set[str]:
     return {summary["path"][0] for summary in summaries if summary}
 
 
+def reachable(index: dict[str, Any], start: set[int]) -> set[int]:
+    """Returns these ids, and those of all public items that the modules among them offer."""
+    found: set[int] = set()
+    left = list(start)
+    while left:
+        item = index.get(str(left.pop()))
+        if item and item["visibility"] == "public" and item["id"] not in found:
+            found.add(item["id"])
+            left += item["inner"].get("module", {}).get("items", [])
+            left.append(item["inner"].get("use", {}).get("id"))
+    return found | start
+
+
 def renumbered(value: Any, ids: dict[int, int], base: int, is_id: bool = False) -> Any:
     if isinstance(value, dict):
         return {key: renumbered(inner, ids, base, key in ID_KEYS) for key, inner in value.items()}
@@ -59,13 +72,15 @@ def inlined(facade: Crate, others: dict[str, Crate]) -> Crate:
         if summary["crate_id"] == OWN
     }
     whole: Crate = facade | {"index": {}, "paths": {}, "external_crates": {}}
-    for number, crate in enumerate(crates):
+    # The facade comes last, when it is known what the modules of the others offer.
+    for number, crate in reversed(list(enumerate(crates))):
         base = number * IDS_PER_CRATE
         foreign = ((int(old), definition(one)) for old, one in crate["paths"].items() if one["crate_id"] != OWN)
         ids = {old: defined[key] for old, key in foreign if key in defined}
         if crate is facade:
             # Other types stay foreign. As its own they could not be named, which seals the traits that take them.
-            ids = {old: ids[old] for old in used_ids(crate) & ids.keys()}
+            offered = reachable(whole["index"], {ids[old] for old in used_ids(crate) & ids.keys()})
+            ids = {old: new for old, new in ids.items() if new in offered}
         for table in ("index", "paths"):
             for old, entry in crate[table].items():
                 if int(old) not in ids:
