@@ -55,7 +55,7 @@ class Component(threading.Thread):
                     env=self.environment,
                     preexec_fn=capsule.end_with_parent,
                 )
-            (PIDS / self.name).write_text(f"{self.process.pid}\n")
+            write_pid(PIDS / self.name, self.process.pid)
             code = self.process.wait()
             if self.stopping:
                 return
@@ -81,6 +81,13 @@ class Component(threading.Thread):
                 tail = (LOGS / f"{self.name}.log").read_text(errors="replace")[-3000:]
                 raise capsule.Broken(f"{self.name} does not work:\n{tail}")
             time.sleep(POLL)
+
+
+def write_pid(file, number):
+    """Replaces the file at once, so that no reader finds it empty."""
+    fresh = file.with_name(f".{file.name}")
+    fresh.write_text(f"{number}\n")
+    fresh.replace(file)
 
 
 def pid(name):

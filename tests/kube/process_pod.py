@@ -14,6 +14,7 @@ import time
 
 import api
 import capsule
+import component
 import control_plane
 import process_net
 import process_root
@@ -185,7 +186,7 @@ class ProcessPod(threading.Thread):
             process = process_root.start(self.pod, container, self.environment(container), mounts, network, log)
         self.processes[name] = process
         self.begun = time.monotonic()
-        self.pid_file(container).write_text(f"{process.pid}\n")
+        component.write_pid(self.pid_file(container), process.pid)
 
     def pid_file(self, container):
         """Returns the file with the process id of a container; that of a sidecar contains its name."""
