@@ -5,6 +5,7 @@
 cargo-semver-checks reads one crate at a time, so it would take an item that has moved to another crate for removed.
 """
 
+import gc
 import json
 import sys
 from pathlib import Path
@@ -92,6 +93,8 @@ def inlined(facade: Crate, others: dict[str, Crate]) -> Crate:
 
 
 def main() -> None:
+    # JSON has no cycles, and the collector would visit its millions of objects again and again.
+    gc.disable()
     facade, *others = (json.loads(Path(file).read_text()) for file in sys.argv[1:])
     json.dump(inlined(facade, {name_of(crate): crate for crate in others}), sys.stdout)
 
