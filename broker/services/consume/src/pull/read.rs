@@ -387,9 +387,9 @@ impl Found {
             .collect();
         self.last_physical_offset = chosen.last().map_or(0, |(_, unit)| unit.physical_offset);
         let from = chosen.first().map_or(0, |(queue_offset, _)| *queue_offset);
-        let cold_reads = &node.cold_reads;
-        // A miss starts the kernel's readahead, which would get around the limit of that queue.
-        let load_bytes_max = if cold_reads.is_congested() {
+        let (cold_reads, backlog_reads) = (&node.cold_reads, &node.backlog_reads);
+        // A miss starts the kernel's readahead, which would get around the limits of those queues.
+        let load_bytes_max = if backlog_reads.is_congested() || cold_reads.is_congested() {
             0
         } else {
             LOAD_BYTES_MAX
@@ -405,7 +405,7 @@ impl Found {
         } else {
             let (machine, queue) = (Arc::clone(&node.machine), self.queue);
             let rest = move || copy_records(&machine, queue, &chosen[cached..], body);
-            cold_reads.run(rest).await?
+            backlog_reads.run(rest).await?
         };
         match copied {
             Ok(body) => self.body = body.freeze(),

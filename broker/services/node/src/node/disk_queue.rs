@@ -13,6 +13,9 @@ use tokio::{
 /// Concurrent reads: more than a disk benefits from, and few compared with the 512 blocking threads that
 /// retention, checkpoints and the disk guard share.
 const COLD_READS_MAX: usize = 64;
+/// Concurrent reads of records for consumers. A backlog in many queues keeps all of them running, and each takes as much
+/// of the processor as a thread that serves sends.
+const BACKLOG_READS_MAX: usize = 16;
 /// Timeout for a read. Clients give up a pull after 10 s.
 const COLD_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -53,6 +56,11 @@ impl DiskQueue {
     /// Creates the queue for reads of messages that are not in memory.
     pub fn for_cold_reads() -> Self {
         Self::new(COLD_READS_MAX, COLD_READ_TIMEOUT)
+    }
+
+    /// Creates the queue for the records of consumers that are behind.
+    pub(super) fn for_backlog_reads() -> Self {
+        Self::new(BACKLOG_READS_MAX, COLD_READ_TIMEOUT)
     }
 
     /// Allows `most` operations at a time. The `timeout` of each includes the wait for its turn.

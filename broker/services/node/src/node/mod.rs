@@ -91,6 +91,9 @@ pub struct Node {
     pub disk: DiskGuard,
     /// Reads from disk, which must not run on worker threads.
     pub cold_reads: DiskQueue,
+    /// The same for the records of pulls and pops. Thousands of those can wait, and would hold up all other reads.
+    #[doc(hidden)]
+    pub backlog_reads: DiskQueue,
     /// Whether another member has other bytes in its log, and these are not known to be the right ones.
     #[doc(hidden)]
     pub log_differs: AtomicBool,
@@ -156,6 +159,7 @@ impl Node {
             machine,
             consensus,
             cold_reads: DiskQueue::for_cold_reads(),
+            backlog_reads: DiskQueue::for_backlog_reads(),
             log_differs: AtomicBool::default(),
             archive_is_damaged: AtomicBool::default(),
             name_is_taken: AtomicBool::default(),
