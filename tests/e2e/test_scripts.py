@@ -159,7 +159,7 @@ BENCH = [
     "compare.py",
     "compare.py --systems raftmq,nats,nats-synced,kafka,kafka-synced --seconds 2 --warm-up 150"
     " --targets rates,everyday,disk,stalls,idle,scale --cases pop,catch-up,latency",
-    "compare.py --systems raftmq,earlier --targets cpu --seconds 2",
+    "compare.py --systems raftmq,earlier --targets cpu --cases behind --seconds 2",
     "compare.py --systems raftmq,nats-synced --profile cloud --cases one,senders,many --seconds 2",
     "compare.py --systems raftmq,nats-synced,rocketmq --targets everyday --seconds 4",
     "compare.py --systems raftmq,earlier --targets production --seconds 5",

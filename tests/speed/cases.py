@@ -31,6 +31,8 @@ class Case:
     pops: bool = False
     # Consumers pull the backlog, which is spread over this many topics.
     pulled_topics: int = 0
+    # Beside the producers, one group reads the backlog from the disk, and another one the tail.
+    has_readers: bool = False
 
     @property
     def window(self) -> int:
@@ -63,6 +65,7 @@ CASES = {
     "batches": Case("batches, 1 KiB", 8, 4, batch=256),
     "pop": Case("pop and acknowledge, 1 KiB", 8, backlog=120_000, pops=True),
     "catch-up": Case("a backlog in 800 queues, 1 KiB", 4, queues=4, backlog=300_000, pulled_topics=200),
+    "behind": Case("sends beside a backlog in 1,024 queues", 8, 64, queues=1024, backlog=500_000, has_readers=True),
     "latency": Case("end to end at 2,000/s, 1 KiB", 1, 1024, rate=2000),
     **{
         name: Case(f"{rate:,}/s, each acknowledged, 1 KiB", 1, 1024, rate=rate, acknowledges=True)

@@ -9,7 +9,7 @@ from typing import Any
 
 import cluster as e2e
 import configured
-from speed import everyday, usage
+from speed import everyday, page_cache, usage
 from speed.cases import Case
 from speed.everyday import TIMEOUT, sends
 from speed.results import Figures, figures_of
@@ -53,6 +53,8 @@ class Group:
         """Runs a case after a warm-up."""
         if case.pulled_topics:
             return self._catch_up(case)
+        if case.has_readers:
+            return self._beside_readers(case, seconds)
         if case.backlog:
             fill = Case("backlog", 4, 2, size=case.size, batch=100, queues=case.queues)
             if self.bench(TIMEOUT, *sends(fill), "-m", case.backlog)["messages"] < case.backlog:
@@ -146,6 +148,22 @@ class Group:
         if report["messages"] < case.backlog:
             raise e2e.Broken(f"only {report['messages']} of {case.backlog} messages were read")
         return {"rate": figures_of(report)["rate"], "failed": report["failed"], **meter.per_message(report["messages"])}
+
+    def _beside_readers(self, case: Case, seconds: int) -> Figures:
+        """Returns the figures of the producers, and the rate at which the backlog is read."""
+        if self.bench(TIMEOUT, *sends(case), "-m", case.backlog)["messages"] < case.backlog:
+            raise e2e.Broken("the backlog is incomplete")
+        for volume in self.volumes:
+            page_cache.evict(volume)
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            readers = [
+                pool.submit(self.bench, seconds, "consume", "-c", 4, "-g", start, "--from", start)
+                for start in ("first", "last")
+            ]
+            sent = self.bench(seconds, *sends(case), "-m", case.messages_max - case.backlog)
+        backlog, tail = (reader.result() for reader in readers)
+        failed = sum(read["failed"] + read["offsetsMissing"] for read in (backlog, tail))
+        return {**figures_of(sent), "backlog_rate": backlog["messagesPerSecond"], "failed": sent["failed"] + failed}
 
     def _end_to_end(self, case: Case, seconds: int) -> Figures:
         warm_up = self.site.warm_up_seconds

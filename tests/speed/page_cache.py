@@ -18,6 +18,14 @@ def free_bytes() -> int:
     return int(kib) << 10
 
 
+def evict(folder: pathlib.Path) -> None:
+    """Drops the synced pages of all files below a folder, as if newer data had displaced them."""
+    for path in folder.rglob("*"):
+        # A broker deletes files at any time.
+        with contextlib.suppress(FileNotFoundError, IsADirectoryError), path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 class Ballast(contextlib.ExitStack):
     """A file of holes. Reading it takes pages, and no time or space of the disk."""
 

@@ -17,6 +17,7 @@ COLUMNS = {
     "raft_percent": "Raft %",
     "disk_bytes": "disk B",
     "disk_per_log": "disk/log",
+    "backlog_rate": "backlog/s",
 }
 
 LEGEND = """\
@@ -24,6 +25,7 @@ Figures are medians of the rounds. µs/msg: CPU time of all three servers; clien
 both that went into compiling, near 0 once JVMs are warm; Raft: of the leader's Raft thread, also as its share of the
 leader. entries: log entries for a message.
 disk B: what reached one server's device during the run, for a message; disk/log: for a byte of the log.
+backlog/s: the messages that a consumer group read from the disk meanwhile.
 ratio: RaftMQ's rate divided by that of the row (lowest-highest round)."""
 
 
