@@ -261,6 +261,8 @@ def over_the_network(checks, folder, new, options):
         new.settings |= {"restoreFromImport": "true", "namesrvAddr": f"{new.name_servers};{old.name_server()}"}
         for name in new.all_nodes:
             new.restart(name)
+        logs = [new.log_of(name) for name in new.all_nodes]
+        eventually("the brokers to wait", lambda: all("waiting for `raftmq import" in log.read_text() for log in logs))
         receivers = ",".join(node["httpAddress"] for node in new.all_nodes.values())
         pids = [str(program.pid) for program in old.programs.values() if not program.has_ended()]
         arguments = ["--from", old.name_server(), "--to", receivers, "--dir", folder / "copies", "-o", "json"]
