@@ -65,7 +65,8 @@ def open_listener(cluster):
     """Returns its host. The bed has no load balancers, so the cluster IP stands in for the address of one."""
     change(cluster, sharedListener={})
     host = e2e.await_that("the Service", TIMEOUT, lambda: cluster.client.get(SERVICE))["spec"]["clusterIP"]
-    assert cluster.condition("Progressing")["reason"] == "ListenerPending"
+    # The operator writes the status after the Service.
+    e2e.await_that("ListenerPending", TIMEOUT, lambda: cluster.condition("Progressing")["reason"] == "ListenerPending")
     balancer = {"ingress": [{"ip": host, "ipMode": "Proxy"}]}
     cluster.client.patch(f"{SERVICE}/status", {"status": {"loadBalancer": balancer}})
     return host
