@@ -86,7 +86,8 @@ pub struct CommonArgs {
     /// Number of topics. More than one are named TOPIC-0, TOPIC-1 and so on, and divided among the connections.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     topics: u32,
-    /// Queues that the topic is created with, per broker name.
+    /// Queues that the topic is created with, per broker name. An existing topic keeps its own, and the default topic has
+    /// 1024.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub queues: u32,
     /// Connections. Each uses one broker name, unless it sends over gRPC, so take a multiple of their number. Consumers
