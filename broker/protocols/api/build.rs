@@ -23,13 +23,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     let code = tonic_prost_build::configure().btree_map(".");
     // It holds secrets.
     let code = code.skip_debug([".raftmq.admin.v1.User"]);
-    // prost leaves these traits out once a message has a map, and callers of release 0.2.0 rely on them.
-    let code = code
-        .type_attribute(".raftmq.admin.v1.ImportStatus", "#[derive(Eq, Hash)]")
-        .type_attribute(
-            ".raftmq.admin.v1.FinishImportRequest",
-            "#[derive(Eq, Hash)]",
-        );
     code.compile_fds(descriptors)?;
     Ok(())
 }
