@@ -3,7 +3,6 @@
 //! `broker/README.md` gives an overview of the architecture; `broker/docs/internals` has the details.
 
 pub mod cli;
-#[doc(hidden)]
 pub mod fuzzing;
 pub mod host;
 mod run;

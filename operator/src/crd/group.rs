@@ -126,7 +126,6 @@ fn attributes_schema(_: &mut SchemaGenerator) -> Schema {
 /// The base and the mark of a lane. A change closes the lane, and opens it again once it has ended.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Lane {
     /// The group that gets all other messages, by the name that its consumers use.
     #[schemars(length(min = 1, max = GROUP_NAME_LENGTH_MAX))]
@@ -139,7 +138,6 @@ pub struct Lane {
 /// A property of messages, with its value.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct LaneMark {
     /// Name of the property, such as `env`. All lanes of a base have the same.
     #[schemars(length(min = 1, max = MARK_LENGTH_MAX))]

@@ -10,7 +10,6 @@ use super::{labels_schema, rules};
 /// Labels and annotations of every object that the operator creates for a cluster.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct InheritedMetadata {
     /// Additional labels. Those of the operator, of `storage` and of `podTemplate` take precedence.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -114,7 +114,6 @@ pub struct GrpcListener {
 /// Access for clients of both protocols outside of Kubernetes, through one Service with a port for each group.
 #[derive(KubeSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SharedListener {
     /// Type of its Service. NodePort needs a `host`, and a `port` in the range of node ports.
     #[serde(rename = "type", default = "default_shared_kind")]

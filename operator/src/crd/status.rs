@@ -117,7 +117,6 @@ pub struct GrpcListenerStatus {
 
 /// The listener that all groups share.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct SharedListenerStatus {
     /// What its clients set as `namesrvAddr`, or as their gRPC endpoint. Absent until the address is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -176,7 +175,6 @@ pub struct GroupStatus {
 
 /// A broker that the operator restarts.
 #[derive(JsonSchema, Serialize, Deserialize, Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Restart {
     /// Name of its pod.
     pub pod: String,

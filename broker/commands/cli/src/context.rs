@@ -99,7 +99,6 @@ impl ConnectArgs {
     ///
     /// # Errors
     /// The same.
-    #[doc(hidden)]
     pub fn cluster_at_or(
         &self,
         known: &[String],

@@ -16,7 +16,6 @@ use crate::error::CliError;
 
 /// `raftmq lane`.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum LaneCommand {
     /// List the lanes, with the messages that wait in them.
     List(ListArgs),

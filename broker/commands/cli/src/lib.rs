@@ -66,11 +66,9 @@ use self::health::HealthArgs;
 use self::lane::LaneCommand;
 use self::man::ManArgs;
 use self::message::MessageCommand;
-#[doc(hidden)]
 pub use self::moment::parse_past as parse_past_moment;
 pub use self::moment::{Moment, parse as parse_moment};
 use self::produce::ProduceArgs;
-#[doc(hidden)]
 pub use self::security::usable_tls;
 pub use self::security::{GRANT_ADVICE, SIGN_IN_ADVICE, SecurityArgs};
 use self::top::TopArgs;

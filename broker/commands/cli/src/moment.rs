@@ -22,7 +22,6 @@ impl Moment {
     }
 
     /// Says on standard error how the time of an option was understood, if one was given.
-    #[doc(hidden)]
     pub fn tell(option: &str, time: Option<Self>) {
         if let Some(time) = time {
             note(&format!(

@@ -97,7 +97,6 @@ impl SecurityArgs {
     ///
     /// # Errors
     /// When the given settings are incomplete, or one of their files cannot be used.
-    #[doc(hidden)]
     pub fn connector_borrowing(
         &self,
         context: Option<&str>,

@@ -14,7 +14,6 @@ use crate::error::CliError;
 
 /// `raftmq transaction`.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum TransactionCommand {
     /// List the transactions that are open or were given up.
     List(ListArgs),

@@ -2,7 +2,6 @@
 
 mod accounts;
 mod credentials;
-#[doc(hidden)]
 pub mod fuzzing;
 pub mod mqv2;
 mod permission;

@@ -68,7 +68,6 @@ impl PlainAcl {
 
     /// Lets every account send message traces, whatever its rights are, as RocketMQ does since 4.9.4. Accounts that are
     /// copied into the log do not get this right, because ACL 2.0 has no such rule.
-    #[doc(hidden)]
     pub fn allow_traces(&mut self) {
         let resource = format!("Topic:{TRACE_TOPIC}");
         let traces =

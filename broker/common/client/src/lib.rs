@@ -42,7 +42,6 @@ pub use self::producer::{Outgoing, Producer, SendHeader, Sent, is_stored};
 pub use self::queue::{Pull, Queue, Start};
 pub use self::reader::{Batch, Reading, TopicReader};
 pub use self::route::{Access, Place, Router, Target};
-#[doc(hidden)]
 pub use self::survey::names_by_server;
 pub use self::survey::{Asker, listed_brokers, survey};
 

@@ -7,7 +7,6 @@ use rustls::{AlertDescription, CertificateError};
 
 /// How the settings differ. The texts name the options that all commands of `raftmq` share.
 #[derive(Debug, Clone, thiserror::Error)]
-#[non_exhaustive]
 pub enum Mismatch {
     #[error(
         "the server accepts only TLS; use --tls, or --tls-ca-file FILE if it has a CA of its own"

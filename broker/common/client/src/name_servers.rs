@@ -130,7 +130,6 @@ impl NameServers {
     ///
     /// # Errors
     /// The same.
-    #[doc(hidden)]
     pub async fn tables(&self) -> Result<Vec<(String, Option<ClusterInfo>)>, ClientError> {
         crate::survey::tables(&self.connector, &self.addresses).await
     }

@@ -79,7 +79,6 @@ pub fn listed_brokers(tables: impl IntoIterator<Item = ClusterInfo>) -> Vec<Name
 }
 
 /// Returns the broker names whose leader each name server lists, as a survey has them.
-#[doc(hidden)]
 #[must_use]
 pub fn names_by_server(
     tables: &[(String, Option<ClusterInfo>)],

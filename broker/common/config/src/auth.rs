@@ -102,7 +102,6 @@ impl AuthConfig {
     }
 
     /// Like [`Self::credentials`], for a command that may lack some of the broker's files. Reads the others.
-    #[doc(hidden)]
     pub fn readable_credentials(&self) -> Option<Credentials> {
         files::readable_credentials(self)
     }

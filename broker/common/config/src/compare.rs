@@ -71,14 +71,12 @@ const ARCHIVE_KEY: &str = "archiveEncryptionKeyPath";
 impl BrokerConfig {
     /// Returns by key a digest of each setting that the members of a group must share. It is empty for a key without a
     /// value.
-    #[doc(hidden)]
     #[must_use]
     pub fn digests(&self) -> BTreeMap<String, String> {
         self.shared_entries().map(digest).collect()
     }
 
     /// Like [`Self::digests`], of the values in force: spellings that mean the same have one digest.
-    #[doc(hidden)]
     #[must_use]
     pub fn digests_in_force(&self) -> BTreeMap<String, String> {
         let entries = self.shared_entries();

@@ -10,7 +10,6 @@ use raftmq_host::net::has_ipv6;
 use super::BrokerConfig;
 
 /// Returns the address to bind for a port that others reach at these `host:port`.
-#[doc(hidden)]
 pub fn bind_address_for<'a>(
     given: IpAddr,
     advertised: impl IntoIterator<Item = &'a str>,

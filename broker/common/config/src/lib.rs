@@ -24,7 +24,6 @@ mod extra_namesrv;
 mod families;
 mod field;
 mod follow;
-#[doc(hidden)]
 pub mod fuzzing;
 mod group_expiry;
 mod ha;
@@ -55,13 +54,11 @@ pub use change::ChangeError;
 pub use compare::{Difference, differences};
 pub use convert::{Conversion, Converted, Fate, FileKind};
 pub use extra_namesrv::ExtraNamesrv;
-#[doc(hidden)]
 pub use families::bind_address_for;
 pub use follow::{Followed, load_and_follow, with_files, with_listeners_of_files};
 pub use group_expiry::GroupExpiry;
 pub use ha::{BrokerRole, HaConfig, InSyncRule, slave_node_id, slave_of_node};
 pub use lenient::is_critical;
-#[doc(hidden)]
 pub use like::Inherited;
 pub use lite::LiteConfig;
 pub use log::{CommitLogConfig, FlushDiskType, RetentionConfig};

@@ -27,7 +27,6 @@ const OF_ONE_NAME: [&str; 5] = [
 const BEHIND_ONE_ADDRESS: [&str; 2] = ["leaderPort", "remotingListenPort"];
 
 /// The file of a new machine, with the settings of a running broker.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Inherited {
     pub text: String,

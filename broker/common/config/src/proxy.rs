@@ -8,7 +8,6 @@ pub(super) const ADDRESS_KEY: &str = "remotingAccessAddr";
 
 /// What a broker does in the place of RocketMQ's proxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProxyConfig {
     /// `remotingListenPort`: the access port. 0 = none.
     pub(super) port: Option<u16>,
@@ -52,7 +51,6 @@ impl ProxyConfig {
 
 impl BrokerConfig {
     /// Returns the hosts by which clients reach whichever member leads. The certificate of each member must name them.
-    #[doc(hidden)]
     #[must_use]
     pub fn shared_hosts(&self) -> Vec<String> {
         let addresses = [
@@ -69,7 +67,6 @@ impl BrokerConfig {
     }
 
     /// Whether `remotingAccessAddr` is set, even if that has no effect.
-    #[doc(hidden)]
     #[must_use]
     pub fn names_access_address(&self) -> bool {
         self.proxy.address.is_some()

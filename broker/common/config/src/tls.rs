@@ -29,7 +29,6 @@ impl TlsMode {
     }
 
     /// Whether clients can use TLS.
-    #[doc(hidden)]
     #[must_use]
     pub fn serves_tls(self) -> bool {
         self != Self::Disabled

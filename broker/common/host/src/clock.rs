@@ -80,7 +80,6 @@ pub fn parse_mqadmin(text: &str) -> Option<u64> {
 }
 
 /// Whether a time is further ahead than a clock that is a little off can explain. Unit: ms since 1970.
-#[doc(hidden)]
 #[must_use]
 pub fn is_future(time_ms: u64, now_ms: u64) -> bool {
     const CLOCK_ERROR_MAX_MS: u64 = 300_000;
@@ -88,7 +87,6 @@ pub fn is_future(time_ms: u64, now_ms: u64) -> bool {
 }
 
 /// Spells a date that has no zone with this machine's offset, for an example. In UTC it takes that of China.
-#[doc(hidden)]
 #[must_use]
 pub fn with_offset(date: &str) -> String {
     let ms = parse_utc(date).or_else(|| parse_utc(&format!("{date} 00:00:00")));

@@ -102,7 +102,6 @@ impl Queue {
 
 /// Takes whole lines, and never waits or fails.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct LogOutput;
 
 impl LogOutput {

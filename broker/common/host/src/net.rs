@@ -37,11 +37,9 @@ mod sockets;
 mod taken;
 
 pub use self::hosts::is_absent_host;
-#[doc(hidden)]
 pub use self::hosts::is_unlisted_host;
 pub use self::peer::{ClaimCheck, PeerSecurity, Retirement, with_peer_security};
 pub use self::sockets::{SocketLink, SocketListener};
-#[doc(hidden)]
 pub use self::taken::{explain_bind_error, is_taken_by_connection};
 
 /// Name resolution of the process, shared by all its connections.
@@ -319,7 +317,6 @@ fn enable_keepalive(socket: &TcpSocket) -> io::Result<()> {
 }
 
 /// Returns whether this machine can listen on IPv6.
-#[doc(hidden)]
 #[must_use]
 pub fn has_ipv6() -> bool {
     TcpSocket::new_v6().is_ok()

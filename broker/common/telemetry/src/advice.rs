@@ -13,7 +13,6 @@ pub fn shell_word(value: impl Display) -> String {
 }
 
 /// Warns that a replay lacks messages. `until` is the time after which none is missing.
-#[doc(hidden)]
 pub fn replay_is_incomplete(topic: &str, until: impl Display) -> String {
     format!(
         "older messages of {topic} are already deleted, so the replay is complete only after {until}. If the brokers have an \
@@ -22,7 +21,6 @@ pub fn replay_is_incomplete(topic: &str, until: impl Display) -> String {
 }
 
 /// Warns that a replay begins before a resize of its ordered topic.
-#[doc(hidden)]
 pub fn replay_is_unordered(topic: &str, resized: impl Display) -> String {
     format!(
         "the ordered topic {topic} was resized at {resized}, so newer messages of a key can overtake older ones in this \

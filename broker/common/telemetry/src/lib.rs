@@ -1,6 +1,5 @@
 //! What a process reports about itself: metrics, the audit log, the status of a node, and the health of a cluster.
 
-#[doc(hidden)]
 pub mod advice;
 pub mod audit;
 pub mod health;

@@ -37,7 +37,6 @@ pub use self::auth::AuthMetrics;
 pub use self::dedup::DedupMetrics;
 pub use self::exposition::{Bounds, Exposition};
 pub use self::grpc::GrpcMetrics;
-#[doc(hidden)]
 pub use self::health::HealthMetrics;
 pub use self::log::{LogMetrics, LogReading};
 pub use self::memory::MemoryMetrics;
@@ -125,7 +124,6 @@ pub struct Metrics {
     /// Topics and consumer groups.
     pub names: NameMetrics,
     problems: IntGaugeVec,
-    #[doc(hidden)]
     pub health: HealthMetrics,
     other_broker_names: IntGaugeVec,
     catalog_waits: IntGaugeVec,
@@ -259,7 +257,6 @@ impl Metrics {
     }
 
     /// Records, for a group and a topic each, the skipped messages that a replay may bring.
-    #[doc(hidden)]
     pub fn set_skips<'a>(&self, skips: impl Iterator<Item = ([&'a str; 2], u64)>) {
         let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
         self.health.skipped_messages.reset();
@@ -270,7 +267,6 @@ impl Metrics {
     }
 
     /// Records the consumer groups that are paused.
-    #[doc(hidden)]
     pub fn set_paused_groups(&self, groups: &[String]) {
         let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
         self.health.paused_groups.reset();
@@ -280,7 +276,6 @@ impl Metrics {
     }
 
     /// Records the transactions that hang.
-    #[doc(hidden)]
     pub fn set_hanging_transactions(&self, troubles: &[crate::health::TransactionTrouble]) {
         let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
         let gauges = &self.health.hanging_transactions;

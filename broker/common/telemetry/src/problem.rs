@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 /// The causes that this release knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reason {
     ClockSkew,
     DiskFull,
@@ -65,7 +64,6 @@ impl Reason {
 /// One problem. The JSON names are part of the `/status` interface.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Problem {
     /// The name of a [`Reason`], which may be one of a later release.
     pub reason: String,

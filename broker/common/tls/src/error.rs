@@ -7,7 +7,6 @@ use std::{
 
 /// A file or a setting cannot be used. Never contains a password or the content of a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TlsError {
     #[error("{}: {cause}", path.display())]
     File { path: PathBuf, cause: String },

@@ -50,7 +50,6 @@ pub struct Subject<'a> {
 }
 
 /// Whom an existing certificate is for, as in a [`Subject`].
-#[doc(hidden)]
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Holder {
     pub common_name: Option<String>,

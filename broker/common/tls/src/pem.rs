@@ -290,7 +290,6 @@ fn private_key(
 
 /// For `raftmq::fuzzing`: returns whether bytes are usable as certificates, and as a private key. There is no password,
 /// because a file sets the cost of its own decryption.
-#[doc(hidden)]
 #[must_use]
 pub fn fuzz_pem(bytes: &[u8]) -> (bool, bool) {
     let content = Content {
@@ -313,7 +312,6 @@ pub fn fuzz_pem(bytes: &[u8]) -> (bool, bool) {
 }
 
 /// For `raftmq::fuzzing`: returns a certificate and its key, the same each time.
-#[doc(hidden)]
 #[must_use]
 pub fn fuzz_pem_example() -> Option<String> {
     // PKCS#8 of an Ed25519 key, up to its seed. Source: RFC 8410.

@@ -152,7 +152,6 @@ impl Tls {
 
     /// Like [`Self::outgoing`], but a plain connection lasts when TLS is switched on. Its owner ends it at a good moment,
     /// once [`Self::dials_tls`] says so.
-    #[doc(hidden)]
     #[must_use]
     pub fn outgoing_uninterrupted(&self, net: &Arc<dyn Net>) -> Arc<dyn Net> {
         Arc::new(OutgoingNet {
@@ -171,7 +170,6 @@ impl Tls {
     }
 
     /// Whether new outgoing connections use TLS.
-    #[doc(hidden)]
     #[must_use]
     pub fn dials_tls(&self) -> bool {
         *self.dials_tls.borrow()

@@ -55,7 +55,6 @@ pub trait Access: Send + Sync {
     fn machine(&self) -> &Machine;
 
     /// Opens an account in the memory budget of this broker. By default it has a small budget to itself.
-    #[doc(hidden)]
     fn account(&self) -> Arc<Account> {
         Budget::unseen(BUDGET_BYTES_MIN).account()
     }

@@ -37,7 +37,6 @@ pub trait Authenticator: Send + Sync {
 
 /// Why a request was not accepted as that of a user.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SignInError {
     #[error("this broker needs an access key and a secret key")]
     NoCredentials,

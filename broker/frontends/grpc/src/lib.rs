@@ -6,7 +6,6 @@
 
 mod call;
 mod directory;
-#[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
 mod lite;

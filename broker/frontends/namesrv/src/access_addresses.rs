@@ -15,13 +15,11 @@ use super::{Routes, requests::reads_standard_json, zones::ALL_ZONES};
 
 /// A broker registers its access address as that of an external listener with this name, which no real one can have.
 /// It sorts last, so a name server that cuts the list keeps the real ones.
-#[doc(hidden)]
 pub const ACCESS_LISTENER: &str = "~access";
 /// Field of an answer, `BROKER_NAME=HOST:PORT;...`, and of the request that asks for it.
 pub(super) const FIELD: &str = "accessAddrs";
 
 /// The answer to a lookup at an access port.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct AccessAnswer {
     pub response: RemotingCommand,
@@ -32,7 +30,6 @@ pub struct AccessAnswer {
 impl Routes {
     /// Looks up a route or the brokers of the cluster for a client. `own` has this broker name, and the address by which
     /// that client reaches it. Returns `None` if no name server answers.
-    #[doc(hidden)]
     pub async fn for_access_port(
         &self,
         lookup: &RemotingCommand,

@@ -11,7 +11,6 @@ mod access;
 mod access_addresses;
 mod announcement;
 mod contact;
-#[doc(hidden)]
 pub mod fuzzing;
 mod kv_config;
 mod layout_file;
@@ -34,7 +33,6 @@ mod registrar_test;
 mod server_test;
 
 pub use access::{Attempt, Gate, Requirement, describe_change};
-#[doc(hidden)]
 pub use access_addresses::{ACCESS_LISTENER, AccessAnswer};
 pub use announcement::{Announcement, RegisteredRole, RegistrarInput};
 pub use announcement::{Announcements, ReadTopics};
@@ -44,5 +42,4 @@ pub use route_table::LEADER_BROKER_ID;
 pub use routes::Routes;
 pub use server::{NameServer, NamesrvError, serve};
 pub use told::Told;
-#[doc(hidden)]
 pub use zones::ZoneLimit;

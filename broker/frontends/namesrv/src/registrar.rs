@@ -155,7 +155,6 @@ impl Registrar {
 
     /// Registers with exactly these name servers from now on. Those that stay keep the broker in their routes.
     /// Returns when the broker has left the others. Cancel-safe.
-    #[doc(hidden)]
     pub async fn move_to(&mut self, addresses: &[String]) {
         for address in addresses {
             if self

@@ -86,7 +86,6 @@ impl Routes {
     }
 
     /// Asks the name servers at these addresses from now on.
-    #[doc(hidden)]
     pub fn move_to(&self, addresses: &[String]) {
         *self
             .addresses

@@ -50,7 +50,6 @@ impl Told {
     }
 
     /// Returns whether a name server holds a registration; `None` before the broker begins to register there.
-    #[doc(hidden)]
     pub fn is_registered_at(&self, address: &str) -> Option<bool> {
         let place = *self.places().get(address)?;
         self.servers.borrow().get(place).map(Option::is_some)

@@ -27,7 +27,6 @@ const NO_ZONE: &str = "noZone";
 pub(super) const ALL_ZONES: &str = "allZones";
 
 /// Whether the lookups of one connection are still limited to the zone that they name.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct ZoneLimit {
     is_lifted: AtomicBool,

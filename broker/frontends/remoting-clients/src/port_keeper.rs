@@ -96,7 +96,6 @@ pub fn run(
 }
 
 /// Like [`run`], for a `door` that is at `socket`. Beside that, the broker notes which of its ports is the access port.
-#[doc(hidden)]
 pub fn run_at<'a>(
     door: SocketListener,
     socket: &'a Path,

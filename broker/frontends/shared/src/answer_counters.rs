@@ -15,7 +15,6 @@ const FREQUENT: [RequestCode; 4] = [
 
 /// The counters of successes of [`FREQUENT`] requests. Like any other, each appears with its first use.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct AnswerCounters([OnceLock<IntCounter>; FREQUENT.len()]);
 
 impl AnswerCounters {

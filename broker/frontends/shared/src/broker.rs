@@ -45,13 +45,11 @@ pub struct Broker {
     /// This node of the Raft group. Front ends ask it who leads.
     pub node: Arc<Node>,
     pub metrics: Arc<Metrics>,
-    #[doc(hidden)]
     pub answers: AnswerCounters,
     /// TLS of the client ports, the embedded name server and the HTTP port.
     pub tls: Arc<Tls>,
     /// Topic changes that the name servers have confirmed.
     pub told: Arc<Told>,
-    #[doc(hidden)]
     pub sign_in_throttle: SignInThrottle,
     /// The embedded name server, if there is one. Clients of external listeners reach it through the broker.
     pub namesrv: Option<NameServer>,
@@ -63,7 +61,6 @@ pub struct Broker {
     pub lobby: Arc<Lobby>,
     /// Memory account of the requests that other replicas forward.
     pub forwarded: Arc<Account>,
-    #[doc(hidden)]
     pub reports: Turnstile,
     /// Takes the gRPC calls that other brokers relay. It is built on this broker, and so is set later.
     pub grpc: OnceLock<Weak<dyn RelayHandler>>,
@@ -170,7 +167,6 @@ impl Broker {
     }
 
     /// Returns an anonymous caller as the user that has signed its request.
-    #[doc(hidden)]
     pub fn authenticate(
         &self,
         caller: &Caller,
@@ -193,7 +189,6 @@ impl Broker {
     }
 
     /// Returns the caller of a request that another member has forwarded.
-    #[doc(hidden)]
     pub fn forwarded_caller(
         &self,
         address: SocketAddr,

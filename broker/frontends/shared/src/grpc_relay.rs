@@ -48,7 +48,6 @@ pub trait RelayHandler: Send + Sync {
     ) -> BoxFuture<'static, RemotingCommand>;
 
     /// Serves a gRPC client that has connected to the access port.
-    #[doc(hidden)]
     fn serve_client(
         self: Arc<Self>,
         _admitted: Admitted,
@@ -59,7 +58,6 @@ pub trait RelayHandler: Send + Sync {
 
     /// Like [`Self::answer`], for a call that waits. Once it is `cancelled`, it gets an answer soon, which its sender may
     /// still pass on.
-    #[doc(hidden)]
     fn answer_until(
         self: Arc<Self>,
         sender: Sender,
@@ -78,12 +76,10 @@ pub trait RelayHandler: Send + Sync {
     }
 }
 
-#[doc(hidden)]
 pub fn is_relayed(command: &RemotingCommand) -> bool {
     [CALL, CANCEL].contains(&RequestCode(command.code))
 }
 
-#[doc(hidden)]
 pub fn may_wait(command: &RemotingCommand) -> bool {
     command.code == CALL.0 && command.ext_fields.contains(WAIT_ID)
 }
@@ -91,7 +87,6 @@ pub fn may_wait(command: &RemotingCommand) -> bool {
 /// The waiting calls of one connection, or of all members. They end when this is dropped. Each is charged to the memory
 /// budget, which bounds the table.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Waits(Mutex<BTreeMap<i64, oneshot::Sender<()>>>);
 
 /// Removes a call from its table.

@@ -40,7 +40,6 @@ fn is_header(start: &[u8]) -> bool {
 }
 
 /// Says why a connection is about to end, if it begins with a header that is not believed.
-#[doc(hidden)]
 pub fn warn_of_header(start: &[u8], sender: SocketAddr) {
     static REFUSALS: LazyLock<Mutex<Refusals>> = LazyLock::new(Mutex::default);
     let due = || {
@@ -63,7 +62,6 @@ pub async fn of_client(accepted: Accepted) -> Option<Accepted> {
 }
 
 /// Consumes the header if there is one, and returns the address of the client.
-#[doc(hidden)]
 pub async fn read(stream: &mut Peeked, sender: SocketAddr) -> Option<SocketAddr> {
     let start = timeout(CONNECTION_IDLE_TIMEOUT, stream.peek(BEGINNINGS[0].len()))
         .await

@@ -46,7 +46,6 @@ pub fn plain_body(body: &[u8], sys_flag: i32, bytes_max: usize) -> Option<PlainB
 }
 
 /// Returns a reader that decompresses a body; `None` if its head is damaged, or if it has no known compression.
-#[doc(hidden)]
 pub fn decoder<'a>(
     body: impl Read + Send + 'a,
     sys_flag: i32,
@@ -60,7 +59,6 @@ pub fn decoder<'a>(
 }
 
 /// Returns how much memory a [`decoder`] may hold. Unit: bytes.
-#[doc(hidden)]
 #[must_use]
 pub fn decoder_bytes(sys_flag: i32) -> usize {
     match name(sys_flag) {

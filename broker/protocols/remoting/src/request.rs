@@ -48,14 +48,12 @@ pub fn topic_usage(topic: &str, attribute_changes: &BTreeMap<String, String>) ->
 }
 
 /// Asks what consumer groups would lose with a topic.
-#[doc(hidden)]
 #[must_use]
 pub fn lost_with(topic: &str) -> RemotingCommand {
     topic_usage(topic, &BTreeMap::new()).with_ext("deletion", true)
 }
 
 /// Asks what would be hidden from consumer groups if only this many queues of a topic were readable.
-#[doc(hidden)]
 #[must_use]
 pub fn hidden_by(topic: &str, read_queues: u32) -> RemotingCommand {
     topic_usage(topic, &BTreeMap::new()).with_ext("readQueues", read_queues)
@@ -114,7 +112,6 @@ pub fn consumers(group: &str) -> RemotingCommand {
 }
 
 /// Lists the client ids of a group's consumers. RocketMQ and releases before 0.6.0 leave out those that use gRPC.
-#[doc(hidden)]
 #[must_use]
 pub fn member_ids(group: &str) -> RemotingCommand {
     RemotingCommand::request(RequestCode::GET_CONSUMER_LIST_BY_GROUP)
@@ -191,7 +188,6 @@ pub fn replay_skipped(group: &str, topic: &str, is_dry_run: bool) -> RemotingCom
 
 /// Asks what limits a replay of a topic, or of one queue, from a time in ms since 1970. It extends the search by time, so
 /// RocketMQ and earlier releases answer too, but without the body: [`body::ReplayLimits`].
-#[doc(hidden)]
 #[must_use]
 pub fn replay_limits(topic: &str, queue_id: Option<u32>, time_ms: u64) -> RemotingCommand {
     RemotingCommand::request(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP)
@@ -202,7 +198,6 @@ pub fn replay_limits(topic: &str, queue_id: Option<u32>, time_ms: u64) -> Remoti
 }
 
 /// Asks for a page of the undecided transactions: [`body::TransactionPage`].
-#[doc(hidden)]
 #[must_use]
 pub fn list_transactions(selection: &body::TransactionSelection) -> RemotingCommand {
     RemotingCommand::request(RequestCode::RAFTMQ_LIST_TRANSACTIONS)
@@ -210,7 +205,6 @@ pub fn list_transactions(selection: &body::TransactionSelection) -> RemotingComm
 }
 
 /// Decides the transaction of a topic that was listed with this physical offset. The answer is a [`body::Decided`].
-#[doc(hidden)]
 #[must_use]
 pub fn decide_transaction(topic: &str, at: u64, decision: body::Decision) -> RemotingCommand {
     RemotingCommand::request(RequestCode::RAFTMQ_DECIDE_TRANSACTION)
@@ -220,7 +214,6 @@ pub fn decide_transaction(topic: &str, at: u64, decision: body::Decision) -> Rem
 }
 
 /// Lists the lanes, or one of them. The answer is a [`body::LaneList`].
-#[doc(hidden)]
 #[must_use]
 pub fn list_lanes(lane: Option<&str>) -> RemotingCommand {
     RemotingCommand::request(RequestCode::RAFTMQ_LIST_LANES)
@@ -228,14 +221,12 @@ pub fn list_lanes(lane: Option<&str>) -> RemotingCommand {
 }
 
 /// Opens, closes or stops a lane.
-#[doc(hidden)]
 #[must_use]
 pub fn change_lane(change: &body::LaneChange) -> RemotingCommand {
     RemotingCommand::request(RequestCode::RAFTMQ_CHANGE_LANE).with_body(body::encode(change))
 }
 
 /// Hands some messages of a stopped lane to its base. The answer is a [`body::HandedOver`].
-#[doc(hidden)]
 #[must_use]
 pub fn hand_over_lane(lane: &str) -> RemotingCommand {
     RemotingCommand::request(RequestCode::RAFTMQ_HAND_OVER_LANE).with_ext("lane", lane)

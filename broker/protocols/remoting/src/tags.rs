@@ -69,7 +69,6 @@ impl TagExpression {
     }
 
     /// Returns the hashes of the tags, sorted.
-    #[doc(hidden)]
     #[must_use]
     pub fn codes(&self) -> &[i64] {
         &self.codes

@@ -79,7 +79,6 @@ pub struct Gap {
 
 /// Where a log has left the history of another group, at a restore, a recovery or a forced promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct BranchPoint {
     pub physical: u64,
     /// The time of the last message that both have, and that at which the new group began. It has no moment in between.

@@ -153,7 +153,6 @@ impl Outline {
     }
 
     /// Returns where the log in the bucket ends, with the checksum there.
-    #[doc(hidden)]
     #[must_use]
     pub fn last_boundary(&self) -> Option<Boundary> {
         self.head.map(|head| head.at)

@@ -26,7 +26,6 @@ pub struct Replay {
 
 /// A step of a replay.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Replayed {
     /// An entry with this store time is applied next. Unit: ms since 1970.
     Entry(u64),

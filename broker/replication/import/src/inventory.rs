@@ -10,7 +10,6 @@ use crate::catalog::{Catalog, Report};
 /// What an import would take over.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Inventory {
     #[serde(flatten)]
     pub report: Report,

@@ -17,7 +17,6 @@ const FIRST_BYTES: u64 = 1 << 20;
 
 /// The point from which a log is that of a new group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Branch {
     /// Address of its first own entry.
     pub physical: u64,

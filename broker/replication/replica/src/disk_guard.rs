@@ -104,7 +104,6 @@ impl DiskGuard {
     }
 
     /// Returns the free space of the log's file system, as members report it to each other.
-    #[doc(hidden)]
     pub fn free_bytes(&self) -> u64 {
         self.free_bytes.load(Ordering::Relaxed)
     }
@@ -134,7 +133,6 @@ impl DiskGuard {
     }
 
     /// Records where the watermark is on the log's file system, which has just been measured.
-    #[doc(hidden)]
     pub fn note_log_space(&self, log: &CommitLog, space: DiskSpace, config: &BrokerConfig) {
         self.free_bytes
             .store(space.available_bytes, Ordering::Relaxed);

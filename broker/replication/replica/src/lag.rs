@@ -2,7 +2,6 @@
 //!
 //! Each function locks the state for one topic at most.
 
-#[doc(hidden)]
 pub mod lanes;
 mod unread_lite;
 
@@ -16,7 +15,6 @@ use raftmq_state::{
 
 use raftmq_store::StoreError;
 
-#[doc(hidden)]
 pub use self::unread_lite::{unbegun_lite_topics, unread_lite_topics};
 use crate::machine::Machine;
 

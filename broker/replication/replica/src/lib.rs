@@ -7,7 +7,6 @@ pub mod branch;
 mod checked_read;
 pub mod checkpoint;
 pub mod disk_guard;
-#[doc(hidden)]
 pub mod fuzzing;
 mod kept;
 pub mod lag;

@@ -44,7 +44,6 @@ pub(crate) fn newest_time(last_ms: u64, next_ms: u64) -> u64 {
 
 /// To be called before taking a lock under which the state is read. With the feature `checked-locks`, it panics if this
 /// thread holds the state lock: two threads that take both locks in opposite orders can deadlock.
-#[doc(hidden)]
 #[track_caller]
 #[inline]
 pub fn check_lock_order() {

@@ -80,7 +80,6 @@ impl From<ProposeError> for SubmitError {
 
 /// How soon a client needs the outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Urgency {
     /// Any delay lowers its rate.
     High,

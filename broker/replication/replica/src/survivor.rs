@@ -181,7 +181,6 @@ impl Survivor {
     ///
     /// # Errors
     /// When the log cannot be read.
-    #[doc(hidden)]
     pub fn reaches(&self, end: Boundary) -> Result<bool, StoreError> {
         self.survey.has_all_of(&LogEnd {
             physical: end.physical,

@@ -85,7 +85,6 @@ pub struct ArchiveService {
 }
 
 impl ArchiveService {
-    #[doc(hidden)]
     pub fn new(node: Arc<Node>) -> Self {
         let replica = (Arc::clone(&node.machine), Arc::clone(&node.consensus));
         let clock = Arc::new(StoreTime(Arc::clone(&node.time)));
@@ -168,7 +167,6 @@ impl ArchiveService {
         self.present_status()
     }
 
-    #[doc(hidden)]
     pub fn present_status(&self) -> Option<ArchiveStatus> {
         match &self.archiver {
             Ok(archiver) => archiver.as_ref().map(Archiver::status),
@@ -249,7 +247,6 @@ impl ArchiveService {
     }
 
     /// Returns the background tasks.
-    #[doc(hidden)]
     pub fn tasks(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {
         vec![Box::pin(Arc::clone(self).run())]
     }

@@ -43,7 +43,6 @@ pub enum Sender {
 
 /// What the absence of a broker name means for the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Absence {
     /// It is a member of the catalog that was in service, or has not finished its drain.
     Awaited,

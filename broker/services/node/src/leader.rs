@@ -29,7 +29,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(160);
 
 /// What has become of one try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Tried {
     /// A leader has carried the request out or refused it, and the next one would say the same.
     Answered,
@@ -41,7 +40,6 @@ pub enum Tried {
 
 /// Whether a request is repeated after an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Repeat {
     Never,
     /// Carrying it out twice does no harm.
@@ -87,7 +85,6 @@ impl Policy {
 
 /// The end of a request's way.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Reached<T> {
     /// Of the last try.
     pub answer: T,
@@ -105,7 +102,6 @@ pub struct LeaderRouter {
 }
 
 impl LeaderRouter {
-    #[doc(hidden)]
     pub fn new(node: Arc<Node>, budget: Arc<Budget>) -> Self {
         Self {
             node,

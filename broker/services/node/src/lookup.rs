@@ -222,7 +222,6 @@ pub fn poppers_of<'a>(state: &State, retry: &'a str) -> impl Iterator<Item = (&'
 
 /// Fails while `%RETRY%a_b` has retries of topic `b` for group `a`. Rights on group `a_b` cover that topic, and tools
 /// delete it with that group. So every way to delete or hide its messages must pass this check.
-#[doc(hidden)]
 pub fn refuse_owed_retries(state: &State, retry: &str) -> Result<(), Error> {
     let queues = || {
         (0..).zip(

@@ -10,7 +10,6 @@ const COMMANDS_AT_A_TIME: usize = 256;
 
 impl Node {
     /// Proposes commands together, so that they share log entries. After an error, any of them may have been applied.
-    #[doc(hidden)]
     pub async fn propose_all(&self, commands: Vec<Command>) -> Result<(), Error> {
         let mut commands = commands.into_iter();
         while commands.len() > 0 {

@@ -129,7 +129,6 @@ impl Announcement {
 
 impl Listener<'_> {
     /// Waits for an arrival. `None` means that its announcement was dropped.
-    #[doc(hidden)]
     pub async fn next(&mut self) -> Option<Arrival> {
         (&mut self.told).await.ok()
     }

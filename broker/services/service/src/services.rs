@@ -112,7 +112,6 @@ pub struct Services {
     pub auth: Arc<AuthService>,
     pub catalog: Arc<CatalogService>,
     pub clients: Arc<ClientService>,
-    #[doc(hidden)]
     pub lanes: Arc<LaneService>,
     pub leader: LeaderRouter,
     pub locks: Arc<LockService>,

@@ -36,7 +36,6 @@ const RECORD_BYTES: usize = 64;
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::FromRepr,
 )]
 #[repr(u8)]
-#[non_exhaustive]
 pub enum Kind {
     /// The one record, without a name, that says who numbers the changes.
     Owner = 1,
@@ -55,7 +54,6 @@ pub enum Kind {
 /// Orders the values of a record. The default is that of a record that does not exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "[u64; 3]", into = "[u64; 3]")]
-#[non_exhaustive]
 pub struct Version {
     /// Tells catalogs apart that were founded independently. The older one has the higher value.
     pub lineage: u64,
@@ -82,7 +80,6 @@ impl From<Version> for [u64; 3] {
 
 /// One object of the catalog. Its value may contain secrets, so that is never printed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Record {
     pub kind: Kind,
     pub name: String,
@@ -134,7 +131,6 @@ impl Record {
 /// What a broker name that is not a member of a catalog does about that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::FromRepr)]
 #[repr(u8)]
-#[non_exhaustive]
 pub enum Intent {
     #[default]
     None = 0,

@@ -28,7 +28,6 @@ use crate::{
 
 /// Where in this log a group began to consume a topic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Start {
     pub physical_offset: u64,
     /// Unit: ms since 1970.
@@ -37,7 +36,6 @@ pub struct Start {
 
 /// When a group began to consume a topic under another broker name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AdoptedStart {
     pub broker_name: String,
     /// By this group's clock. Unit: ms since 1970.
@@ -86,7 +84,6 @@ impl Start {
 
 /// A command for what groups are owed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ClaimChange {
     /// For each group and topic, sets the adopted start or removes it. The topic need not exist yet.
     Adopt(Vec<(String, String, Option<AdoptedStart>)>),
@@ -110,7 +107,6 @@ pub enum ClaimChange {
         offsets: Vec<u64>,
     },
     /// Drops the record of a lane, if it was closed at this address.
-    #[doc(hidden)]
     EndLane { lane: String, closed: u64 },
 }
 

@@ -27,7 +27,6 @@ const ROW_BYTES: usize = 64;
 
 /// The row of a pack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Pack {
     /// Queue offset of the first message.
     pub first: u64,
@@ -45,7 +44,6 @@ pub struct Pack {
 
 /// What is recorded of one queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeptQueue {
     /// Messages below this offset are deleted.
     pub floor: u64,
@@ -63,7 +61,6 @@ pub struct Kept {
 
 /// A message that was copied into a pack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Packed {
     /// Its unit in its own queue.
     pub original: Appended,
@@ -75,7 +72,6 @@ pub struct Packed {
 
 /// The effects of entries on [`Kept`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeptOutput {
     pub messages: Vec<Packed>,
     /// Numbers of the queues whose floor or packs have changed.

@@ -36,7 +36,6 @@ use crate::{
 
 /// What this log has recorded of a lane.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Lane {
     pub group: String,
     pub base: String,

@@ -85,15 +85,12 @@ pub const LEVEL_LOSSES: u8 = 16;
 pub const LEVEL_LAZY_COMMITS: u8 = 17;
 
 /// Level from which a repeated batch in order costs only its first message an attempt, and a skip discards popped messages.
-#[doc(hidden)]
 pub const LEVEL_RECEIPTS: u8 = 18;
 
 /// Level from which the messages that members with different filters have skipped are counted in the log.
-#[doc(hidden)]
 pub const LEVEL_SKIPS: u8 = 19;
 
 /// Level from which groups can have lanes, and can expire.
-#[doc(hidden)]
 pub const LEVEL_LANES: u8 = 20;
 
 /// Level from which the archive compresses the log.

@@ -26,7 +26,6 @@ mod group;
 pub mod invariant;
 pub mod kept;
 mod key_value;
-#[doc(hidden)]
 pub mod lane;
 pub mod level;
 pub mod limits;
@@ -80,7 +79,6 @@ pub use crate::pop_order::{OrderedBatches, OrderedMessage};
 pub use crate::queue_lock::{QueueLock, QueueLocks};
 pub use crate::redrive::Redrive;
 pub use crate::schedule::ScheduleProgress;
-#[doc(hidden)]
 pub use crate::skip::Unfinished;
 pub use crate::timer::{TimerPlace, Timers};
 pub use crate::topic::{DataVersion, QueueState, Topic, TopicTable};
@@ -131,7 +129,6 @@ pub struct State {
     /// Where groups must continue, until a consumer has followed.
     pub moves: Moves,
     /// Which groups get the marked messages of others.
-    #[doc(hidden)]
     pub lanes: lane::Lanes,
 }
 
@@ -153,7 +150,6 @@ impl State {
 
     /// Index of the first entry after the one that raised the level to 21 or more. Releases below that level cannot read
     /// a compressed archive, nor the log from here on.
-    #[doc(hidden)]
     pub fn compressible_from(&self) -> Option<u64> {
         (self.level.0 >= level::LEVEL_COMPRESSION).then_some(self.compressible_from)
     }

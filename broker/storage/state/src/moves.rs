@@ -25,7 +25,6 @@ use crate::{
 /// Why a group moves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::FromRepr)]
 #[repr(u8)]
-#[non_exhaustive]
 pub enum MoveKind {
     /// An administrator has reset the group. It continues exactly at the target.
     Reset = 0,
@@ -58,7 +57,6 @@ impl MoveKind {
 
 /// Where a group must continue in one queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Move {
     /// Larger than that of every earlier move.
     pub id: u64,

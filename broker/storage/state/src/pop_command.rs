@@ -177,7 +177,6 @@ impl Places {
 
 impl PopTake {
     /// Like [`Pop::encode`], for a take that is kept.
-    #[doc(hidden)]
     pub fn encode(&self) -> EncodedCommand {
         let bytes = 64 + self.parts.len() * 96;
         EncodedCommand::build(Tag::Pop, bytes, |out| put_take(out, self))

@@ -144,7 +144,6 @@ impl OrderedBatches {
     /// The offsets that a pop takes again from feature level 18 on, in a group that allows `retries_max` retries. The
     /// same attempt gets what it has taken. Another one gets the batch from its first unacknowledged message on, or
     /// that message alone. Empty if there is no batch.
-    #[doc(hidden)]
     pub fn next_repeat(
         &self,
         (group, topic, queue_id): (&str, &str, u32),
@@ -164,7 +163,6 @@ impl OrderedBatches {
     }
 
     /// The offset after the batch that a group has of a queue.
-    #[doc(hidden)]
     pub fn end_of(&self, (group, topic, queue_id): (&str, &str, u32)) -> Option<u64> {
         Some(self.0.get(group, topic, queue_id)?.next)
     }

@@ -16,7 +16,6 @@ use crate::pop_command::{Pop, PopTake, put_take, read_take};
 
 /// Stores messages and replaces a record, if that is still the expected one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Redrive {
     mark: Mark,
     /// (tags_code, record) of each message.

@@ -25,7 +25,6 @@ const BYTES_MIN: u64 = 1 << 10;
 
 /// What a topic asks for. Unit of the ages: ms.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Retention {
     pub time_ms: Option<u64>,
     pub bytes: Option<u64>,

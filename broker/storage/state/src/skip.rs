@@ -12,7 +12,6 @@ use crate::{
 /// The messages of a topic that a group has popped and has not finished. The group's offsets in that topic do not show
 /// them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Unfinished {
     /// Messages of the topic's own queues that are popped and not acknowledged.
     pub popped: u64,
@@ -24,7 +23,6 @@ pub struct Unfinished {
 impl State {
     /// Counts the pops and retries that [`crate::ClaimChange::Skip`] would discard. The messages after the group's
     /// offsets, which it skips too, are not counted.
-    #[doc(hidden)]
     pub fn unfinished(&self, group: &str, topic: &str) -> Unfinished {
         let popped_in = |topic: &str| {
             let queue_ids = 0..self.topics.queue_count_of(topic);

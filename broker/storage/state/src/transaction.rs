@@ -71,13 +71,11 @@ impl HalfMessages {
     }
 
     /// Returns the offset in the half queue of the given-up half message with this address, if it can still be ended.
-    #[doc(hidden)]
     pub fn given_up_at(&self, physical_offset: u64) -> Option<u64> {
         self.given_up.get(&physical_offset).copied()
     }
 
     /// Returns the lowest address of the given-up half messages that can still be ended.
-    #[doc(hidden)]
     pub fn first_given_up(&self) -> Option<u64> {
         self.given_up.keys().next().copied()
     }

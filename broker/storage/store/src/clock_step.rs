@@ -14,7 +14,6 @@ const NAME: &str = "clock-steps";
 /// Messages that were stored until `until_ms` may have times that are `behind_ms` too early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ClockStep {
     /// Unit: ms since 1970.
     pub until_ms: u64,

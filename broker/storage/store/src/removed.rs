@@ -18,7 +18,6 @@ const MEASURED_AT_A_TIME: usize = 64;
 
 /// What became of a deleted segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Removal {
     /// It was the oldest, and the log is to be purged up to its end.
     GivenUp,

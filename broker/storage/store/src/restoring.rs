@@ -85,7 +85,6 @@ impl Restoring {
 
 /// What a standby is asked to do, or its answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Promotion {
     /// Take the rest of the archive first, unless the bucket does not answer at all.
     IfReachable,

@@ -26,7 +26,6 @@ impl Space {
     }
 
     /// Returns how many bytes are available when the file system has this many free.
-    #[doc(hidden)]
     pub fn unclaimed(&self, free_bytes: u64) -> u64 {
         free_bytes.saturating_sub(self.claimed.load(Ordering::Relaxed))
     }

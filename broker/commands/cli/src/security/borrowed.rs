@@ -10,7 +10,6 @@ use super::{Layers, Settings};
 use crate::output::note;
 
 /// Removes the files that cannot be used here, and says why.
-#[doc(hidden)]
 pub fn usable_tls(tls: ClientOptions) -> ClientOptions {
     without_unusable(tls, &ClientOptions::default())
 }

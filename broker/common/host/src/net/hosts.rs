@@ -39,7 +39,6 @@ pub fn is_absent_host(error: &io::Error) -> bool {
 
 /// Returns whether the hosts file has the domain of this `host:port`, but not the host. On Kubernetes, that is a Service and a
 /// pod that is gone.
-#[doc(hidden)]
 pub async fn is_unlisted_host(address: &str) -> bool {
     let Some(HostsFile(path)) = HostsFile::for_address(address) else {
         return false;

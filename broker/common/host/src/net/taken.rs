@@ -18,7 +18,6 @@ const LISTENS: &str = "0A";
 struct TakenByConnection(io::Error);
 
 /// Adds the cause to the error of binding `address`, if that is in use and nothing listens there.
-#[doc(hidden)]
 #[must_use]
 pub fn explain_bind_error(address: SocketAddr, error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::AddrInUse && has_listener(address) == Some(false) {
@@ -28,7 +27,6 @@ pub fn explain_bind_error(address: SocketAddr, error: io::Error) -> io::Error {
 }
 
 /// Returns whether [`explain_bind_error`] has added that cause.
-#[doc(hidden)]
 #[must_use]
 pub fn is_taken_by_connection(error: &io::Error) -> bool {
     error

@@ -13,7 +13,6 @@ use crate::advice::shell_word;
 /// What one broker offers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Entrance {
     /// Its `remotingListenPort`.
     pub access_port: Option<u16>,

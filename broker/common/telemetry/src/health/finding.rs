@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// How a cluster is doing, from best to worst.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Verdict {
     Healthy,
     /// Nothing wrong was found, but a part could not be checked.
@@ -51,7 +50,6 @@ impl Verdict {
 /// Whose business a finding is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Scope {
     /// Whether brokers and name servers work. Only these findings should hold up a restart.
     #[default]
@@ -102,7 +100,6 @@ impl Scope {
 /// The causes beside [those of one node](crate::problem::Reason). If an alert reports a cause, it has the same name after
 /// `Raftmq`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Cause {
     ArchiveGap,
     ArchiveLagging,
@@ -171,7 +168,6 @@ impl Cause {
 /// The JSON names are part of the interfaces of `/status` and `raftmq health`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Finding {
     /// The name of a cause, which may be one of a later release.
     pub reason: String,

@@ -15,7 +15,6 @@ const TOPICS_MAX: usize = 3;
 /// What the leader of one broker name finds wrong with a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct GroupTrouble {
     /// The name of a [`Cause`].
     pub reason: String,
@@ -49,7 +48,6 @@ impl GroupTrouble {
     }
 
     /// Whether it can be harmless. A broker reports those apart, because earlier releases take every trouble for a problem.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_note(&self) -> bool {
         let notes = [

@@ -28,7 +28,6 @@ pub(super) struct Witnesses {
 /// A broker name. The JSON names are part of the interface of `raftmq health`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NameView {
     pub cluster: String,
     pub broker: String,
@@ -44,7 +43,6 @@ pub struct NameView {
 /// A broker.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct MemberView {
     /// Such as `n0`. A broker that has not told its name is called by its address.
     pub name: String,

@@ -12,7 +12,6 @@ const SHOWN_MAX: usize = 10;
 /// The refusals of one quota at one broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct QuotaTrouble {
     /// The configuration key of the quota.
     pub key: String,

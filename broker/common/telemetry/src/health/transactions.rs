@@ -15,7 +15,6 @@ const TOPICS_MAX: usize = 3;
 /// The transactions of a producer group in a topic that hang under one broker name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TransactionTrouble {
     /// Both names are empty if the reader may not see the topic.
     pub producer_group: String,

@@ -12,7 +12,6 @@ use super::{
 
 /// One attempt to ask a broker.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Contact {
     /// The `brokerId` under which the name servers list the address, if they do.
     pub broker_id: Option<i64>,
@@ -32,7 +31,6 @@ pub struct Contact {
 
 /// The attempts to ask the brokers of one name. Without any, no broker of the name is known to run.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct NameSurvey {
     pub cluster: String,
     pub name: String,
@@ -52,7 +50,6 @@ impl NameSurvey {
 
 /// Whether the name servers have told which brokers there are.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Listing {
     Known,
     /// The brokers are known in another way.
@@ -68,7 +65,6 @@ pub enum Listing {
 
 /// All that was asked about a cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Survey {
     pub listing: Listing,
     pub names: Vec<NameSurvey>,
@@ -173,7 +169,6 @@ impl Survey {
 
 /// The health of a cluster. The JSON names are part of the interface of `raftmq health`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct View {
     pub verdict: Verdict,
     /// The worst first.
@@ -186,7 +181,6 @@ pub struct View {
 
 impl View {
     /// Keeps the problems of these scopes, and judges by them alone.
-    #[doc(hidden)]
     pub fn keep_only(&mut self, scopes: &[Scope]) {
         // A leader that has not looked at its groups has not looked at its archive either.
         let is_doubt =

@@ -10,7 +10,6 @@ use crate::{problem::Problem, status::RaftStatus};
 /// Brokers of other releases may tell less.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Vitals {
     /// 0 for a broker of RocketMQ.
     pub node_id: u64,
@@ -66,7 +65,6 @@ pub struct Vitals {
     pub quota_troubles: Vec<QuotaTrouble>,
     /// If they were asked for, its busy intervals of the last minutes: the number of each, the messages stored and
     /// delivered in it, and the median and the 99th percentile of the send latency in µs.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub samples: Vec<[u64; 5]>,
 }
@@ -74,7 +72,6 @@ pub struct Vitals {
 /// A member of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Seat {
     pub id: u64,
     /// Its address for other members; empty if unknown.
@@ -92,7 +89,6 @@ impl Seat {
 /// Another member, as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Peer {
     pub id: u64,
     pub lag_entries: u64,
@@ -112,7 +108,6 @@ impl Default for Peer {
 /// How busy a broker is.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Load {
     /// Messages over the last ten seconds.
     pub put_per_second: f64,
@@ -128,7 +123,6 @@ pub struct Load {
 /// The messages of a broker name that consumers cannot get yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Waiting {
     pub delayed: u64,
     pub timers: u64,

@@ -69,7 +69,6 @@ impl HealthMetrics {
     }
 
     /// The same for the digest of its value in force.
-    #[doc(hidden)]
     pub fn set_in_force_digest(&self, key: &str, digest: &str) {
         set_digest(&self.in_force_digests, key, digest);
     }

@@ -73,7 +73,6 @@ impl TlsMetrics {
     }
 
     /// Records the names and addresses that the certificate in a file is for.
-    #[doc(hidden)]
     pub fn hosts(&self, key: &str, hosts: &[String]) {
         if key == "tls.server.certPath" {
             *self
@@ -84,7 +83,6 @@ impl TlsMetrics {
     }
 
     /// Whether the certificate for clients is valid for a host; `None` without such a certificate.
-    #[doc(hidden)]
     #[must_use]
     pub fn certifies(&self, host: &str) -> Option<bool> {
         let names = self

@@ -202,7 +202,6 @@ pub trait AdminOps: Send + Sync {
     }
 
     /// Returns how many queues of a topic must be readable for the consumer groups to get all that they are owed.
-    #[doc(hidden)]
     fn read_queues_needed<'a>(
         &'a self,
         _topic: &'a str,
@@ -211,13 +210,11 @@ pub trait AdminOps: Send + Sync {
     }
 
     /// Returns what a group has to do with lanes, like [`topic`](Self::topic).
-    #[doc(hidden)]
     fn view_lane<'a>(&'a self, _group: &'a str) -> BoxFuture<'a, Result<LaneView, AdminError>> {
         Box::pin(async { Ok(LaneView::default()) })
     }
 
     /// Opens or closes a lane, if this node leads. Idempotent.
-    #[doc(hidden)]
     fn change_lane(&self, _change: LaneChange) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async { Err(AdminError::Invalid("this node has no lanes".to_owned())) })
     }

@@ -13,7 +13,6 @@ const CLIENT: &str = "client";
 const BYTES_MAX: usize = 512;
 
 /// What the first bytes of a connection contain.
-#[doc(hidden)]
 #[derive(Debug, PartialEq)]
 pub enum Preamble {
     Absent,

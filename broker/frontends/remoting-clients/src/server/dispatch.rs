@@ -435,7 +435,6 @@ async fn try_once(
 
 /// Handles a request of this process as if a client had sent it. The request is completed even if the caller
 /// is cancelled, for example because a browser disconnects.
-#[doc(hidden)]
 pub fn call<'a>(
     broker: &'a Arc<Broker>,
     caller: Caller,
@@ -460,7 +459,6 @@ async fn call_in_task(
 
 /// Like [`call`], but always answered by the leader, even if any replica could. Returns `None` without a
 /// leader.
-#[doc(hidden)]
 pub fn call_leader<'a>(
     broker: &'a Arc<Broker>,
     caller: Caller,

@@ -18,7 +18,6 @@ mod remoting;
 mod throttle;
 
 pub use connection::{Connection, InFlight};
-#[doc(hidden)]
 pub use dispatch::{call, call_leader};
 pub use forwarded::ForwardedRequests;
 pub use ports::serve as serve_further_ports;

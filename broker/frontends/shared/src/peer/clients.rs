@@ -23,7 +23,6 @@ pub const MEMBER_CONSUMERS: RequestCode = RequestCode(0x5261);
 /// Nor is this one. Members know it from feature level 19 on.
 pub const MEMBER_FILTERS: RequestCode = RequestCode(0x526D);
 /// Nor is this one. Members know it from feature level 20 on.
-#[doc(hidden)]
 pub const MEMBER_USED_GROUPS: RequestCode = RequestCode(0x526E);
 
 /// Field of [`MEMBER_CONSUMERS`]: it asks for the answer that a tool gets, and not only for the ids.
@@ -34,7 +33,6 @@ const DETAIL_LEVEL: u8 = 18;
 const DETAIL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the client ids of a group's members at all brokers of this name, whichever protocol they use.
-#[doc(hidden)]
 pub fn member_ids<'a>(
     broker: &'a Broker,
     asked: Authorized<'a, ListConsumers<'a>>,
@@ -145,7 +143,6 @@ pub fn answer_filters(
     Some(response.with_body(body::encode(&filters)))
 }
 
-#[doc(hidden)]
 pub fn answer_used_groups(
     broker: &Broker,
     member: &Caller,

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 pub const NEWEST_MESSAGE: &str = "newestMessageMs";
 
 /// Field in the request 906: the broker id of a slave that has just failed to reach the address in the last response.
-#[doc(hidden)]
 pub const CUT_OFF_SLAVE: &str = "cutOffSlave";
 
 /// Body of the response to 907.

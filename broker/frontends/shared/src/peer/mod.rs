@@ -1,35 +1,22 @@
 //! Requests between the members of a group, which travel on the Raft port. Each file has both ends of one subject: it
 //! encodes the questions of a service, and decodes them for the same service of the other member.
 
-#[doc(hidden)]
 pub mod clients;
 pub mod discovery;
-#[doc(hidden)]
 pub mod envelope;
-#[doc(hidden)]
 pub mod ha_status;
-#[doc(hidden)]
 pub mod log;
-#[doc(hidden)]
 pub mod members;
-#[doc(hidden)]
 pub mod membership;
 pub mod name_holder;
 mod names;
-#[doc(hidden)]
 pub mod offsets;
-#[doc(hidden)]
 pub mod pops;
-#[doc(hidden)]
 pub mod registry;
-#[doc(hidden)]
 pub mod reply;
-#[doc(hidden)]
 pub mod report;
 mod settings;
-#[doc(hidden)]
 pub mod trace;
-#[doc(hidden)]
 pub mod transactions;
 
 use std::{net::SocketAddr, sync::Arc};

@@ -14,7 +14,6 @@ use tokio::time::{sleep, timeout};
 use crate::broker::Broker;
 
 /// Field of request 906 that asks for a [`GroupCard`], and of the answer that has it, or is empty.
-#[doc(hidden)]
 pub const GROUP_CARD: &str = "raftGroup";
 
 /// How long the start of a group that was never restored or recovered waits for silent servers.

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// The body of [`crate::RequestCode::RAFTMQ_CATALOG`]. Each may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
-#[non_exhaustive]
 pub enum CatalogRequest {
     Status,
     /// Asks how far an ordered topic is from the queues that it is to have.
@@ -45,7 +44,6 @@ pub enum CatalogRequest {
 /// Whether a topic must be there already.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Presence {
     #[default]
     Any,
@@ -56,7 +54,6 @@ pub enum Presence {
 /// A change of a topic under all broker names. What is not given stays.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TopicPatch {
     pub topic: String,
     pub presence: Presence,
@@ -77,7 +74,6 @@ pub struct TopicPatch {
 /// Each request fills the fields that concern it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct CatalogAnswer {
     /// `None` without a catalog.
     pub owner: Option<String>,
@@ -94,7 +90,6 @@ pub struct CatalogAnswer {
 /// How a broker name stands to the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct CatalogName {
     pub name: String,
     /// `current`, `behind`, `joining`, `outside`, `drained` or `unreachable`.
@@ -107,7 +102,6 @@ pub struct CatalogName {
 /// The queues of an ordered topic, by broker name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct ResizeStatus {
     pub topic: String,
     /// `preparing`, `sealed`, `switched` or `done`.
@@ -125,7 +119,6 @@ impl ResizeStatus {
 /// What would change under some broker name if all had one catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct CatalogDifference {
     /// `user`, `group`, `mode`, `topic` or `broker`.
     pub kind: String,

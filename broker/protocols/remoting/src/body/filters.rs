@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// The answer to [`crate::RequestCode::RAFTMQ_DESCRIBE_FILTERS`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct GroupFilters {
     pub members: Vec<MemberFilters>,
     /// The topics for which members that share offsets have different filters.
@@ -19,7 +18,6 @@ pub struct GroupFilters {
 /// A connected consumer, as its own heartbeats describe it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct MemberFilters {
     pub client_id: String,
     pub address: String,
@@ -31,7 +29,6 @@ pub struct MemberFilters {
 /// A filter for a topic. Tags are in ascending order, and a long expression is cut.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TopicFilter {
     pub topic: String,
     /// `TAG` or `SQL92`.
@@ -53,7 +50,6 @@ impl TopicFilter {
 /// The messages that the members with one filter have passed while others subscribed to them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct SkippedMessages {
     pub topic: String,
     /// The filter that has skipped them. The type `SEVERAL` stands for the filters that have no record of their own.
@@ -71,7 +67,6 @@ pub struct SkippedMessages {
 /// The answer to [`crate::RequestCode::RAFTMQ_REPLAY_SKIPPED`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct SkippedReplay {
     /// The skipped messages that the replay is for.
     pub skipped: u64,
@@ -87,7 +82,6 @@ pub struct SkippedReplay {
 /// How a replay moves a group in one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct ReplayedQueue {
     pub queue_id: u32,
     /// The committed offset, if there is one.

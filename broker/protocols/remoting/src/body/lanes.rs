@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// The body of [`crate::RequestCode::RAFTMQ_CHANGE_LANE`]. Each change can be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum LaneChange {
     Open {
         base: String,
@@ -36,7 +35,6 @@ impl LaneChange {
 /// The answer to [`crate::RequestCode::RAFTMQ_LIST_LANES`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct LaneList {
     pub lanes: Vec<LaneStatus>,
     /// The groups that were lanes, and have ended.
@@ -46,7 +44,6 @@ pub struct LaneList {
 /// A lane under one broker name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct LaneStatus {
     pub lane: String,
     pub base: String,
@@ -78,7 +75,6 @@ pub struct LaneStatus {
 /// The answer to [`crate::RequestCode::RAFTMQ_HAND_OVER_LANE`], which takes a limited number of messages at a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct HandedOver {
     /// Messages and retries that the base has got.
     pub messages: u64,

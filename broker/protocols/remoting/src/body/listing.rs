@@ -7,7 +7,6 @@ use super::TopicConfig;
 /// Selects the newest messages of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct MessageSelection {
     pub queue_id: Option<u32>,
     /// Stored at this time or later. Unit: ms since 1970.
@@ -25,7 +24,6 @@ pub struct MessageSelection {
 /// The answer to `RAFTMQ_LIST_MESSAGES`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct MessageList {
     /// Newest first.
     pub messages: Vec<ListedMessage>,
@@ -40,7 +38,6 @@ pub struct MessageList {
 /// A message in a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct ListedMessage {
     pub physical_offset: u64,
     pub queue_id: u32,
@@ -63,7 +60,6 @@ pub struct ListedMessage {
 /// A row of the answer to `RAFTMQ_LIST_GROUP_TOTALS`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct GroupTotals {
     pub name: String,
     /// Messages that it has not consumed, including retries.
@@ -99,7 +95,6 @@ pub struct GroupTotals {
 /// The traffic and the lag of a topic or a consumer group in one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TrendPoint {
     /// Number of the interval since 1970.
     pub at: u64,
@@ -119,7 +114,6 @@ impl TrendPoint {
 /// Selects the topics for `RAFTMQ_LIST_TOPIC_TOTALS`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TopicSelection {
     pub topics: Vec<String>,
     /// How many of the busiest topics to add.
@@ -133,7 +127,6 @@ pub struct TopicSelection {
 /// A row of the answer to `RAFTMQ_LIST_TOPIC_TOTALS`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TopicTotals {
     pub config: TopicConfig,
     /// Messages stored since it was created.
@@ -159,7 +152,6 @@ pub struct TopicTotals {
 /// A queue, possibly with the progress of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct QueueTotals {
     pub queue_id: u32,
     /// Offset of the oldest message that still exists.
@@ -178,7 +170,6 @@ pub struct QueueTotals {
 /// Selects the dead letters for `RAFTMQ_REDRIVE`. Those that were redriven before are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct RedriveSelection {
     /// Physical offsets; `None` for all.
     pub chosen: Option<Vec<u64>>,
@@ -191,7 +182,6 @@ pub struct RedriveSelection {
 /// The answer to `RAFTMQ_REDRIVE`, which sends a limited number at a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct RedriveProgress {
     pub sent: u64,
     /// Those of the selection that remain.

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// The body of the answer to [`crate::request::replay_limits`]. Times are ms since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct ReplayLimits {
     /// Set if deleted messages may have been stored since the time. None of them was stored later than this.
     pub deleted_until_ms: Option<u64>,

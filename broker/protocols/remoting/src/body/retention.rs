@@ -10,7 +10,6 @@ pub const ACCEPT_LOSS: &str = "accept.loss";
 /// The answer to [`crate::RequestCode::RAFTMQ_TOPIC_USAGE`]. The bytes of more than a million messages are an estimate at first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TopicUsage {
     pub messages: u64,
     pub bytes: u64,
@@ -19,24 +18,20 @@ pub struct TopicUsage {
     /// How many messages would go if the attributes of the request were set.
     pub would_delete: u64,
     /// What consumer groups would lose by the change that the request describes; `None` from releases before 0.5.0.
-    #[doc(hidden)]
     pub losses: Option<Vec<GroupLoss>>,
     /// How many queues must be readable for the groups to get all that they are owed.
-    #[doc(hidden)]
     pub read_queues_needed: Option<u32>,
 }
 
 /// Messages that a consumer group has not consumed, and that a change deletes or hides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct GroupLoss {
     /// Empty for all the groups that the caller may not see.
     pub group: String,
     pub messages: u64,
 }
 
-#[doc(hidden)]
 impl GroupLoss {
     /// Most groups that [`Self::list`] names.
     const LISTED_MAX: usize = 10;
@@ -79,7 +74,6 @@ impl GroupLoss {
 /// Somebody who needs the newest messages of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Holder {
     /// A consumer group or a setting, in words.
     pub name: String,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// The messages with one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Traces {
     /// Oldest first.
     pub messages: Vec<MessageTrace>,
@@ -61,7 +60,6 @@ impl Traces {
 /// One message that a producer has sent, with all its copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct MessageTrace {
     pub broker: String,
     pub message_id: String,
@@ -113,7 +111,6 @@ impl MessageTrace {
 /// Whether a message has arrived, or why not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum TraceState {
     NotDue,
     Recalled,
@@ -171,7 +168,6 @@ impl TraceState {
 /// Where a message is for one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TraceOutcome {
     /// Empty if it holds for all groups.
     pub group: String,
@@ -200,7 +196,6 @@ impl TraceOutcome {
 /// A step in the life of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TraceEvent {
     /// Unit: ms since 1970.
     pub time_ms: u64,

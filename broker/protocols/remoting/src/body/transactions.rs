@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// The body of [`crate::RequestCode::RAFTMQ_LIST_TRANSACTIONS`]. An empty field selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TransactionSelection {
     pub ids: Vec<String>,
     pub topic: String,
@@ -23,7 +22,6 @@ pub struct TransactionSelection {
 /// A place in the list. The open transactions come first, and each kind has the oldest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TransactionCursor {
     pub among_given_up: bool,
     /// An offset in the queue of the half messages, or in that of the given-up ones.
@@ -43,7 +41,6 @@ impl TransactionCursor {
 /// The answer to [`crate::RequestCode::RAFTMQ_LIST_TRANSACTIONS`]. A page may be empty although more follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct TransactionPage {
     pub rows: Vec<Undecided>,
     /// How many new transactions were left out.
@@ -56,7 +53,6 @@ pub struct TransactionPage {
 /// A transaction that can still be committed or rolled back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Undecided {
     /// The unique key of its message, which the producer knows as the message id. Without one, its offset message id.
     pub id: String,
@@ -75,7 +71,6 @@ pub struct Undecided {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum TransactionState {
     /// Its first check is not due yet, so its producer may still be working on it.
     New,
@@ -100,7 +95,6 @@ impl TransactionState {
 /// What an administrator does with a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Decision {
     /// Its producers are asked now. One that was given up is opened again for that.
     Check,
@@ -129,7 +123,6 @@ impl Decision {
 /// The answer to [`crate::RequestCode::RAFTMQ_DECIDE_TRANSACTION`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Decided {
     Committed,
     /// It was committed, but its topic has the message already and deduplicates.

@@ -154,7 +154,6 @@ impl Archiver {
     }
 
     /// Returns this group's timeline and its end, as this node has last seen them.
-    #[doc(hidden)]
     pub fn last_end(&self) -> Option<(String, Boundary)> {
         let known = self.known.borrow();
         let outline = known.outline.as_ref()?;

@@ -498,7 +498,6 @@ impl Consensus {
     }
 
     /// Has `objection` asked before each snapshot that this node sends.
-    #[doc(hidden)]
     pub fn guard_snapshots(&self, objection: SnapshotObjection) {
         self.snapshot_guard.set(objection);
     }

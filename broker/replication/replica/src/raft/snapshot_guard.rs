@@ -14,7 +14,6 @@ use tokio::time::sleep;
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns why the member with this node id must not get a snapshot now, if there is a reason.
-#[doc(hidden)]
 pub type SnapshotObjection = Box<dyn Fn(u64) -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
 /// Allows every snapshot until it is given an objection.

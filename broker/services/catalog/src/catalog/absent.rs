@@ -14,7 +14,6 @@ use super::{CatalogService, members::no_name_server};
 
 /// What a leader knows about the catalog without asking anybody.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct CatalogSummary {
     pub members: Vec<String>,
     /// Whether the own name is among them.

@@ -54,7 +54,6 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-#[doc(hidden)]
 pub use self::topics::wanted_config;
 pub use self::{absent::CatalogSummary, requests::AskCatalog};
 pub(crate) use self::{
@@ -69,7 +68,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(2);
 const PUSHES_MAX: usize = 8;
 
 /// What the catalog needs of this name's topics and groups.
-#[doc(hidden)]
 pub trait Tables: Debug + Send + Sync {
     /// Deletes a topic or group, with what belongs only to it.
     fn remove(&self, deletion: Deletion) -> BoxFuture<'_, Result<(), Error>>;
@@ -135,7 +133,6 @@ struct Known {
 }
 
 impl CatalogService {
-    #[doc(hidden)]
     pub fn new(
         node: Arc<Node>,
         registry: Arc<dyn Registry>,
@@ -178,7 +175,6 @@ impl CatalogService {
     }
 
     /// Returns why the last round of this leader has failed, and the topics that it is resizing.
-    #[doc(hidden)]
     pub fn troubles(&self) -> (Option<String>, Vec<String>) {
         let known = self.known();
         (known.trouble.clone(), known.waits.keys().cloned().collect())
@@ -213,7 +209,6 @@ impl CatalogService {
     }
 
     /// Runs for as long as the process does.
-    #[doc(hidden)]
     pub async fn run(self: Arc<Self>) {
         futures::future::join(self.run_rounds(), quotas::follow(&self.node)).await;
     }

@@ -417,7 +417,6 @@ pub(super) fn command(state: &State, own: &str, topic: &str) -> Option<Command> 
 }
 
 /// Returns what a topic is to be under this name once a resize is over.
-#[doc(hidden)]
 pub fn wanted_config(state: &State, own: &str, topic: &str) -> Option<TopicConfig> {
     let record: TopicRecord = records::read(state, Kind::Topic, topic)?;
     let place = record

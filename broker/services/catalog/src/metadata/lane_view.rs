@@ -11,9 +11,7 @@ use raftmq_state::{
 use super::{GetGroup, MetadataService};
 
 /// A group as a lane and as a base.
-#[doc(hidden)]
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct LaneView {
     /// Whether this broker name has the feature level.
     pub is_supported: bool,
@@ -27,7 +25,6 @@ pub struct LaneView {
 }
 
 impl MetadataService {
-    #[doc(hidden)]
     pub fn view_lane(&self, asked: Authorized<'_, GetGroup<'_>>) -> LaneView {
         let (name, state) = (asked.into_inner().group, self.node.machine.state());
         if state.level() < LEVEL_LANES {

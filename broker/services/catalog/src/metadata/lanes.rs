@@ -26,7 +26,6 @@ impl Operation for ChangeLane {
 
 impl MetadataService {
     /// Returns once this broker name has applied the change.
-    #[doc(hidden)]
     pub async fn change_lane(&self, asked: Authorized<'_, ChangeLane>) -> Result<(), Error> {
         let (invalid, lane) = (
             |text| Error::new(Cause::InvalidArgument, text),

@@ -19,7 +19,6 @@ use super::{MetadataService, removal::retry_topics_of_pair};
 
 /// Deletes what this broker name has about a group in a topic: offsets, popped messages and their retries.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct DeleteOffsets<'a> {
     pub group: &'a str,
     pub topic: &'a str,
@@ -37,7 +36,6 @@ impl<'a> DeleteOffsets<'a> {
     }
 
     /// Returns the error for a group whose members still read the topic.
-    #[doc(hidden)]
     pub fn refusal_for_members(&self) -> Error {
         let Self { group, topic, .. } = self;
         let text = format!(

@@ -30,7 +30,6 @@ pub use self::{
     table::{Listing, Page, Table},
     topics::{GetTopic, ListTopics, PutTopics, TopicChange},
 };
-#[doc(hidden)]
 pub use self::{lane_view::LaneView, lanes::ChangeLane, removal::Remover};
 use crate::catalog::CatalogService;
 
@@ -49,7 +48,6 @@ pub struct MetadataService {
 }
 
 impl MetadataService {
-    #[doc(hidden)]
     pub fn new(
         remover: Remover,
         sessions: Arc<Sessions>,

@@ -22,7 +22,6 @@ use super::system::own_topics;
 use crate::catalog::Tables;
 
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Remover {
     pub node: Arc<Node>,
     pub commits: Arc<OffsetCommits>,

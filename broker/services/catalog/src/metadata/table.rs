@@ -42,7 +42,6 @@ pub struct Table<T> {
 }
 
 /// The rows of a table with their names, read as they are needed. Changes made meanwhile may or may not be included.
-#[non_exhaustive]
 pub struct Listing<T> {
     pub version: DataVersion,
     /// Number of rows on all pages.

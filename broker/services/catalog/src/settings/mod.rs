@@ -84,7 +84,6 @@ pub struct SettingsService {
 }
 
 impl SettingsService {
-    #[doc(hidden)]
     pub fn new(node: Arc<Node>, peers: Arc<dyn SettingsPeers>, clean_asked: Arc<Notify>) -> Self {
         Self {
             node,
@@ -95,7 +94,6 @@ impl SettingsService {
     }
 
     /// Follows the files and compares keys with each new leader, for as long as the process runs.
-    #[doc(hidden)]
     pub async fn run(self: Arc<Self>) {
         futures::future::join(
             reload::run(Arc::clone(&self.node)),

@@ -30,7 +30,6 @@ pub struct UserService {
 }
 
 impl UserService {
-    #[doc(hidden)]
     pub fn new(node: Arc<Node>, auth: Arc<AuthService>, catalog: Arc<CatalogService>) -> Self {
         Self {
             node,

@@ -185,7 +185,6 @@ impl UserService {
     }
 
     /// Stores the users of the configuration while this node leads.
-    #[doc(hidden)]
     pub async fn run(self: Arc<Self>) {
         let mut told = None;
         while self.auth.is_on() {

@@ -51,7 +51,6 @@ pub struct MessageService {
 }
 
 impl MessageService {
-    #[doc(hidden)]
     pub fn new(
         node: Arc<Node>,
         sessions: Arc<Sessions>,
@@ -75,7 +74,6 @@ impl MessageService {
     }
 
     /// Returns the background tasks.
-    #[doc(hidden)]
     pub fn tasks(self: &Arc<Self>, disk: &Arc<dyn Disk>) -> Vec<BoxFuture<'static, ()>> {
         vec![Box::pin(Arc::clone(self).run(Arc::clone(disk)))]
     }

@@ -11,7 +11,6 @@ use super::PoppedQueue;
 
 /// How a consumer group repeats a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Attempts {
     /// How often the group gets a message at most: once, and then each retry.
     pub max: i32,

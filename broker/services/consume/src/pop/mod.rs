@@ -8,7 +8,6 @@
 mod acks;
 mod ahead;
 mod assignment;
-#[doc(hidden)]
 pub mod attempts;
 mod checks;
 mod early;
@@ -47,7 +46,6 @@ use raftmq_produce::arrivals::Arrivals;
 use raftmq_replica::long_poll::LongPoll;
 
 pub(crate) use self::checks::check_enabled;
-#[doc(hidden)]
 pub use self::unsent::GiveBack;
 use self::{acks::Acks, leases::Leases, waits::PopWaits};
 pub use self::{
@@ -96,7 +94,6 @@ pub struct PopService {
 }
 
 impl PopService {
-    #[doc(hidden)]
     pub fn new(
         parts: PopParts,
         starts: Arc<Starts>,
@@ -132,7 +129,6 @@ impl PopService {
     pub fn roll_back(&self, _: Authorized<'_, RollBackPops>) {}
 
     /// Returns the background tasks.
-    #[doc(hidden)]
     pub fn tasks(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {
         vec![
             Box::pin(Arc::clone(self).run()),

@@ -67,7 +67,6 @@ impl PopService {
 
     /// Like [`Self::pop`], for a gRPC client. The pop also gets what `declared` selects. Returns `None` if it has ended
     /// because the client has left or changed its filter; it must not be repeated then.
-    #[doc(hidden)]
     pub async fn pop_of_client<'a>(
         &self,
         request: Authorized<'_, PopMessages<'a>>,
@@ -87,7 +86,6 @@ impl PopService {
 
     /// Ends the waiting pops of a consumer that has left its group. Its connection may stay open, and they would pass
     /// messages that its successor subscribes to.
-    #[doc(hidden)]
     pub fn end_waits(&self, group: &str, consumer: SocketAddr) {
         self.waits.dismiss(group, consumer);
     }

@@ -25,7 +25,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A former leader's request to give back the messages of an encoded take.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct GiveBack(pub Bytes);
 
 impl Operation for GiveBack {
@@ -109,7 +108,6 @@ async fn propose_return(node: &Node, take: &PopTake) -> bool {
 
 impl PopService {
     /// Returns whether it is done.
-    #[doc(hidden)]
     pub async fn give_back(&self, request: Authorized<'_, GiveBack>) -> bool {
         match Command::decode(&request.0) {
             Ok(Command::Pop(Pop::Take(take))) => propose_return(&self.parts.node, &take).await,

@@ -44,7 +44,6 @@ const HEARTBEAT_POLL: Duration = Duration::from_millis(20);
 
 /// The filters that a follower knows for a pull that it forwards. The leader may have no heartbeat of that consumer, or
 /// of the other members. Earlier releases ignore this.
-#[doc(hidden)]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ForwardedFilters {

@@ -47,7 +47,6 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-#[doc(hidden)]
 pub use self::filter::ForwardedFilters;
 use self::{
     filter::PullFilter,
@@ -97,7 +96,6 @@ pub struct PullService {
 }
 
 impl PullService {
-    #[doc(hidden)]
     pub fn new(parts: PullParts) -> Self {
         let memory_bytes = memory_bytes();
         Self {
@@ -121,7 +119,6 @@ impl PullService {
     }
 
     /// Like [`Self::pull`], with the filters that a follower has sent along, if any.
-    #[doc(hidden)]
     pub async fn pull_forwarded<F: PullForwarder>(
         &self,
         request: Authorized<'_, Pull<'_>>,

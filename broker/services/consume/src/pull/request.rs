@@ -92,7 +92,6 @@ pub trait PullForwarder: Sync {
     fn forward(&self, referral: Referral) -> impl Future<Output = Option<Self::Answer>> + Send;
 
     /// Like [`Self::forward`], and hands the filters to [`super::PullService::pull_forwarded`].
-    #[doc(hidden)]
     fn forward_with(
         &self,
         referral: Referral,

@@ -122,7 +122,6 @@ impl ConsumerActivity {
     }
 
     /// Like [`Self::enter`], for the pull of a consumer from a queue that exists.
-    #[doc(hidden)]
     pub fn enter_pull(
         &self,
         (group, topic, queue_id): (&str, &str, u32),

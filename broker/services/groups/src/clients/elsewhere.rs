@@ -103,7 +103,6 @@ impl OtherBrokers {
     }
 }
 
-#[doc(hidden)]
 impl ClientService {
     pub fn list_local_filters(&self, request: Authorized<'_, ListLocalFilters>) -> LocalFilters {
         let revision = (self.started_ms, self.sessions.filter_changes());

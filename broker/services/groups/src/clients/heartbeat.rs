@@ -190,7 +190,6 @@ impl ClientService {
     }
 
     /// Returns the filter of a group's members that pull.
-    #[doc(hidden)]
     pub fn subscription(&self, group: &str, topic: &str) -> Option<SubscriptionData> {
         self.sessions.subscription(group, topic)
     }

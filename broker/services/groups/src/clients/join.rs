@@ -90,14 +90,12 @@ impl ClientService {
         }
     }
 
-    #[doc(hidden)]
     pub fn notify_consumer(&self, group: &str, client_id: &str, notification: Notification<'_>) {
         if let Some(client) = self.sessions.consumer(group, client_id) {
             client.connection.notify(notification);
         }
     }
 
-    #[doc(hidden)]
     pub fn has_consumer(&self, group: &str, client_id: &str) -> bool {
         self.sessions.consumer(group, client_id).is_some()
     }

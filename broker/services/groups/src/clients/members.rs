@@ -32,7 +32,6 @@ pub trait ClientPeers: Debug + Send + Sync {
     ) -> BoxFuture<'_, Option<Vec<String>>>;
 
     /// Returns `None` if the member is unreachable.
-    #[doc(hidden)]
     fn filters<'a>(
         &'a self,
         _member: u64,
@@ -43,7 +42,6 @@ pub trait ClientPeers: Debug + Send + Sync {
     }
 
     /// Returns `None` if the member is unreachable.
-    #[doc(hidden)]
     fn used_groups<'a>(
         &'a self,
         _member: u64,
@@ -91,7 +89,6 @@ impl ClientService {
     }
 
     /// Whether the log knows the group as a subscriber of the topic, and this node has just started and not heard it yet.
-    #[doc(hidden)]
     pub fn awaits_heartbeat(&self, group: &str, topic: &str) -> bool {
         self.node.uptime_ms() < FIRST_HEARTBEATS_MS
             && self.sessions.subscription(group, topic).is_none()
@@ -100,7 +97,6 @@ impl ClientService {
 
     /// Whether consumers may be connected to other members and not to this one: it has just started, or clients reach the
     /// members through a shared address.
-    #[doc(hidden)]
     pub fn may_know_only_some(&self) -> bool {
         let config = self.node.config();
         self.node.uptime_ms() < FIRST_HEARTBEATS_MS

@@ -1,12 +1,8 @@
 //! Connected producers and consumers, and their groups.
 
-#[doc(hidden)]
 pub mod activity;
-#[doc(hidden)]
 pub mod differences;
-#[doc(hidden)]
 pub mod elsewhere;
-#[doc(hidden)]
 pub mod filters;
 mod heartbeat;
 mod inspect;
@@ -14,12 +10,9 @@ mod join;
 mod members;
 mod notices;
 pub mod session;
-#[doc(hidden)]
 pub mod subscriptions;
 #[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
 pub mod testing;
-#[doc(hidden)]
 pub mod usage;
 
 use std::{sync::Arc, time::Duration};
@@ -67,7 +60,6 @@ pub struct ClientService {
 }
 
 impl ClientService {
-    #[doc(hidden)]
     pub fn new(
         node: Arc<Node>,
         sessions: Arc<Sessions>,
@@ -90,12 +82,10 @@ impl ClientService {
     }
 
     /// Returns how consumer groups currently read from this broker.
-    #[doc(hidden)]
     pub fn activity(&self) -> &ConsumerActivity {
         &self.sessions.activity
     }
 
-    #[doc(hidden)]
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
     }
@@ -114,7 +104,6 @@ impl ClientService {
     }
 
     /// Whether a reply to this client id would find a connection.
-    #[doc(hidden)]
     pub fn has_producer(&self, client_id: &str) -> bool {
         self.sessions.producer(client_id).is_some()
     }
@@ -159,7 +148,6 @@ impl ClientService {
     }
 
     /// Returns the background tasks.
-    #[doc(hidden)]
     pub fn tasks(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {
         vec![Box::pin(Arc::clone(self).run())]
     }

@@ -179,7 +179,6 @@ pub struct Sessions {
     has_unsettled: AtomicBool,
     knows_leaders_filters: AtomicBool,
     /// What consumers have recently read. It has its own locks.
-    #[doc(hidden)]
     pub activity: Arc<ConsumerActivity>,
 }
 
@@ -257,7 +256,6 @@ impl ConsumerGroup {
     }
 
     /// Whether members have different subscriptions, so that one may skip messages that another wants.
-    #[doc(hidden)]
     pub fn is_divided(&self) -> bool {
         self.filters.differing_topics().next().is_some()
     }
@@ -433,7 +431,6 @@ impl Sessions {
 
     /// Returns by queue id the client id of the member that has last pulled from it. Members that pop share the queues, and
     /// broadcasting ones each read all.
-    #[doc(hidden)]
     pub fn queue_consumers(&self, group: &str, topic: &str) -> BTreeMap<u32, String> {
         let pullers = self.activity.pullers(group, topic);
         let inner = self.lock();
@@ -464,7 +461,6 @@ impl Sessions {
     }
 
     /// Whether a member of a consumer group has lately said that it does not broadcast, whatever the others say.
-    #[doc(hidden)]
     pub fn has_clustering_member(&self, group: &str) -> bool {
         let last = self.with_group(group, |group| group.clustered).flatten();
         last.is_some_and(|last| last.elapsed() < CLIENT_EXPIRY)
@@ -481,21 +477,18 @@ impl Sessions {
     }
 
     /// Whether the members of a consumer group say that they pop.
-    #[doc(hidden)]
     pub fn pops(&self, group: &str) -> bool {
         self.with_group(group, |group| group.consume_type == "CONSUME_POP")
             .unwrap_or(false)
     }
 
     /// Whether a member of a consumer group subscribes to a topic, by any protocol.
-    #[doc(hidden)]
     pub fn subscribes(&self, group: &str, topic: &str) -> bool {
         let has = |group: &ConsumerGroup| group.subscriptions.contains_key(topic);
         self.with_group(group, has).unwrap_or(false)
     }
 
     /// Whether the members of a consumer group commit their offsets to the broker.
-    #[doc(hidden)]
     pub fn commits_offsets(&self, group: &str) -> bool {
         self.with_group(group, ConsumerGroup::commits_offsets)
             .unwrap_or(false)
@@ -528,7 +521,6 @@ impl Sessions {
     }
 
     /// Like [`Self::consumer_group`], for display: each member is there once.
-    #[doc(hidden)]
     pub fn listed_group(&self, group: &str) -> Option<ConsumerGroup> {
         self.consumer_group(group).map(ConsumerGroup::into_listed)
     }
@@ -585,7 +577,6 @@ impl Sessions {
 
     /// Returns the connections of a producer group one by one, each at most once. The next call goes on after the last
     /// one that was taken.
-    #[doc(hidden)]
     pub fn producers_in_turn<'a>(
         &'a self,
         group: &'a str,

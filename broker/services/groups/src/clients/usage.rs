@@ -26,7 +26,6 @@ impl Operation for FindUsedGroups {
     }
 }
 
-#[doc(hidden)]
 impl ClientService {
     /// Whether a group has a member at this broker, or has lately pulled, popped or committed here.
     pub fn is_used_here(&self, group: &str) -> bool {

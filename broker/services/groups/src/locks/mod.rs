@@ -64,7 +64,6 @@ pub struct LockService {
 }
 
 impl LockService {
-    #[doc(hidden)]
     pub fn new(node: Arc<Node>) -> Self {
         let clock = LockClock::default();
         Self { node, clock }

@@ -268,13 +268,10 @@ pub struct OffsetCommits {
     ended: watch::Sender<Round>,
     pub(crate) moves: Arc<PendingMoves>,
     pub(super) held: HeldOffsets,
-    #[doc(hidden)]
     pub epochs: Epochs,
-    #[doc(hidden)]
     pub stale: StaleOffsets,
     /// Counts the requests to let a group leave a topic. A start that another broker name told before such a request must
     /// not be adopted after it, so an adoption holds the lock until its command is applied.
-    #[doc(hidden)]
     pub leaves: tokio::sync::Mutex<u64>,
 }
 

@@ -16,7 +16,6 @@ const KEYS: i64 = 251;
 
 /// Orders changes of epochs with the work that relies on them.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Epochs(RwLock<()>);
 
 impl Epochs {

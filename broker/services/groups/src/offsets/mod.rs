@@ -8,24 +8,19 @@
 //! - `starts.rs`: where a consumer group begins in a queue in which it has no committed offset.
 //! - `stale.rs`: how consumers are kept from skipping messages after the log was restored or lost its end.
 
-#[doc(hidden)]
 pub mod commits;
 mod epochs;
 mod groups;
 mod hand_over;
 mod held;
 mod held_file;
-#[doc(hidden)]
 pub mod mover;
-#[doc(hidden)]
 pub mod moves;
 mod queues;
 mod replay;
 mod reset;
 mod skipped;
-#[doc(hidden)]
 pub mod stale;
-#[doc(hidden)]
 pub mod starts;
 mod table;
 
@@ -47,7 +42,6 @@ pub use self::{
     table::{ListOffsets, OffsetRow, OffsetTable},
 };
 use self::{commits::OffsetCommits, mover::Mover, starts::Starts};
-#[doc(hidden)]
 pub use self::{
     reset::broadcasts,
     skipped::{DescribeFilters, ReplaySkipped, is_replayable, is_reported},
@@ -87,7 +81,6 @@ pub struct OffsetService {
 }
 
 impl OffsetService {
-    #[doc(hidden)]
     pub fn new(
         mover: Arc<Mover>,
         clients: Arc<ClientService>,
@@ -122,7 +115,6 @@ impl OffsetService {
     }
 
     /// Returns the background tasks.
-    #[doc(hidden)]
     pub fn tasks(self: &Arc<Self>, disk: &Arc<dyn Disk>) -> Vec<BoxFuture<'static, ()>> {
         vec![
             Box::pin(Arc::clone(self).run()),

@@ -58,7 +58,6 @@ pub struct PendingMoves {
     has_unlogged: AtomicBool,
     /// Held while those moves are written to the log, so that they replace no later one.
     logging: tokio::sync::Mutex<()>,
-    #[doc(hidden)]
     pub redirects: Redirects,
 }
 
@@ -95,7 +94,6 @@ impl PendingMoves {
     }
 
     /// Returns the move of a queue if it is in memory only.
-    #[doc(hidden)]
     pub fn unlogged_of(&self, node: &Node, queue: GroupQueue<'_>) -> Option<Pending> {
         // A follower's copy of a move may have ended at the leader, so it is only a reason to forward the pull.
         let is_used =
@@ -109,7 +107,6 @@ impl PendingMoves {
     }
 
     /// Returns the move of a queue, even if a consumer has followed it and only its end is not logged yet.
-    #[doc(hidden)]
     pub fn stored(&self, node: &Node, queue: GroupQueue<'_>) -> Option<Pending> {
         if let Some(pending) = self.unlogged_of(node, queue) {
             return Some(pending);
@@ -121,7 +118,6 @@ impl PendingMoves {
     }
 
     /// Returns the move that the consumer of a queue has yet to follow.
-    #[doc(hidden)]
     pub fn get(&self, node: &Node, queue: GroupQueue<'_>) -> Option<Pending> {
         let stored = self.stored(node, queue);
         stored.filter(|pending| !self.redirects.is_followed(queue, *pending))
@@ -148,7 +144,6 @@ impl PendingMoves {
     }
 
     /// Ends a move. Only the leader can end a move that is in the log.
-    #[doc(hidden)]
     pub async fn end(
         &self,
         node: &Node,
@@ -164,7 +159,6 @@ impl PendingMoves {
     }
 
     /// Ends a move that is in memory only.
-    #[doc(hidden)]
     pub fn end_unlogged(&self, node: &Node, queue: GroupQueue<'_>, pending: Pending) {
         let (term, end) = (node.consensus.role_now().term, end_of(queue, pending));
         self.edit_unlogged(term, |moves| moves.apply(&end, pending.to.time_ms));

@@ -11,7 +11,6 @@ use super::{OffsetService, SearchOffset};
 
 impl OffsetService {
     /// Returns the limits in the queue of the search, or in all queues of its topic.
-    #[doc(hidden)]
     pub fn replay_limits<'a>(
         &'a self,
         request: Authorized<'a, SearchOffset<'a>>,

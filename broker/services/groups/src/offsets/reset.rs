@@ -195,7 +195,6 @@ impl OffsetService {
     }
 
     /// Returns what a reset to the end would discard besides the messages after the group's offsets, if anything.
-    #[doc(hidden)]
     pub fn discarded_by_skip(&self, group: &str, topic: &str) -> Option<Unfinished> {
         let state = self.node.machine.state();
         let unfinished = state.unfinished(group, topic);
@@ -283,7 +282,6 @@ impl OffsetService {
 
 /// Whether a group broadcasts, so that its members keep their own offsets and no move concerns them. After a failover they
 /// pull before their heartbeat; until then the mark in the log counts.
-#[doc(hidden)]
 pub fn broadcasts(node: &Node, sessions: &Sessions, group: &str) -> bool {
     let is_marked = node.machine.state().claims.is_broadcasting(group);
     (is_marked || sessions.is_broadcasting(group)) && !sessions.has_clustering_member(group)

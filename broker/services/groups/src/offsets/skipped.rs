@@ -99,7 +99,6 @@ fn target_of(first_skipped: u64, position: Option<u64>, min: u64) -> u64 {
     first_skipped.max(min).min(position.unwrap_or(u64::MAX))
 }
 
-#[doc(hidden)]
 impl OffsetService {
     pub fn describe_filters(&self, request: Authorized<'_, DescribeFilters<'_>>) -> GroupFilters {
         let (node, group, mut told) = (&self.node, request.group, GroupFilters::default());

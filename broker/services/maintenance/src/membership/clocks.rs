@@ -47,7 +47,6 @@ pub struct ClockReading {
 
 /// Another member's question for the time.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ReadClock;
 
 impl Operation for ReadClock {

@@ -5,11 +5,9 @@ mod clocks;
 mod comparison;
 mod completion;
 mod drain;
-#[doc(hidden)]
 pub mod formation;
 mod full_disk;
 pub mod ha;
-#[doc(hidden)]
 pub mod levels;
 mod member_change;
 mod name_holder;
@@ -62,7 +60,6 @@ pub struct MembershipService {
 }
 
 impl MembershipService {
-    #[doc(hidden)]
     pub fn new(
         node: Arc<Node>,
         peers: Arc<dyn MemberPeers>,

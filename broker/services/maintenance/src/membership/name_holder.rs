@@ -22,7 +22,6 @@ pub struct GroupCard {
 
 /// Whose a broker is that is registered under this name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Holder {
     /// It does not stand in the way.
     Harmless,

@@ -37,7 +37,6 @@ pub(super) type Floors = Vec<(QueueName, u64)>;
 
 /// Deletes the messages of a topic under this broker name.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PurgeTopic<'a> {
     pub topic: &'a str,
     /// Only those that were stored before this time. Unit: ms since 1970.
@@ -63,13 +62,11 @@ impl Operation for PurgeTopic<'_> {
 
 /// What a purge deletes.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Purged {
     pub messages: u64,
     /// Members that did not answer. Messages that only they have are deleted too, but not counted.
     pub silent_members: usize,
     /// What consumer groups have not consumed of them.
-    #[doc(hidden)]
     pub losses: Vec<GroupLoss>,
 }
 

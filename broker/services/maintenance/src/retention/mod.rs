@@ -71,7 +71,6 @@ use raftmq_produce::timers::Upcoming;
 use raftmq_store::StoreError;
 use tokio::sync::Notify;
 
-#[doc(hidden)]
 pub use self::usage::{Removal, is_stricter, losses_by, would_delete};
 pub use self::{
     floors::{PurgeTopic, Purged},
@@ -93,7 +92,6 @@ pub struct StorageService {
 }
 
 impl StorageService {
-    #[doc(hidden)]
     pub fn new(
         node: Arc<Node>,
         archive: Arc<ArchiveService>,

@@ -29,18 +29,15 @@ const HOLDERS_MAX: usize = 20;
 
 /// Reads the usage of a topic under this broker name.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct GetUsage<'a> {
     pub topic: &'a str,
     /// Changes of its attributes to forecast: a key `-name` removes one.
     pub changes: BTreeMap<String, String>,
     /// Another change to forecast instead.
-    #[doc(hidden)]
     pub removal: Option<Removal>,
 }
 
 /// A change that takes messages from consumers, other than a retention.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub enum Removal {
     Deletion,
@@ -116,7 +113,6 @@ impl StorageService {
     }
 
     /// Returns how many queues of a topic must be readable for the consumer groups to get all that they are owed.
-    #[doc(hidden)]
     pub async fn read_queues_needed(
         &self,
         request: Authorized<'_, GetUsage<'_>>,
@@ -207,7 +203,6 @@ fn before_and_after(
 }
 
 /// Returns what consumer groups would lose if the attributes of a topic were changed.
-#[doc(hidden)]
 pub async fn losses_by(
     node: &Arc<Node>,
     caller: &Caller,
@@ -235,7 +230,6 @@ pub async fn losses_by(
 }
 
 /// Returns about how many messages would go that stay now, if the attributes of a topic were changed.
-#[doc(hidden)]
 pub async fn would_delete(
     node: &Arc<Node>,
     topic: &str,
@@ -283,7 +277,6 @@ fn life_ms(node: &Node, retention: Retention) -> u64 {
 }
 
 /// Whether a topic keeps less with the new retention.
-#[doc(hidden)]
 pub fn is_stricter(node: &Node, new: Retention, old: Retention) -> bool {
     life_ms(node, new) < life_ms(node, old)
         || new.bytes.unwrap_or(u64::MAX) < old.bytes.unwrap_or(u64::MAX)

@@ -18,7 +18,6 @@ pub(super) struct FlowReading {
 
 /// Unit of all fields: 1/s.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Flows {
     pub timers_stored: f64,
     /// By this broker, as the leader.
@@ -28,7 +27,6 @@ pub struct Flows {
 
 /// How far the timers are behind.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct TimerLag {
     /// Since when the next one is due. Unit: ms.
     pub overdue_ms: u64,

@@ -32,7 +32,6 @@ use raftmq_node::{
 use raftmq_produce::timers::Upcoming;
 use tokio::{sync::Semaphore, time::sleep};
 
-#[doc(hidden)]
 pub use self::watch::Watched;
 pub use self::{
     consumers::{GetSubscription, ListGroupsOfTopic, ListTopicsOfGroup},
@@ -72,7 +71,6 @@ pub struct MonitoringService {
 }
 
 impl MonitoringService {
-    #[doc(hidden)]
     pub fn new(
         node: Arc<Node>,
         sessions: Arc<Sessions>,
@@ -116,13 +114,11 @@ impl MonitoringService {
     }
 
     /// Whether a consumer group exists, and may not consume.
-    #[doc(hidden)]
     pub fn is_paused(&self, group: &str) -> bool {
         group_watch::is_paused(&self.node, group)
     }
 
     /// Returns the background tasks.
-    #[doc(hidden)]
     pub fn tasks(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {
         vec![Box::pin(Arc::clone(self).run())]
     }

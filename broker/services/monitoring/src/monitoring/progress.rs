@@ -93,7 +93,6 @@ pub struct QueueStats {
 
 /// The progress of a group, with the messages that are under way.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct GroupProgress {
     pub topics: Vec<TopicProgress>,
     /// For each queue of `topics`, the offset up to which consumers were given messages.

@@ -86,7 +86,6 @@ pub struct RuntimeInfo {
 
 /// Work that this broker has accepted and not finished.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Backlog {
     /// How long the oldest call to the disk has taken so far.
     pub at_disk: Duration,

@@ -37,7 +37,6 @@ impl CutOffSlave {
 
 impl MonitoringService {
     /// Records that a slave reaches the port for clients, and not that for replication.
-    #[doc(hidden)]
     pub fn note_cut_off_slave(&self, broker_id: i64) {
         let last = &self.cut_off_slave.0;
         *last.lock().unwrap_or_else(PoisonError::into_inner) = Some((broker_id, Instant::now()));
@@ -102,7 +101,6 @@ impl MonitoringService {
     }
 
     /// Like [`Self::vitals`], with the samples of the last minutes.
-    #[doc(hidden)]
     pub fn vitals_with_samples(&self, asked: Authorized<'_, ViewCluster>) -> Vitals {
         let mut vitals = self.vitals(asked);
         let busy = self

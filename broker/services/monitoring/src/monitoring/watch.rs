@@ -27,7 +27,6 @@ const RESIZING: Duration = Duration::from_secs(900);
 
 /// The services whose troubles a broker reports.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Watched {
     pub archive: Arc<ArchiveService>,
     pub catalog: Arc<CatalogService>,

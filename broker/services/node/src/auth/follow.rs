@@ -11,7 +11,6 @@ use super::AuthService;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl AuthService {
-    #[doc(hidden)]
     pub async fn run(self: Arc<Self>) {
         futures::future::join(self.follow_files(), self.follow_rules()).await;
     }

@@ -2,7 +2,6 @@
 //!
 //! Nothing is cached per connection: each call is checked against the users as this member has applied them.
 
-#[doc(hidden)]
 pub mod directory;
 mod follow;
 mod rules;
@@ -50,7 +49,6 @@ pub struct AuthService {
 }
 
 impl AuthService {
-    #[doc(hidden)]
     pub fn new(node: Arc<Node>) -> Self {
         let service = Self {
             is_on: node.config().auth.mode() != AuthMode::Open,
@@ -146,7 +144,6 @@ impl AuthService {
 
     /// Whether brokers sign as this user at an embedded name server, or as master and slaves. They do so before they
     /// have caught up, and so its secret cannot be revoked.
-    #[doc(hidden)]
     pub fn is_needed_by_brokers(&self, name: &str) -> bool {
         let config = self.node.config();
         let is_checked = config.namesrv_port.is_some() || !config.enable_dledger_commit_log;
@@ -173,7 +170,6 @@ impl AuthService {
         self.check_level()
     }
 
-    #[doc(hidden)]
     pub fn check_level(&self) -> Result<(), Error> {
         match self.node.machine.level() {
             UserTable::LEVEL.. => Ok(()),
@@ -198,7 +194,6 @@ impl AuthService {
         is_current
     }
 
-    #[doc(hidden)]
     pub fn directory(&self) -> Guard<Arc<Directory>> {
         let directory = self.directory.load();
         if directory.revision == self.node.machine.user_revision() {

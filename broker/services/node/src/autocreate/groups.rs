@@ -16,7 +16,6 @@ use crate::{
 
 /// Returns a group's configuration, creating the group if it is missing and auto-creation is
 /// allowed. System groups need no configuration.
-#[doc(hidden)]
 pub async fn find_or_create_group(
     node: &Node,
     group: &str,
@@ -55,7 +54,6 @@ pub async fn find_or_create_group(
 }
 
 /// Creates a group and its retry topic, by whose route tools find the brokers of the group.
-#[doc(hidden)]
 pub async fn create_group(node: &Node, group: &str, unit_mode: bool) -> Result<(), Error> {
     let config = find_or_create_group(node, group).await?;
     let topic = name::retry_topic(group);

@@ -18,7 +18,6 @@ pub fn check_lite_name(lite_topic: &str) -> Result<(), Error> {
     Err(Error::new(Cause::InvalidLiteTopic, text))
 }
 
-#[doc(hidden)]
 pub fn lite_topics_max(config: &BrokerConfig) -> usize {
     match config.lite.has_quota {
         true => LITE_TOPICS_MAX.min(config.lite.topics_max as usize),

@@ -4,7 +4,6 @@ mod groups;
 mod lite;
 mod topics;
 
-#[doc(hidden)]
 pub use self::{
     groups::{create_group, find_or_create_group},
     lite::lite_topics_max,

@@ -21,7 +21,6 @@ pub const PRIORITY: &str = "PRIORITY";
 
 /// Creates `topic` for a send if it is missing and auto-creation is allowed. It gets the settings
 /// of `default_topic` and up to the given number of queues.
-#[doc(hidden)]
 pub async fn ensure_topic_for_send(
     node: &Node,
     topic: &str,
@@ -65,7 +64,6 @@ pub fn unit_flag(topic: &str, unit_mode: bool) -> i32 {
 }
 
 /// Creates a topic unless it exists.
-#[doc(hidden)]
 pub async fn ensure_topic(node: &Node, config: TopicConfig) -> Result<(), Error> {
     if node.machine.state().topic(&config.topic_name).is_some() {
         return Ok(());
@@ -123,7 +121,6 @@ fn on_demand(
 }
 
 /// Reads the value of an attribute that is a duration in whole seconds, with or without a unit.
-#[doc(hidden)]
 pub fn seconds(text: &str) -> Option<u64> {
     let with_unit = || {
         humantime::parse_duration(text)

@@ -112,7 +112,6 @@ pub struct FilterParser {
 }
 
 impl FilterParser {
-    #[doc(hidden)]
     pub fn new(node: Arc<Node>) -> Self {
         let selectors = Selectors::default();
         Self { node, selectors }

@@ -45,7 +45,6 @@ impl InSync {
     }
 
     /// Counts the brokers in sync, including this one.
-    #[doc(hidden)]
     pub fn brokers(&self) -> u32 {
         self.count.load(Ordering::Relaxed).max(1)
     }
@@ -58,7 +57,6 @@ impl InSync {
     ///
     /// # Errors
     /// When too few brokers are in sync. The message must not be stored then.
-    #[doc(hidden)]
     pub fn demand(&self, config: &BrokerConfig, properties: &str) -> Result<Option<usize>, Error> {
         let Some(rule) = config.in_sync_rule() else {
             return Ok(None);
@@ -74,14 +72,12 @@ impl InSync {
     }
 
     /// Calls `done` once enough brokers have the message, or with false if the slaves take too long.
-    #[doc(hidden)]
     pub fn hold(&self, node: &Node, wanted: Wanted, done: impl FnOnce(bool) + Send + 'static) {
         let deadline = wanted.started + Duration::from_millis(node.config().ha.slave_timeout_ms);
         self.wait(wanted.brokers, wanted.entry, deadline, Box::new(done));
     }
 
     /// Like [`Self::hold`], as a future.
-    #[doc(hidden)]
     pub async fn held(&self, node: &Node, wanted: Wanted) -> bool {
         let (sender, receiver) = oneshot::channel();
         self.hold(node, wanted, |is_in_sync| {
@@ -157,7 +153,6 @@ fn brokers_needed(rule: InSyncRule, in_sync: u32) -> Option<u32> {
 
 /// The replication that a send waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Wanted {
     /// Number of brokers that must have the message, including this one.
     brokers: usize,

@@ -13,16 +13,12 @@ use crate::node::Node;
 /// One try of a send. Its text form travels between members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempt {
-    #[doc(hidden)]
     pub token: u128,
     /// The only term in which it may be proposed.
-    #[doc(hidden)]
     pub term: u64,
     /// No earlier entry of the log has the token.
-    #[doc(hidden)]
     pub first_index: u64,
     /// The term of the last attempt whose outcome is unknown.
-    #[doc(hidden)]
     pub unanswered_term: Option<u64>,
 }
 

@@ -19,7 +19,6 @@ impl Node {
     }
 
     /// Returns false if [`Self::branch`] certainly finds none. Cheap enough for every pull.
-    #[doc(hidden)]
     pub fn may_have_branch(&self) -> bool {
         let physical = {
             let state = self.machine.state();
@@ -37,13 +36,11 @@ impl Node {
     }
 
     /// Whether this group's log came from an archive or an import.
-    #[doc(hidden)]
     pub fn was_restored(&self) -> bool {
         self.machine.state().formation().is_some_and(is_restored)
     }
 
     /// Returns false if [`Self::branch`] has found that this group began longer ago.
-    #[doc(hidden)]
     pub fn may_have_branched_within(&self, time_ms: u64) -> bool {
         let known = self.known_branch();
         let since_ms = known
@@ -53,7 +50,6 @@ impl Node {
     }
 
     /// Returns the beginning of this group, if it was restored, imported, recovered or promoted by force.
-    #[doc(hidden)]
     pub async fn branch(&self) -> Result<Option<Branch>, Error> {
         if !self.may_have_branch() {
             return Ok(None);

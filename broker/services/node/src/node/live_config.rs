@@ -80,7 +80,6 @@ impl LiveConfig {
     }
 
     /// Lets these quotas take the place of the broker's own. May block like [`Self::change`].
-    #[doc(hidden)]
     pub fn share(&self, quotas: Properties) -> Result<(), ChangeError> {
         let mut shared = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let own = shared.as_ref().map(|shared| shared.own.clone());

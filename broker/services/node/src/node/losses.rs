@@ -108,7 +108,6 @@ impl Node {
     }
 
     /// Counts lost messages that belong to no position of a group.
-    #[doc(hidden)]
     pub fn count_lost_waiters(&self, kind: Waiter, count: u64) {
         let counter = match kind {
             Waiter::Delayed => &self.metrics.timers.lost_total,
@@ -125,7 +124,6 @@ impl Node {
     }
 
     /// Returns the kinds of which this process has lost some within [`REPORTED_MS`].
-    #[doc(hidden)]
     pub fn lost_waiters(&self) -> Vec<Waiter> {
         let waiters = self
             .losses
@@ -143,7 +141,6 @@ impl Node {
         serde_json::from_str(state.key_values.get(NAMESPACE, key)?).ok()
     }
 
-    #[doc(hidden)]
     pub fn loss(&self, group: &str, topic: &str) -> Option<Loss> {
         let key = key_of(group, topic);
         let stored = self.stored_loss(&key);
@@ -151,7 +148,6 @@ impl Node {
     }
 
     /// Returns all losses, each with its group and topic.
-    #[doc(hidden)]
     pub fn all_losses(&self) -> Vec<(String, String, Loss)> {
         let mut keys = Vec::from_iter(self.unstored_losses().keys().cloned());
         keys.extend(
@@ -171,7 +167,6 @@ impl Node {
     }
 
     /// Counts the offsets of a queue that a consumer of a group is about to skip.
-    #[doc(hidden)]
     pub async fn count_skipped(
         &self,
         (group, topic, queue_id): (&str, &str, u32),
@@ -190,7 +185,6 @@ impl Node {
     }
 
     /// Counts what a group has lost, and waits until that is stored if it can be.
-    #[doc(hidden)]
     pub async fn count_loss(&self, (group, topic): (&str, &str), gaps: &[Gap]) {
         let _turn = self.losses.writing.lock().await;
         let (mut loss, now_ms) = (
@@ -209,7 +203,6 @@ impl Node {
     }
 
     /// Tries again to store what could not be.
-    #[doc(hidden)]
     pub async fn store_losses(&self) {
         let _turn = self.losses.writing.lock().await;
         let unstored = self.unstored_losses().clone();
@@ -258,7 +251,6 @@ impl Node {
     }
 
     /// Forgets a loss, unless it has grown beyond this one meanwhile.
-    #[doc(hidden)]
     pub async fn forget_loss(&self, (group, topic): (&str, &str), known: &Loss) {
         let _turn = self.losses.writing.lock().await;
         if self.loss(group, topic).as_ref() != Some(known) {

@@ -2,28 +2,21 @@
 //! below. It knows nothing of clients. Every service is built on it.
 
 mod branch;
-#[doc(hidden)]
 pub mod capacity;
 pub mod disk_queue;
 pub mod live_config;
-#[doc(hidden)]
 pub mod losses;
-#[doc(hidden)]
 pub mod members;
 pub(crate) mod opened;
 mod peer_logs;
 mod problems;
 pub mod purged;
 pub mod queries;
-#[doc(hidden)]
 pub mod ranking;
 mod search;
 mod sizes;
-#[doc(hidden)]
 pub mod skips;
-#[doc(hidden)]
 pub mod startup;
-#[doc(hidden)]
 pub mod time;
 
 use std::{
@@ -79,7 +72,6 @@ pub struct Node {
     /// Wall clock, corrected if the machine's is wrong.
     pub clock: Arc<dyn Clock>,
     /// The same, with what is known of its worth.
-    #[doc(hidden)]
     pub time: Arc<GroupTime>,
     /// State machine, consume queue, commit log.
     pub machine: Arc<Machine>,
@@ -92,42 +84,30 @@ pub struct Node {
     /// Reads from disk, which must not run on worker threads.
     pub cold_reads: DiskQueue,
     /// The same for the records of pulls and pops. Thousands of those can wait, and would hold up all other reads.
-    #[doc(hidden)]
     pub backlog_reads: DiskQueue,
     /// Whether another member has other bytes in its log, and these are not known to be the right ones.
-    #[doc(hidden)]
     pub log_differs: AtomicBool,
     /// Whether the archive has lost something that this log cannot replace.
-    #[doc(hidden)]
     pub archive_is_damaged: AtomicBool,
     /// Whether another group has this broker name at the name servers.
-    #[doc(hidden)]
     pub name_is_taken: AtomicBool,
     /// Whether the disk is filling up with messages that consumers are still owed.
-    #[doc(hidden)]
     pub unread_at_risk: AtomicBool,
     /// Whether another voter has messages that consumers wait for, and this node does not.
-    #[doc(hidden)]
     pub backlog_is_missing: AtomicBool,
     /// Whether this node leads, and has no quorum without voters whose disks take no messages.
-    #[doc(hidden)]
     pub quorum_is_full: AtomicBool,
     /// Describes what the archive has beyond this log, while no leader is there to provide it.
-    #[doc(hidden)]
     pub archive_beyond_log: watch::Sender<Option<String>>,
     peak_capacity: capacity::PeakCapacity,
     pub(crate) losses: losses::Losses,
     skips: skips::Skips,
-    #[doc(hidden)]
     pub sizes: sizes::Sizes,
-    #[doc(hidden)]
     pub startup: startup::Startup,
-    #[doc(hidden)]
     pub opened: opened::Opened,
     branch: Mutex<branch::KnownBranch>,
     /// Which messages the other voters have purged.
     peer_logs: PeerLogs,
-    #[doc(hidden)]
     pub log_peers: Arc<dyn LogPeers>,
     /// Prometheus metrics.
     pub metrics: Arc<Metrics>,
@@ -189,7 +169,6 @@ impl Node {
     }
 
     /// Returns how long messages usually last: they expire, and go at the next `deleteWhen`. Unit: ms.
-    #[doc(hidden)]
     pub fn message_life_ms(&self) -> u64 {
         const DAY_AND_HOUR_MS: u64 = 25 * 3_600_000;
         let reserved_ms = self.config().retention.reserved_ms();
@@ -203,7 +182,6 @@ impl Node {
 
     /// Returns the time until the uptime is next a multiple of `interval`. Periodic tasks that sleep for this long
     /// wake together, and waking a thread costs an idle broker more than their work does.
-    #[doc(hidden)]
     pub fn until_tick(&self, interval: Duration) -> Duration {
         let passed = self.started.elapsed().as_nanos() % interval.as_nanos();
         interval.saturating_sub(Duration::from_nanos(u64::try_from(passed).unwrap_or(0)))
@@ -283,7 +261,6 @@ impl Node {
     }
 
     /// Notes which members do not answer this leader, so that it is known later since when.
-    #[doc(hidden)]
     pub fn note_silent_voters(&self) {
         let status = Arc::clone(&self.consensus.status().borrow());
         self.peer_logs.with(&status, |_| ());
@@ -301,7 +278,6 @@ impl Node {
     }
 
     /// Fails unless the group has a feature level. The error begins with `what`, such as "lite topics need".
-    #[doc(hidden)]
     pub fn require_level(&self, needed: u8, what: &str) -> Result<(), Error> {
         let level = self.machine.level();
         if level >= needed {
@@ -315,7 +291,6 @@ impl Node {
     }
 
     /// Proposes a `command` other than a message and waits until it is applied. A rejection becomes an error.
-    #[doc(hidden)]
     pub async fn propose(&self, command: Command) -> Result<Reply, Error> {
         if !self.accepts_metadata() {
             return Err(Error::disk_full());
@@ -362,7 +337,6 @@ impl Node {
     }
 
     /// The same for this node's disk alone.
-    #[doc(hidden)]
     pub fn has_room_for_message(&self, bytes: usize) -> bool {
         let waiting = self.proposer.waiting_bytes();
         self.disk
@@ -370,7 +344,6 @@ impl Node {
     }
 
     /// Records how long the log can get now, and returns the recent peak of that. Unit: bytes.
-    #[doc(hidden)]
     pub fn note_capacity(&self) -> u64 {
         let bytes = capacity::capacity(self.machine.log());
         self.peak_capacity.note(bytes, self.uptime_ms())

@@ -13,7 +13,6 @@ use raftmq_state::{
 
 /// The numbers of the layouts, by topic.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Opened(Mutex<BTreeMap<String, u64>>);
 
 impl Opened {

@@ -18,7 +18,6 @@ pub(crate) struct PeerLogs {
 
 /// Answers that hold while the term and the living members stay the same.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Known {
     term: u64,
     living: Vec<u64>,

@@ -13,7 +13,6 @@ const REMOVAL_REPORTED: Duration = Duration::from_secs(3_600);
 
 impl Node {
     /// Returns the present problems, ordered by reason. Does not wait for the disk.
-    #[doc(hidden)]
     pub fn problems(&self) -> Vec<Problem> {
         let log = self.machine.log();
         let is_follower = !self.is_serving() && self.consensus.status().borrow().voters.len() > 1;
@@ -130,7 +129,6 @@ impl Node {
     }
 
     /// Returns the peers of the configuration that have no vote, if the group has fewer voters than those.
-    #[doc(hidden)]
     pub fn missing_peers(&self) -> Vec<RaftPeer> {
         let (config, (voters, _)) = (self.config(), self.consensus.members());
         let is_listed =

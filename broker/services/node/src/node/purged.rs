@@ -60,13 +60,11 @@ pub trait LogPeers: Debug + Send + Sync {
     }
 
     /// Returns what decides how well a member would lead, if it tells.
-    #[doc(hidden)]
     fn standing(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<Standing>> {
         Box::pin(async { None })
     }
 
     /// Has the leader give back the messages of an encoded take. Returns whether it has.
-    #[doc(hidden)]
     fn give_back(&self, _leader: u64, _take: Bytes, _deadline: Instant) -> BoxFuture<'_, bool> {
         Box::pin(async { false })
     }
@@ -84,13 +82,11 @@ pub trait LogPeers: Debug + Send + Sync {
 
 /// What a member tells about its disk.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct DiskReport {
     /// Whether it would refuse messages as the leader.
     pub is_full: bool,
     pub free_bytes: u64,
     /// The size of the volume; 0 if it is unknown.
-    #[doc(hidden)]
     pub volume_bytes: u64,
 }
 
@@ -106,7 +102,6 @@ impl DiskReport {
 
 /// What a member tells about its log when packs are made.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct RoomReport {
     /// The address at which it begins.
     pub log_start: u64,
@@ -138,7 +133,6 @@ impl RoomReport {
 
 /// A member's request to store a pack.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct StorePack {
     /// The encoded command.
     pub command: Bytes,
@@ -186,7 +180,6 @@ pub async fn consumer_may_skip(node: &Arc<Node>, topic: &str, queue_id: u32) -> 
 ///
 /// Lags and previews leave out what only others have. So a better voter that has more is asked to take over, if it keeps up
 /// and accepts messages.
-#[doc(hidden)]
 pub async fn gone_for_consumers(node: &Arc<Node>, topic: &str, queue_id: u32) -> Option<u64> {
     let status = Arc::clone(&node.consensus.status().borrow());
     let own = min_offset(node, topic, queue_id).await?;
@@ -228,7 +221,6 @@ pub async fn cuts_search_short(node: &Arc<Node>, topic: &str, queue_id: u32, fou
 }
 
 /// Refuses the result of a search by time while a voter with older messages takes over.
-#[doc(hidden)]
 pub async fn check_complete(
     node: &Arc<Node>,
     topic: &str,
@@ -378,7 +370,6 @@ async fn min_offset(node: &Arc<Node>, topic: &str, queue_id: u32) -> Option<u64>
 }
 
 /// Asks these voters to take over, in the background, unless that is under way.
-#[doc(hidden)]
 pub fn hand_over(node: &Arc<Node>, voters: impl Future<Output = Vec<Voter>> + Send + 'static) {
     let turn = Arc::clone(&node.peer_logs.leaving).try_lock_owned();
     let Some(turn) = turn.ok().filter(|_| node.is_serving()) else {

@@ -10,7 +10,6 @@ use super::Node;
 
 /// Where this member's log begins and ends.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct LogExtent {
     pub min_physical: u64,
     pub max_physical: u64,

@@ -22,7 +22,6 @@ const CLEARLY_BYTES: u64 = 5 << 20;
 
 /// What a member tells about itself. The default is that of a silent one.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Standing {
     pub is_ready: bool,
     /// Whether its log or its consume queue cannot be trusted.
@@ -84,7 +83,6 @@ struct Rank {
 
 /// Another voter.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Voter {
     pub id: u64,
     pub standing: Standing,

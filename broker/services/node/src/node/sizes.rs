@@ -24,7 +24,6 @@ fn sum(index: &QueueIndex, queue: u32, offsets: Range<u64>) -> Result<(u64, u64)
 
 /// By queue and first offset. Unit: bytes.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Sizes(Mutex<BTreeMap<(u32, u64), u64>>);
 
 impl Sizes {

@@ -164,7 +164,6 @@ fn key_of(group: &str, topic: &str) -> String {
 }
 
 impl Node {
-    #[doc(hidden)]
     pub fn skips(&self, group: &str, topic: &str) -> Vec<Skip> {
         self.skips_at(&key_of(group, topic))
     }
@@ -179,7 +178,6 @@ impl Node {
     }
 
     /// Returns each group and topic that has records: all, or those of one group.
-    #[doc(hidden)]
     pub fn skipping_readers(&self, group: Option<&str>) -> Vec<(String, String)> {
         let prefix = group.map(|group| key_of(group, "")).unwrap_or_default();
         let mut keys = Vec::from_iter(lock(&self.skips.unstored).keys().cloned());
@@ -195,7 +193,6 @@ impl Node {
     }
 
     /// Records messages before their consumer passes them. After an error it must not pass them.
-    #[doc(hidden)]
     pub async fn record_skips(
         &self,
         (group, topic): (&str, &str),
@@ -213,7 +210,6 @@ impl Node {
     }
 
     /// Waits for the sole right to change the records.
-    #[doc(hidden)]
     pub async fn skips_turn(&self) -> SkipsTurn<'_> {
         SkipsTurn {
             node: self,

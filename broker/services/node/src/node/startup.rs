@@ -60,7 +60,6 @@ impl Node {
 
     /// Waits until a broker that has just started has carried out the deletions that it missed. A message that it delivered
     /// before would count as sent after them.
-    #[doc(hidden)]
     pub async fn until_joined(&self) {
         if self.startup.is_before(Stage::Joined) && self.shares_catalog() {
             let _ = timeout(JOIN_TIMEOUT, self.startup.until(Stage::Joined)).await;
@@ -68,7 +67,6 @@ impl Node {
     }
 
     /// Whether other broker names are in the catalog.
-    #[doc(hidden)]
     pub fn shares_catalog(&self) -> bool {
         let (state, config) = (self.machine.state(), self.config());
         let mut members = state.catalog.all(Kind::Member);

@@ -141,7 +141,6 @@ impl GroupTime {
 
     /// Returns the earliest store time of a message that was stored at `time_ms` or later: a clock may have been behind
     /// then, within the last `span_ms`. Unit: ms since 1970.
-    #[doc(hidden)]
     pub fn earliest_stamp(&self, time_ms: u64, span_ms: u64) -> u64 {
         let uptime_ms = self.uptime_ms(Instant::now());
         let own_ms = self.judge().earliest_stamp(uptime_ms, span_ms, time_ms);

@@ -21,7 +21,6 @@ use raftmq_telemetry::health::QuotaTrouble;
 use tokio::time::Instant;
 
 pub use self::seats::Seat;
-#[doc(hidden)]
 pub use self::{rates::Amount, receive::Allowance};
 use self::{
     rates::{Limits, Rates},
@@ -50,7 +49,6 @@ pub struct QuotaService {
 }
 
 impl QuotaService {
-    #[doc(hidden)]
     pub fn new(node: Arc<Node>) -> Self {
         Self {
             node,
@@ -107,7 +105,6 @@ impl QuotaService {
     }
 
     /// Counts a send, or refuses it if it `may_fail` and a quota is used up.
-    #[doc(hidden)]
     pub fn send(
         &self,
         caller: &Caller,
@@ -131,7 +128,6 @@ impl QuotaService {
     }
 
     /// Counts `amount`, and returns how long a sender that cannot be refused has to pause.
-    #[doc(hidden)]
     pub fn pause(&self, caller: &Caller, topic: &str, amount: Amount) -> Option<Duration> {
         let limits = Limits::to_send(&self.node.config(), caller.user(), topic)?;
         let (wait, limit) = lock(&self.sent)
@@ -142,7 +138,6 @@ impl QuotaService {
     }
 
     /// Returns what a consumer may receive, or `None` if it has no limit.
-    #[doc(hidden)]
     pub fn allowance<'a>(
         &'a self,
         caller: &'a Caller,
@@ -153,7 +148,6 @@ impl QuotaService {
     }
 
     /// Returns the quotas that keep refusing clients.
-    #[doc(hidden)]
     pub fn troubles(&self) -> Vec<QuotaTrouble> {
         lock(&self.streaks).lasting(Instant::now())
     }

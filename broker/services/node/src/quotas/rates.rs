@@ -9,7 +9,6 @@ use super::buckets::Buckets;
 
 /// Some messages, and the size of their stored records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Amount {
     pub messages: usize,
     pub bytes: usize,

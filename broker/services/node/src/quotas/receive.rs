@@ -25,7 +25,6 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The quotas of one pull or pop. What it has booked and not delivered is given back when it is dropped.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Allowance<'a> {
     service: &'a QuotaService,
     limits: Limits<'a>,

@@ -36,7 +36,6 @@ pub trait NamePeers: Debug + Send + Sync {
 
 /// What a name server tells the producers of an ordered topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Served {
     /// It does not run.
     Nothing,
@@ -52,39 +51,26 @@ pub enum Served {
 #[serde(rename_all = "camelCase", default)]
 pub struct Exchange {
     /// The cluster and the broker name that are meant.
-    #[doc(hidden)]
     pub to: (String, String),
-    #[doc(hidden)]
     pub from: String,
     /// The version of the owner, as the caller knows it.
-    #[doc(hidden)]
     pub owner: Version,
-    #[doc(hidden)]
     pub must_join: bool,
-    #[doc(hidden)]
     pub records: Vec<Record>,
     /// For the owner, see [`raftmq_state::catalog::CatalogChange::Write`].
-    #[doc(hidden)]
     pub writes: Vec<Record>,
     /// Whether the answer waits until topics, groups and users follow `records`.
-    #[doc(hidden)]
     pub applies: bool,
     /// Asks which groups are behind in this topic.
-    #[doc(hidden)]
     pub probe: Option<String>,
-    #[doc(hidden)]
     pub wants_inventory: bool,
-    #[doc(hidden)]
     pub wants_waits: bool,
     /// Asks about a base and its lane.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lane: Option<(String, String)>,
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expiry: Option<ExpiryStep>,
     /// Asks for the records after a cursor, unless the copy has this digest.
-    #[doc(hidden)]
     pub pull: Option<(Cursor, u64)>,
 }
 
@@ -111,38 +97,23 @@ pub enum Standing {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Exchanged {
-    #[doc(hidden)]
     pub standing: Standing,
     /// Unit: ms since 1970.
-    #[doc(hidden)]
     pub now_ms: u64,
-    #[doc(hidden)]
     pub is_written: bool,
-    #[doc(hidden)]
     pub backlog: Option<Backlog>,
-    #[doc(hidden)]
     pub inventory: Inventory,
-    #[doc(hidden)]
     pub waits: BTreeMap<String, Vec<String>>,
-    #[doc(hidden)]
     pub records: Vec<Record>,
-    #[doc(hidden)]
     pub cursor: Cursor,
-    #[doc(hidden)]
     pub has_more: bool,
-    #[doc(hidden)]
     pub digest: u64,
-    #[doc(hidden)]
     pub number: u64,
-    #[doc(hidden)]
     pub trouble: Option<String>,
     /// The feature level of the name. Releases that do not support level 16 leave it out.
-    #[doc(hidden)]
     pub level: u8,
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lane: Option<LaneStanding>,
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expiry: Option<Expired>,
 }

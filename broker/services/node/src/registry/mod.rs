@@ -1,8 +1,6 @@
 //! What services ask of the name servers, and of other broker names.
 
-#[doc(hidden)]
 pub mod exchange;
-#[doc(hidden)]
 pub mod start_list;
 
 use std::{collections::BTreeMap, fmt::Debug, future::ready, sync::Arc};

@@ -10,19 +10,14 @@ use crate::access::{Action, Operation, Permission};
 #[serde(rename_all = "camelCase", default)]
 pub struct ListStarts {
     /// Asks for this group and topic alone.
-    #[doc(hidden)]
     pub only: Option<(String, String)>,
     /// Asks for those that are sorted after this group and topic.
-    #[doc(hidden)]
     pub after: (String, String),
     /// Asks for none if the table has this version.
-    #[doc(hidden)]
     pub known: Option<String>,
     /// The broker name that asks, and whether it is drained.
-    #[doc(hidden)]
     pub from: Option<(String, bool)>,
     /// Whether the name that asks refuses sends for a drain.
-    #[doc(hidden)]
     pub is_closed: bool,
 }
 
@@ -44,24 +39,17 @@ impl Operation for ListStarts {
 #[serde(rename_all = "camelCase", default)]
 pub struct StartList {
     /// `None` if the broker does not know the question.
-    #[doc(hidden)]
     pub version: Option<String>,
     /// Group, topic, and how long ago it began, if that is known. Unit: ms.
-    #[doc(hidden)]
     pub starts: Vec<(String, String, Option<u64>)>,
-    #[doc(hidden)]
     pub has_more: bool,
     /// Whether the leader says that the one topic that was asked for exists, and the group has not consumed it.
-    #[doc(hidden)]
     pub is_refuted: bool,
     /// Whether the name is drained, so that nobody need miss it.
-    #[doc(hidden)]
     pub is_retiring: bool,
     /// Whether it refuses sends for a drain.
-    #[doc(hidden)]
     pub is_closed: bool,
     /// A digest of its users, if they count there.
-    #[doc(hidden)]
     pub users: Option<u32>,
 }
 
@@ -78,7 +66,6 @@ impl StartList {
 
 /// Why a broker name has not reported its starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Untold {
     Silent,
     Refused,

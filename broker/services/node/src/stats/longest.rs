@@ -7,7 +7,6 @@ use std::{
 
 /// Unit: ms.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Longest(AtomicU64);
 
 impl Longest {

@@ -33,7 +33,6 @@ const KEYS_MAX: usize = 20_000;
 /// Longest key, of a topic and a group. A property of a message can name a longer topic, which does not exist.
 const KEY_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 1;
 /// Upper bounds of RocketMQ's histogram of sizes. Unit: bytes.
-#[doc(hidden)]
 pub const SIZE_BOUNDS: [u64; 6] = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
 pub const MS_PER_DAY: u64 = 86_400_000;
 
@@ -247,7 +246,6 @@ impl Table {
 
 /// How a group has got messages.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub enum Delivery {
     Pull,
     Pop,
@@ -285,9 +283,7 @@ pub type Rates = [f64; 3];
 /// The counters of one broker process.
 #[derive(Debug)]
 pub struct Stats {
-    #[doc(hidden)]
     pub longest_send: longest::Longest,
-    #[doc(hidden)]
     pub longest_read: longest::Longest,
     stored: Item,
     pulled: Item,
@@ -360,7 +356,6 @@ impl Stats {
     }
 
     /// Counts messages and bytes that a group has got, for [`Self::delivered_to_groups`].
-    #[doc(hidden)]
     pub fn messages_delivered(
         &self,
         delivery: Delivery,
@@ -380,7 +375,6 @@ impl Stats {
     }
 
     /// Calls `note` with each group and topic, and their messages and bytes.
-    #[doc(hidden)]
     pub fn delivered_to_groups(
         &self,
         delivery: Delivery,
@@ -401,7 +395,6 @@ impl Stats {
     }
 
     /// Drops the counters of groups that are gone. Others stay until they have been idle for a day.
-    #[doc(hidden)]
     pub fn forget_groups(&self, is_gone: impl Fn(&str) -> bool) {
         let tables = [&self.pulled_by_group, &self.returned_by_group];
         for table in tables.into_iter().chain(&self.delivered_by_group) {
@@ -450,7 +443,6 @@ impl Stats {
     }
 
     /// Returns each topic with its messages and bytes, and how many messages were longer than each of [`SIZE_BOUNDS`].
-    #[doc(hidden)]
     pub fn sizes_in_topics(&self) -> Vec<(String, [u64; 2], [u64; SIZE_BOUNDS.len()])> {
         let items = self
             .stored_by_topic

@@ -22,7 +22,6 @@ use raftmq_groups::{clients::session::Sessions, locks::LockService};
 use raftmq_host::unique_keys::UniqueKeys;
 use raftmq_node::{in_sync::InSync, node::Node, quotas::QuotaService, stats::Stats};
 
-#[doc(hidden)]
 pub use self::retry::{fitted, moved};
 pub use self::{
     prepared::{Preparation, Prepared},
@@ -51,7 +50,6 @@ pub struct ProduceService {
 }
 
 impl ProduceService {
-    #[doc(hidden)]
     pub fn new(
         node: Arc<Node>,
         stats: Arc<Stats>,
@@ -75,18 +73,15 @@ impl ProduceService {
         }
     }
 
-    #[doc(hidden)]
     pub fn dedup(&self) -> &Arc<Dedup> {
         &self.dedup
     }
 
-    #[doc(hidden)]
     pub fn arrivals(&self) -> &Arc<Arrivals> {
         &self.arrivals
     }
 
     /// Returns the background tasks.
-    #[doc(hidden)]
     pub fn tasks(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {
         vec![Box::pin(Arc::clone(&self.dedup).run())]
     }

@@ -131,7 +131,6 @@ impl ProduceService {
     }
 
     /// Says why a group would not get messages that are stored as its retries.
-    #[doc(hidden)]
     pub fn why_no_retries(&self, group: &str) -> Option<&'static str> {
         let (is_lite, has_broadcast) = {
             let state = self.node.machine.state();
@@ -162,7 +161,6 @@ impl ProduceService {
     }
 
     /// Returns the records that bring messages to a group as retries with all their attempts, and creates their topic.
-    #[doc(hidden)]
     pub async fn retries_for(
         &self,
         group: &str,
@@ -178,7 +176,6 @@ impl ProduceService {
     }
 
     /// Makes the next dead letters of one group those of another. Returns how many it has moved, and whether there were any.
-    #[doc(hidden)]
     pub async fn move_dead_letters(&self, from: &str, to: &str) -> Result<(u64, bool), Error> {
         let (node, source, target) = (&self.node, name::dlq_topic(from), name::dlq_topic(to));
         let (reader, topic) = (Arc::clone(node), source.clone());

@@ -101,7 +101,6 @@ pub(super) fn next_record(
 }
 
 /// Returns a stored message as a new one for the first queue of a topic.
-#[doc(hidden)]
 pub fn moved(node: &Node, message: MessageRecord, topic: String) -> MessageRecord {
     MessageRecord {
         topic,
@@ -116,7 +115,6 @@ pub fn moved(node: &Node, message: MessageRecord, topic: String) -> MessageRecor
 
 /// Returns `next`, unless its properties leave no room for those of a delay or a receipt. The message is then a dead
 /// letter with the properties that it had, `plain`, and holds up no other.
-#[doc(hidden)]
 pub fn fitted(next: MessageRecord, mut plain: Properties, group: &str) -> MessageRecord {
     if next.properties.as_str().len() + LATER_PROPERTIES_BYTES <= PROPERTIES_BYTES_MAX {
         return next;

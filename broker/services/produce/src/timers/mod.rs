@@ -7,7 +7,6 @@ mod delivery;
 mod holes;
 pub(crate) mod recall;
 mod rounds;
-#[doc(hidden)]
 pub mod schedule;
 mod upcoming;
 
@@ -29,7 +28,6 @@ pub struct TimerService {
 }
 
 impl TimerService {
-    #[doc(hidden)]
     pub fn new(node: Arc<Node>) -> Self {
         let upcoming = Arc::default();
         Self { node, upcoming }
@@ -51,7 +49,6 @@ impl TimerService {
     }
 
     /// Returns the background tasks.
-    #[doc(hidden)]
     pub fn tasks(self: &Arc<Self>, disk: &Arc<dyn Disk>) -> Vec<BoxFuture<'static, ()>> {
         vec![
             Box::pin(Arc::clone(self).run_schedule()),

@@ -41,7 +41,6 @@ impl Operation for DecideTransaction<'_> {
 }
 
 impl TransactionService {
-    #[doc(hidden)]
     pub fn decide<'a>(
         &'a self,
         request: Authorized<'a, DecideTransaction<'a>>,

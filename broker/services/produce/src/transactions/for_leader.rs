@@ -30,7 +30,6 @@ pub struct CheckForLeader {
 
 impl CheckForLeader {
     /// Returns the answer of a member that has no producers.
-    #[doc(hidden)]
     pub fn without_producers(&self) -> Vec<CheckResult> {
         vec![CheckResult::NoProducer; self.halves.len()]
     }
@@ -45,7 +44,6 @@ impl Operation for CheckForLeader {
 /// What has become of a check. Of the results at several members, the greatest counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum CheckResult {
     /// There is no producer that could get it.
     NoProducer,

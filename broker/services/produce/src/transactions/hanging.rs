@@ -24,7 +24,6 @@ const TROUBLES_MAX: usize = 200;
 
 /// The transactions of one producer group in one topic that hang.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Hanging {
     pub producer_group: String,
     pub topic: String,

@@ -44,7 +44,6 @@ impl Operation for ListTransactions {
 }
 
 impl TransactionService {
-    #[doc(hidden)]
     pub fn list<'a>(
         &'a self,
         request: Authorized<'a, ListTransactions>,

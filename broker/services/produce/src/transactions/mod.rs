@@ -21,7 +21,6 @@ use futures::future::BoxFuture;
 use raftmq_groups::clients::session::Sessions;
 use raftmq_node::{in_sync::InSync, node::Node, stats::Stats};
 
-#[doc(hidden)]
 pub use self::{
     decide::DecideTransaction,
     hanging::{HangWatch, Hanging},
@@ -46,7 +45,6 @@ pub struct TransactionService {
 }
 
 impl TransactionService {
-    #[doc(hidden)]
     pub fn new(
         node: Arc<Node>,
         stats: Arc<Stats>,
@@ -66,7 +64,6 @@ impl TransactionService {
     }
 
     /// Returns the background tasks.
-    #[doc(hidden)]
     pub fn tasks(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {
         vec![
             Box::pin(Arc::clone(self).run()),

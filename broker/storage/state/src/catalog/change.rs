@@ -14,7 +14,6 @@ use crate::{
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum CatalogChange {
     /// Takes those of these records that are newer than the own.
     Merge(Vec<Record>),
@@ -32,7 +31,6 @@ pub enum CatalogChange {
 
 /// Deletes a topic or a group, unless this was done before. So a successor with the same name is safe from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Deletion {
     pub kind: Kind,
     pub name: String,

@@ -8,7 +8,6 @@ use super::{Kind, Record};
 
 /// The steps by which a layout is replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Phase {
     #[default]
     Open,
@@ -21,7 +20,6 @@ pub enum Phase {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Layout {
     /// Rises whenever the queues change.
     pub number: u64,

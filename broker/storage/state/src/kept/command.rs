@@ -7,7 +7,6 @@ use crate::command::{EncodedCommand, RawCommand, Tag};
 
 /// A queue of a topic, or a lite topic. The number tells it from a later one with the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueName {
     pub topic: String,
     pub queue_id: u32,
@@ -16,7 +15,6 @@ pub struct QueueName {
 
 /// A message as it was stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PackedMessage {
     /// The physical offset that it got then.
     pub address: u64,
@@ -28,7 +26,6 @@ pub struct PackedMessage {
 
 /// A change of [`super::Kept`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Keep {
     /// Stores a copy of the messages of a queue from the offset `first` on.
     Pack {

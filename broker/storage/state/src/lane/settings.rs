@@ -20,7 +20,6 @@ const PART_BYTES_MAX: usize = 128;
 
 /// The property, with its value, that sends a message to a lane.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Mark {
     pub property: String,
     pub value: String,

@@ -14,7 +14,6 @@ const EXPIRE: u8 = 2;
 
 /// A change of [`super::Moves`]. None of them commits an offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MoveChange {
     /// Stores a move for each (queue_id, target).
     Put {

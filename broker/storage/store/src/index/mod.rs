@@ -198,7 +198,6 @@ impl QueueIndex {
     }
 
     /// Returns the unit before the first one of a queue, if a floor has deleted its message and the log still has it.
-    #[doc(hidden)]
     pub fn last_deleted(&self, queue: QueueNo) -> Result<Option<IndexUnit>, StoreError> {
         let Some(offset) = self.bounds(queue).0.checked_sub(1) else {
             return Ok(None);

@@ -30,7 +30,6 @@ const POPS_FOR: Duration = Duration::from_secs(60);
 const DESCRIBED_BYTES_MAX: usize = 1 << 20;
 const DESCRIPTION_BYTES: usize = 96;
 
-#[doc(hidden)]
 impl Sessions {
     /// Counts how often members of any group have got or lost filters.
     pub fn filter_changes(&self) -> u64 {

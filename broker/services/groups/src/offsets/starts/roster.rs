@@ -122,7 +122,6 @@ impl Starts {
 
 /// Asks for [`OffsetService::names_in_service`]. Name servers tell every user of broker names, too.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ListNames;
 
 impl Operation for ListNames {
@@ -167,7 +166,6 @@ impl OffsetService {
         Ok(is_known)
     }
 
-    #[doc(hidden)]
     pub fn names_with_other_users(&self) -> Vec<String> {
         self.starts.known().with_other_users.clone()
     }
