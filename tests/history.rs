@@ -9,14 +9,18 @@
     reason = "a test program: whatever is not as expected ends it"
 )]
 
-use std::process::ExitCode;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::{
+    process::ExitCode,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use raftmq::net::{Net, TcpNet};
-use raftmq_tests::sim::drain::{catch_up, drain};
-use raftmq_tests::sim::oracle::judge;
-use raftmq_tests::sim::workload::{Load, Workload};
+use raftmq_host::net::{Net, TcpNet};
+use raftmq_tests::sim::{
+    drain::{catch_up, drain},
+    oracle::judge,
+    workload::{Load, Workload},
+};
 
 /// How long clients may take to finish their current operation.
 const CLIENTS_END: Duration = Duration::from_secs(8);

@@ -8,20 +8,26 @@
     reason = "a test program: whatever is not as expected ends it"
 )]
 
-use std::cell::Cell;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::{
+    cell::Cell,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use bytes::Bytes;
-use raftmq::survivor::{Place, Relation, Survivor};
-use raftmq_replica::raft::descends_from;
+use raftmq_replica::{
+    raft::descends_from,
+    survivor::{Place, Relation, Survivor},
+};
 use raftmq_state::{Command, PayloadBuilder};
 use raftmq_store::{
     CommitLog, Disk, EntryKind, FORMAT_VERSION, Identity, LogConfig, LogId, NewEntry, StoredEntry,
     check_recovered, forget_formation, read_formation, write_formation,
 };
-use raftmq_tests::sim::disk::{Change, SimDisk};
-use raftmq_tests::sim::image::{Crash, Standing, sectors};
+use raftmq_tests::sim::{
+    disk::{Change, SimDisk},
+    image::{Crash, Standing, sectors},
+};
 
 const ROOT: &str = "/data";
 const GROUP: &str = r#"{"configs":[[1,2,3]],"nodes":{"1":"a:1","2":"b:1","3":"c:1"}}"#;

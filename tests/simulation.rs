@@ -21,21 +21,27 @@
 #[path = "sim/counting.rs"]
 mod counting;
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::ffi::{c_uint, c_void};
-use std::process::{Command, ExitCode, Stdio};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    ffi::{c_uint, c_void},
+    process::{Command, ExitCode, Stdio},
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
 
-use raftmq::config::BrokerRole;
-use raftmq_tests::sim::classes::Classes;
-use raftmq_tests::sim::cluster::{STEP_MS, STEPS};
-use raftmq_tests::sim::random::Random;
-use raftmq_tests::sim::trial::{Plan, Report, run};
+use raftmq_config::BrokerRole;
 use raftmq_tests::sim::{
-    backlogs, delivery, expiry, lanes, positions, receipts, releases, retention,
+    backlogs,
+    classes::Classes,
+    cluster::{STEP_MS, STEPS},
+    delivery, expiry, lanes, positions,
+    random::Random,
+    receipts, releases, retention,
+    trial::{Plan, Report, run},
 };
 
 /// Environment variable with the seed of a child process.

@@ -8,8 +8,6 @@ mod addresses;
 mod commands;
 #[path = "tidy/errors.rs"]
 mod errors;
-#[path = "tidy/facades.rs"]
-mod facades;
 #[path = "tidy/keys.rs"]
 mod keys;
 #[path = "tidy/links.rs"]
@@ -21,18 +19,14 @@ mod source;
 #[path = "tidy/tables.rs"]
 mod tables;
 
-use std::collections::BTreeSet;
-use std::fs;
-use std::path::Path;
-
-use raftmq_tests::repository_root;
+use std::{collections::BTreeSet, fs, path::Path};
 
 use addresses::check_addresses;
 use commands::check_commands;
 use errors::check_answers;
-use facades::check_facades;
 use keys::check_keys;
 use links::{check_links, check_references};
+use raftmq_tests::repository_root;
 use reasons::check_reasons;
 use source::{SKIPPED, SourceFile, lines_naming_path, names_word, read_tree};
 use tables::{BANNED_WORDS, CRATES, SEAMS, Seam, check_tables};
@@ -319,11 +313,6 @@ fn assert_none(problems: &[String]) {
 fn crates_use_only_what_lies_below_them() {
     let files = read_tree(repository_root());
     assert_none(&[check_manifests(&files), check_words(&files)].concat());
-}
-
-#[test]
-fn our_code_names_an_item_by_the_crate_that_defines_it() {
-    assert_none(&check_facades(&read_tree(repository_root())));
 }
 
 #[test]

@@ -26,7 +26,6 @@ jobs:
           - examples
           - release-java
           - release-rest
-          - semver
           - mutants
     uses: ./.github/workflows/run.yml
     with:

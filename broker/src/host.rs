@@ -2,15 +2,13 @@
 
 use std::{fmt::Debug, sync::Arc};
 
-pub use raftmq_host::process::*;
-use raftmq_store::{Disk, RealDisk};
-use tokio::sync::watch;
-
-use crate::{
+use raftmq_frontend::http::AdminOps;
+use raftmq_host::{
     clock::{Clock, SystemClock},
-    http::AdminOps,
     net::{Net, TcpNet},
 };
+use raftmq_store::{Disk, RealDisk};
+use tokio::sync::watch;
 
 /// Network, wall clock and disk of a process, and a handle to administrate it from within.
 #[derive(Clone)]

@@ -26,15 +26,32 @@ mod waiting;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::Router;
-use raftmq_frontend::console;
+use raftmq_config::{BrokerConfig, NamesrvConfig};
+use raftmq_frontend::{
+    console,
+    http::{self, AdminOps, StartupServer},
+};
+use raftmq_host::{
+    clock::Clock,
+    net::{Listener, Net, TcpNet},
+    process::blocking,
+};
 use raftmq_maintenance::retention::disk_space;
+use raftmq_namesrv::Routes;
 use raftmq_node::{access::Authorizer, node::Node};
+use raftmq_replica::{
+    disk_guard::RoomLimits,
+    long_poll::LongPoll,
+    machine::Machine,
+    raft::{Consensus, ConsensusParts},
+};
 use raftmq_server::server::{self, ForwardedRequests, serve_further_ports};
 use raftmq_shared::{
     broker::{Broker, BrokerParts},
     peer::PeerClient,
 };
 use raftmq_store::{Disk, PinnedDisk};
+use raftmq_telemetry::{metrics::Metrics, status::NodeAddresses};
 use raftmq_tls::Tls;
 use tokio::{
     sync::{oneshot, watch},
@@ -56,20 +73,7 @@ pub use self::{
     error::RunError,
     survivor::{open_other_survivor, open_survivor},
 };
-use crate::{
-    clock::Clock,
-    config::{BrokerConfig, NamesrvConfig},
-    disk_guard::RoomLimits,
-    host::{Host, blocking},
-    http::{self, AdminOps, StartupServer},
-    long_poll::LongPoll,
-    machine::Machine,
-    metrics::Metrics,
-    namesrv::{self, Routes},
-    net::{Listener, Net, TcpNet},
-    raft::{Consensus, ConsensusParts},
-    status::NodeAddresses,
-};
+use crate::host::Host;
 
 /// Timeout for committing gathered consumer offsets; without a quorum this would never finish.
 const COMMITS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -94,7 +98,7 @@ pub async fn run_namesrv(
     config: NamesrvConfig,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
-    Ok(namesrv::serve(config, Arc::new(TcpNet), shutdown).await?)
+    Ok(raftmq_namesrv::serve(config, Arc::new(TcpNet), shutdown).await?)
 }
 
 /// Runs a broker until `shutdown` turns true.
@@ -529,5 +533,7 @@ async fn store_host(config: &BrokerConfig) -> Result<SocketAddr, RunError> {
         value: value.clone(),
         source,
     };
-    crate::net::resolve(&address).await.map_err(unresolved)
+    raftmq_host::net::resolve(&address)
+        .await
+        .map_err(unresolved)
 }

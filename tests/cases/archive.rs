@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
-use raftmq::status::ArchiveStatus;
 use raftmq_archive::{Goal, Outline};
-use raftmq_tests::sim::archive::restoring::Restore;
-use raftmq_tests::sim::archive::{Archiving, Archivist, RETENTION_MS, catch_up, promises};
-use raftmq_tests::sim::bucket::{SimBucket, Trouble};
-use raftmq_tests::sim::client::Client;
-use raftmq_tests::sim::cluster::{Cluster, STEP_MS};
-use raftmq_tests::sim::drain::drain;
-use raftmq_tests::sim::history::Outcome;
-use raftmq_tests::sim::image::Crash;
-use raftmq_tests::sim::master_slave::master;
-use raftmq_tests::sim::net::Way;
-use raftmq_tests::sim::node::{BEGIN_MS, End, Node, NodeSettings};
+use raftmq_telemetry::status::ArchiveStatus;
+use raftmq_tests::sim::{
+    archive::{Archiving, Archivist, RETENTION_MS, catch_up, promises, restoring::Restore},
+    bucket::{SimBucket, Trouble},
+    client::Client,
+    cluster::{Cluster, STEP_MS},
+    drain::drain,
+    history::Outcome,
+    image::Crash,
+    master_slave::master,
+    net::Way,
+    node::{BEGIN_MS, End, Node, NodeSettings},
+};
 
 /// Time limit for any operation of a healthy group. Unit: ms.
 const SOON_MS: u64 = 30_000;

@@ -1,14 +1,15 @@
 //! Clocks that are days ahead or behind, while retention runs.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use raftmq::status::RaftRole;
-use raftmq_tests::sim::client::Client;
-use raftmq_tests::sim::cluster::Cluster;
-use raftmq_tests::sim::history::Outcome;
-use raftmq_tests::sim::node::{End, Node, NodeSettings};
-use raftmq_tests::sim::random::Random;
+use raftmq_telemetry::status::RaftRole;
+use raftmq_tests::sim::{
+    client::Client,
+    cluster::Cluster,
+    history::Outcome,
+    node::{End, Node, NodeSettings},
+    random::Random,
+};
 use tokio::time::sleep;
 
 /// Time limit for any operation of a healthy group. Unit: ms.

@@ -1,19 +1,25 @@
 //! Leadership transfers and membership changes in simulated time, when callers give up, the target is down or must not
 //! lead, or disks stall. The group must continue to accept messages.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use raftmq::http::AdminOps;
-use raftmq::status::{RaftRole, RaftStatus};
-use raftmq_remoting::body::{self, ConsumerData, ConsumerListByGroup, HeartbeatData};
-use raftmq_remoting::{RemotingCommand, RequestCode};
-use raftmq_tests::sim::client::{Client, Pulled, TOPIC, group_name};
-use raftmq_tests::sim::cluster::Cluster;
-use raftmq_tests::sim::history::Outcome;
-use raftmq_tests::sim::net::Way;
-use raftmq_tests::sim::node::{CLIENT_PORT, End, LEADER_PORT, NodeSettings};
+use raftmq_frontend::http::AdminOps;
+use raftmq_remoting::{
+    RemotingCommand, RequestCode,
+    body::{self, ConsumerData, ConsumerListByGroup, HeartbeatData},
+};
+use raftmq_telemetry::status::{RaftRole, RaftStatus};
+use raftmq_tests::sim::{
+    client::{Client, Pulled, TOPIC, group_name},
+    cluster::Cluster,
+    history::Outcome,
+    net::Way,
+    node::{CLIENT_PORT, End, LEADER_PORT, NodeSettings},
+};
 use tokio::time::timeout;
 
 /// Time limit for any operation of a healthy group. Unit: ms.
@@ -58,7 +64,7 @@ impl Bed {
         bed
     }
 
-    fn client(&self, at: usize) -> (Arc<dyn raftmq::net::Net>, String) {
+    fn client(&self, at: usize) -> (Arc<dyn raftmq_host::net::Net>, String) {
         let brokers = self.cluster.brokers.lock().unwrap();
         (Arc::clone(&self.cluster.clients_net), brokers[at].clone())
     }

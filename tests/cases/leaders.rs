@@ -1,18 +1,19 @@
 //! A leader can serve what its group has: all features from the start, the oldest messages, and free disk space.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use raftmq::status::RaftRole;
 use raftmq_client::{Queue, Start};
 use raftmq_remoting::{RemotingCommand, RequestCode, SerializeType, request};
 use raftmq_state::level::LEVEL_MAX;
-use raftmq_tests::sim::client::{Client, Pulled, TOPIC, group_name};
-use raftmq_tests::sim::cluster::Cluster;
-use raftmq_tests::sim::history::Outcome;
-use raftmq_tests::sim::net::Way;
-use raftmq_tests::sim::node::{End, Node, NodeSettings};
-use raftmq_tests::sim::scenario::mishaps::purge_alone;
+use raftmq_telemetry::status::RaftRole;
+use raftmq_tests::sim::{
+    client::{Client, Pulled, TOPIC, group_name},
+    cluster::Cluster,
+    history::Outcome,
+    net::Way,
+    node::{End, Node, NodeSettings},
+    scenario::mishaps::purge_alone,
+};
 use tokio::time::sleep;
 
 /// Time limit for any operation of a healthy group. Unit: ms.

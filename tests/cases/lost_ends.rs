@@ -2,18 +2,19 @@
 //! `ASYNC_FLUSH`, from a disk that lost synced data, or from an older copy of its volume. It catches up under the same
 //! leader; only with `SYNC_FLUSH` does it withhold its vote meanwhile.
 
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc};
 
-use raftmq::config::FlushDiskType;
+use raftmq_config::FlushDiskType;
 use raftmq_store::{CommitLog, LogConfig, end_guard};
-use raftmq_tests::sim::client::Client;
-use raftmq_tests::sim::cluster::Cluster;
-use raftmq_tests::sim::disk::SimDisk;
-use raftmq_tests::sim::history::Outcome;
-use raftmq_tests::sim::image::Crash;
-use raftmq_tests::sim::net::Way;
-use raftmq_tests::sim::node::{End, Node, NodeSettings};
+use raftmq_tests::sim::{
+    client::Client,
+    cluster::Cluster,
+    disk::SimDisk,
+    history::Outcome,
+    image::Crash,
+    net::Way,
+    node::{End, Node, NodeSettings},
+};
 
 /// Time limit until a cluster accepts messages. Unit: ms.
 const READY_MS: u64 = 15_000;

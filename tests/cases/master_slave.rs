@@ -1,20 +1,21 @@
 //! A master and its slaves in simulated time: what slaves serve, what a promotion loses, and what happens to the old
 //! master. Each test is short and has one change made by an operator; `simulation.rs` has long runs with faults.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use raftmq::config::BrokerRole;
-use raftmq::http::{AdminError, AdminOps};
-use raftmq::status::RaftRole;
-use raftmq_tests::sim::client::{Client, Pulled};
-use raftmq_tests::sim::cluster::Cluster;
-use raftmq_tests::sim::history::Outcome;
-use raftmq_tests::sim::image::Crash;
-use raftmq_tests::sim::master_slave::{Scenario, is_complete, master};
-use raftmq_tests::sim::net::Way;
-use raftmq_tests::sim::node::{End, NodeSettings};
-use raftmq_tests::sim::trial::play;
+use raftmq_config::BrokerRole;
+use raftmq_frontend::http::{AdminError, AdminOps};
+use raftmq_telemetry::status::RaftRole;
+use raftmq_tests::sim::{
+    client::{Client, Pulled},
+    cluster::Cluster,
+    history::Outcome,
+    image::Crash,
+    master_slave::{Scenario, is_complete, master},
+    net::Way,
+    node::{End, NodeSettings},
+    trial::play,
+};
 
 /// Time limit for a master to start and connect to its slaves. Unit: ms.
 const READY_MS: u64 = 30_000;

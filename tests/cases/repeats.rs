@@ -1,17 +1,23 @@
 //! Sends that are repeated while leaders die: none is stored twice, and none is dropped.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
-use raftmq::status::RaftRole;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use raftmq_state::level::LEVEL_MAX;
-use raftmq_tests::sim::client::{Client, Pulled, TOPIC};
-use raftmq_tests::sim::cluster::Cluster;
-use raftmq_tests::sim::history::Outcome;
-use raftmq_tests::sim::node::{End, NodeSettings};
+use raftmq_telemetry::status::RaftRole;
+use raftmq_tests::sim::{
+    client::{Client, Pulled, TOPIC},
+    cluster::Cluster,
+    history::Outcome,
+    node::{End, NodeSettings},
+};
 use tokio::time::sleep;
 
 /// Time limit for any operation of a healthy group. Unit: ms.

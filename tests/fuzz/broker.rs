@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use raftmq::config::{BrokerConfig, HostInfo, NamesrvConfig};
-use raftmq::fuzzing;
+use raftmq_config::{BrokerConfig, HostInfo, NamesrvConfig};
 
 /// Checks that decoding a decoder's own output gives the same output again.
 pub fn settles(decode: impl Fn(&[u8]) -> Option<Vec<u8>>, bytes: &[u8]) {
@@ -14,27 +13,27 @@ pub fn settles(decode: impl Fn(&[u8]) -> Option<Vec<u8>>, bytes: &[u8]) {
 
 /// A frame between brokers, of any kind.
 pub fn raft_frame(bytes: &[u8]) {
-    settles(fuzzing::raft_frame, bytes);
+    settles(raftmq_replica::fuzzing::raft_frame, bytes);
 }
 
 /// A connection from a peer: a hello followed by frames.
 pub fn raft_connection(bytes: &[u8]) {
-    assert!(fuzzing::raft_connection(bytes) <= bytes.len());
+    assert!(raftmq_replica::fuzzing::raft_connection(bytes) <= bytes.len());
 }
 
 /// A properties file.
 pub fn java_properties(bytes: &[u8]) {
-    settles(fuzzing::java_properties, bytes);
+    settles(raftmq_config::fuzzing::java_properties, bytes);
 }
 
 /// `JAVA_OPT`.
 pub fn java_options(bytes: &[u8]) {
-    settles(fuzzing::java_options, bytes);
+    settles(raftmq_config::fuzzing::java_options, bytes);
 }
 
 /// The first bytes of a client connection. How they are split into packets must not matter, and few must decide.
 pub fn relay_preamble(bytes: &[u8]) {
-    use fuzzing::Preamble;
+    use raftmq_server::port_keeper::Preamble;
     let (whole, half) = (
         Preamble::parse(bytes),
         Preamble::parse(&bytes[..bytes.len() / 2]),
@@ -49,7 +48,7 @@ pub fn relay_preamble(bytes: &[u8]) {
 
 /// A file with certificates or a private key.
 pub fn pem_file(bytes: &[u8]) {
-    let (has_certificates, has_key) = fuzzing::fuzz_pem(bytes);
+    let (has_certificates, has_key) = raftmq_tls::fuzz_pem(bytes);
     let text = String::from_utf8_lossy(bytes);
     assert!(!has_certificates || text.contains("CERTIFICATE"));
     assert!(!has_key || text.contains("PRIVATE KEY"));
@@ -57,27 +56,27 @@ pub fn pem_file(bytes: &[u8]) {
 
 /// `dLegerPeers`.
 pub fn raft_peers(bytes: &[u8]) {
-    settles(fuzzing::raft_peers, bytes);
+    settles(raftmq_config::fuzzing::raft_peers, bytes);
 }
 
 /// The policies in a request.
 pub fn acl_body(bytes: &[u8]) {
-    settles(fuzzing::acl_body, bytes);
+    settles(raftmq_auth::fuzzing::acl_body, bytes);
 }
 
 /// Credentials in a file or an HTTP header.
 pub fn credentials(bytes: &[u8]) {
-    settles(fuzzing::credentials, bytes);
+    settles(raftmq_auth::fuzzing::credentials, bytes);
 }
 
 /// `plain_acl.yml`.
 pub fn plain_acl(bytes: &[u8]) {
-    assert!(!fuzzing::plain_acl(bytes) || std::str::from_utf8(bytes).is_ok());
+    assert!(!raftmq_auth::fuzzing::plain_acl(bytes) || std::str::from_utf8(bytes).is_ok());
 }
 
 /// An SQL92 expression of a consumer.
 pub fn selector(bytes: &[u8]) {
-    let is_one = fuzzing::selector(bytes);
+    let is_one = selector(bytes);
     assert!(!is_one || !bytes.is_empty(), "nothing selects nothing");
 }
 
@@ -120,16 +119,32 @@ pub fn namesrv_config(bytes: &[u8]) {
 
 /// Requests to a name server.
 pub fn namesrv_requests(bytes: &[u8]) {
-    assert!(fuzzing::namesrv_requests(bytes) <= bytes.len());
+    assert!(raftmq_namesrv::fuzzing::namesrv_requests(bytes) <= bytes.len());
 }
 
 /// The body of a registration.
 pub fn register_body(bytes: &[u8]) {
     // The input is parsed in three ways, each limited to what one registration may contain.
-    assert!(fuzzing::register_body(bytes) <= 3 * raftmq::limits::NAMESRV_TOPICS_PER_BROKER_MAX);
+    assert!(
+        raftmq_namesrv::fuzzing::register_body(bytes)
+            <= 3 * raftmq_host::limits::NAMESRV_TOPICS_PER_BROKER_MAX
+    );
 }
 
 /// The key-value configuration.
 pub fn kv_config(bytes: &[u8]) {
-    settles(fuzzing::kv_config, bytes);
+    settles(raftmq_namesrv::fuzzing::kv_config, bytes);
+}
+
+/// Whether a text is an SQL92 selector. A valid one is also matched against messages whose properties all
+/// have the same value, or none.
+fn selector(bytes: &[u8]) -> bool {
+    let text = std::str::from_utf8(bytes).ok();
+    let Some(selector) = text.and_then(|text| raftmq_filter::Selector::parse(text).ok()) else {
+        return false;
+    };
+    for value in [None, Some("3"), Some("-2.5e3"), Some("true")] {
+        selector.matches(|_| value);
+    }
+    true
 }

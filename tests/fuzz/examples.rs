@@ -1,18 +1,20 @@
 //! Initial inputs for the broker's own targets.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use bytes::BytesMut;
-use raftmq::config::{BrokerConfig, HostInfo, NamesrvConfig};
-use raftmq::fuzzing;
+use raftmq_config::{BrokerConfig, HostInfo, NamesrvConfig};
 use raftmq_remoting::{RemotingCommand, RequestCode, frame};
-use raftmq_store::index::{IndexUnit, QueueIndex};
-use raftmq_store::keys::{Covered, KeyIndex, KeyLimits, KeyUnit};
-use raftmq_store::{Disk, LogId};
+use raftmq_store::{
+    Disk, LogId,
+    index::{IndexUnit, QueueIndex},
+    keys::{Covered, KeyIndex, KeyLimits, KeyUnit},
+};
 
-use super::corpus::{position, state};
-use super::stored::join;
+use super::{
+    corpus::{position, state},
+    stored::join,
+};
 use crate::sim::disk::SimDisk;
 
 const ACL: &str = r#"{"subject":"User:u","policies":[{"policyType":"Default","entries":[{"resource":"Topic:a*",
@@ -32,16 +34,18 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "checkpoint_sections" => vec![checkpoint_sections()],
         "queue_index" => vec![queue_index()],
         "key_index" => vec![key_index()],
-        "raft_frame" => fuzzing::raft_frame_examples(),
+        "raft_frame" => raftmq_replica::fuzzing::raft_frame_examples(),
         "raft_connection" => vec![connection()],
         "java_properties" => vec![
             b"# comment\nkey=value\na\\ b : \\u00e4\\\n  more\n! x\nk v\n".to_vec(),
             b"a=1\nb=\\t\\n\\\\\na=2".to_vec(),
         ],
         "java_options" => vec![b"-Xmx1g -Dtls.server.mode=enforcing -Dtls.enable=true".to_vec()],
-        "relay_preamble" => vec![fuzzing::Preamble::encode(([10, 0, 0, 1], 7).into()).to_vec()],
+        "relay_preamble" => {
+            vec![raftmq_server::port_keeper::Preamble::encode(([10, 0, 0, 1], 7).into()).to_vec()]
+        }
         "pem_file" => vec![
-            fuzzing::fuzz_pem_example()
+            raftmq_tls::fuzz_pem_example()
                 .expect("a valid key")
                 .into_bytes(),
         ],
@@ -59,8 +63,8 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         ],
         "namesrv_requests" => vec![namesrv_requests()],
         "register_body" => vec![
-            fuzzing::register_body_example(false),
-            fuzzing::register_body_example(true),
+            raftmq_namesrv::fuzzing::register_body_example(false),
+            raftmq_namesrv::fuzzing::register_body_example(true),
             inflated_registration(),
         ],
         "kv_config" => {
@@ -175,7 +179,7 @@ fn checkpoint_sections() -> Vec<u8> {
 
 /// Returns a hello followed by one frame of every other kind.
 fn connection() -> Vec<u8> {
-    let mut frames = fuzzing::raft_frame_examples();
+    let mut frames = raftmq_replica::fuzzing::raft_frame_examples();
     let hello = frames.iter().position(|frame| frame.get(4) == Some(&1));
     frames.swap(0, hello.expect("there is a hello"));
     frames.concat()
@@ -226,7 +230,7 @@ fn namesrv_requests() -> Vec<u8> {
         .with_ext("clusterName", "c")
         .with_ext("brokerId", "0")
         .with_ext("compressed", "true")
-        .with_body(fuzzing::register_body_example(true));
+        .with_body(raftmq_namesrv::fuzzing::register_body_example(true));
     let named =
         |code: RequestCode, field, value| RemotingCommand::request(code.0).with_ext(field, value);
     let place = |code: RequestCode| {
@@ -273,17 +277,16 @@ fn inflated_registration() -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use raftmq_remoting::compression::plain_body;
-    use raftmq_remoting::message_id;
-    use raftmq_remoting::pop::ReceiptHandle;
-    use raftmq_remoting::sys_flag::{
-        COMPRESSED, COMPRESSION_LZ4, COMPRESSION_ZLIB, COMPRESSION_ZSTD,
+    use raftmq_remoting::{
+        compression::plain_body,
+        message_id,
+        pop::ReceiptHandle,
+        sys_flag::{COMPRESSED, COMPRESSION_LZ4, COMPRESSION_ZLIB, COMPRESSION_ZSTD},
+        tags::TagExpression,
     };
-    use raftmq_remoting::tags::TagExpression;
 
     use super::*;
-    use crate::fuzz::corpus;
-    use crate::fuzz::stored::split;
+    use crate::fuzz::{corpus, stored::split};
 
     /// An input that is rejected at once would test nothing.
     #[test]
@@ -295,8 +298,8 @@ mod tests {
         assert!(texts("message_id").all(|id| message_id::decode(&id).is_ok()));
         assert!(texts("receipt_handle").all(|handle| ReceiptHandle::parse(&handle).is_some()));
         assert!(texts("tag_expression").all(|tags| TagExpression::parse(&tags).is_ok()));
-        assert!(corpus("selector").iter().all(|one| fuzzing::selector(one)));
-        assert!(fuzzing::plain_acl(PLAIN_ACL.as_bytes()));
+        assert!(corpus("selector").iter().all(|one| selector(one)));
+        assert!(raftmq_auth::fuzzing::plain_acl(PLAIN_ACL.as_bytes()));
         let ways = [COMPRESSION_ZLIB, COMPRESSION_LZ4, COMPRESSION_ZSTD];
         for body in corpus("compressed_body") {
             let is_read = |how: &i32| plain_body(&body, COMPRESSED | how, 64 << 10).is_some();
@@ -309,26 +312,34 @@ mod tests {
         for (target, decode) in [
             (
                 "raft_frame",
-                fuzzing::raft_frame as fn(&[u8]) -> Option<Vec<u8>>,
+                raftmq_replica::fuzzing::raft_frame as fn(&[u8]) -> Option<Vec<u8>>,
             ),
-            ("java_properties", fuzzing::java_properties),
-            ("raft_peers", fuzzing::raft_peers),
-            ("acl_body", fuzzing::acl_body),
-            ("credentials", fuzzing::credentials),
-            ("kv_config", fuzzing::kv_config),
+            ("java_properties", raftmq_config::fuzzing::java_properties),
+            ("raft_peers", raftmq_config::fuzzing::raft_peers),
+            ("acl_body", raftmq_auth::fuzzing::acl_body),
+            ("credentials", raftmq_auth::fuzzing::credentials),
+            ("kv_config", raftmq_namesrv::fuzzing::kv_config),
         ] {
             let examples = of(target);
             assert!(examples.iter().all(|one| decode(one).is_some()), "{target}");
         }
         for example in of("checkpoint_sections") {
-            assert!(fuzzing::checkpoint_sections(&split(&example)).is_some());
+            assert!(raftmq_replica::fuzzing::checkpoint_sections(&split(&example)).is_some());
         }
         let topics = of("register_body").into_iter();
-        let topics: Vec<usize> = topics.map(|body| fuzzing::register_body(&body)).collect();
+        let topics: Vec<usize> = topics
+            .map(|body| raftmq_namesrv::fuzzing::register_body(&body))
+            .collect();
         assert_eq!(topics, [2, 2, 2]);
-        assert_eq!(fuzzing::namesrv_requests(&namesrv_requests()), 14);
-        let frames = fuzzing::raft_frame_examples().len();
-        assert_eq!(fuzzing::raft_connection(&connection()), frames - 1);
+        assert_eq!(
+            raftmq_namesrv::fuzzing::namesrv_requests(&namesrv_requests()),
+            14
+        );
+        let frames = raftmq_replica::fuzzing::raft_frame_examples().len();
+        assert_eq!(
+            raftmq_replica::fuzzing::raft_connection(&connection()),
+            frames - 1
+        );
     }
 
     #[test]
@@ -344,4 +355,17 @@ mod tests {
         assert_eq!((index.runs(), index.bounds(0)), (2, (0, 300)));
         assert_eq!(index.read(0, 0, 1000).unwrap().len(), 300);
     }
+}
+
+/// Whether a text is an SQL92 selector. A valid one is also matched against messages whose properties all
+/// have the same value, or none.
+fn selector(bytes: &[u8]) -> bool {
+    let text = std::str::from_utf8(bytes).ok();
+    let Some(selector) = text.and_then(|text| raftmq_filter::Selector::parse(text).ok()) else {
+        return false;
+    };
+    for value in [None, Some("3"), Some("-2.5e3"), Some("true")] {
+        selector.matches(|_| value);
+    }
+    true
 }

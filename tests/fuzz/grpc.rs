@@ -2,8 +2,8 @@
 
 use std::sync::LazyLock;
 
-use raftmq::config::BrokerConfig;
-use raftmq::fuzzing::grpc;
+use raftmq_config::BrokerConfig;
+use raftmq_grpc::fuzzing as grpc;
 use raftmq_remoting::properties::{PROPERTY_UNIQ_KEY, iter_properties};
 
 use super::broker::{host_info, settles};

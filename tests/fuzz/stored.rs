@@ -1,13 +1,17 @@
 //! Decoders of the files in a data folder.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use bytes::Bytes;
-use raftmq_store::checkpoint::Checkpoint;
-use raftmq_store::index::{IndexUnit, QueueIndex};
-use raftmq_store::keys::{KeyIndex, KeyLimits};
-use raftmq_store::{CommitLog, Disk, Identity, LogConfig, LogPosition};
+use raftmq_store::{
+    CommitLog, Disk, Identity, LogConfig, LogPosition,
+    checkpoint::Checkpoint,
+    index::{IndexUnit, QueueIndex},
+    keys::{KeyIndex, KeyLimits},
+};
 
 use crate::sim::disk::SimDisk;
 
@@ -92,11 +96,11 @@ fn open(disk: &SimDisk) -> Result<Option<u64>, String> {
 
 /// The sections of a checkpoint: state, position, membership, index manifest, timestamp.
 pub fn checkpoint_sections(bytes: &[u8]) {
-    let Some(once) = raftmq::fuzzing::checkpoint_sections(&split(bytes)) else {
+    let Some(once) = raftmq_replica::fuzzing::checkpoint_sections(&split(bytes)) else {
         return;
     };
     let sections: Vec<&[u8]> = once.iter().map(Vec::as_slice).collect();
-    let again = raftmq::fuzzing::checkpoint_sections(&sections);
+    let again = raftmq_replica::fuzzing::checkpoint_sections(&sections);
     assert_eq!(again.as_ref(), Some(&once), "it means the same");
 }
 

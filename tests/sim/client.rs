@@ -3,17 +3,17 @@
 mod pop;
 mod transaction;
 
-use std::collections::BTreeMap;
-use std::io;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use raftmq::net::{Net, Stream};
-use raftmq_remoting::body::{self, LockBatchRequest, MessageQueue, TopicRouteData};
-use raftmq_remoting::message::views;
-use raftmq_remoting::message_id::decode;
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, frame};
+use raftmq_host::net::{Net, Stream};
+use raftmq_remoting::{
+    RemotingCommand, RequestCode, ResponseCode,
+    body::{self, LockBatchRequest, MessageQueue, TopicRouteData},
+    frame,
+    message::views,
+    message_id::decode,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 pub use self::pop::Popped;

@@ -4,23 +4,27 @@
 //! other. A message reaches another process in a later step at the earliest, so the order of the processes within a
 //! step does not matter.
 
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
-use raftmq::http::AdminOps;
-use raftmq::net::Net;
-use tokio::runtime::Runtime;
-use tokio::time::Instant;
+use raftmq_frontend::http::AdminOps;
+use raftmq_host::net::Net;
+use tokio::{runtime::Runtime, time::Instant};
 
-use super::archive::Archiving;
-use super::image::Crash;
-use super::log;
-use super::master_slave;
-use super::membership::Membership;
-use super::net::{HostId, Network, Way};
-use super::node::{End, Node, NodeSettings, OwnEnd, SharedLedger, lock};
-use super::random::Random;
+use super::{
+    archive::Archiving,
+    image::Crash,
+    log, master_slave,
+    membership::Membership,
+    net::{HostId, Network, Way},
+    node::{End, Node, NodeSettings, OwnEnd, SharedLedger, lock},
+    random::Random,
+};
 
 /// Duration of a step, and the minimum latency of the network. Unit: ms.
 pub const STEP_MS: u64 = 2;

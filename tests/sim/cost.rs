@@ -6,13 +6,15 @@
 //! A turn is one poll of a task, or several between which it did not yield: [`watched`] runs when it does. A turn
 //! also ends where a real process would wait for a thread that may block ([`end_turn`]). Equal runs have equal turns.
 
-use std::backtrace::Backtrace;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::future::poll_fn;
-use std::path::Path;
-use std::pin::pin;
-use std::task::Waker;
+use std::{
+    backtrace::Backtrace,
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    future::poll_fn,
+    path::Path,
+    pin::pin,
+    task::Waker,
+};
 
 use tokio::task::{Id, try_id};
 
@@ -253,9 +255,10 @@ pub fn take_found() -> (Vec<String>, usize) {
 
 #[cfg(test)]
 mod tests {
+    use raftmq_store::Disk;
+
     use super::*;
     use crate::disk::SimDisk;
-    use raftmq_store::Disk;
 
     /// Returns the findings when a task does `work`.
     fn found_of(work: impl Future<Output = ()> + Send + 'static) -> (Vec<String>, usize) {
@@ -276,7 +279,7 @@ mod tests {
                           at ./broker/storage/store/src/tail.rs:7:9
                      3: raftmq_service::produce::send
                      4: tokio::runtime::task::poll";
-        let named = "broker/storage/store/src/tail.rs:7:9 < raftmq_service::produce::send";
+        let named = "broker/storage/store/src/tail.rs:7:9 < raftmq_produce::produce::send";
         assert_eq!(places(trace), named);
     }
 

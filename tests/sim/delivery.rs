@@ -8,23 +8,26 @@ mod ordered;
 mod scene;
 mod staff;
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use raftmq::status::RaftRole;
+use raftmq_telemetry::status::RaftRole;
 
-pub(super) use self::consumer::{about, commit, number};
 use self::scene::{GROUPS, Mode, NAMES, Scene};
-pub(super) use self::staff::{lag_in, send};
-use super::classes::Classes;
-use super::client::Client;
-use super::cluster::{Cluster, STEP_MS};
-use super::image::Crash;
-use super::nemesis::Nemesis;
-use super::net::HostId;
-use super::node::{End, Node, NodeSettings, RAFT_PORT, SharedLedger, lock};
-use super::random::Random;
-use super::trial::{Plan, Report};
+pub(super) use self::{
+    consumer::{about, commit, number},
+    staff::{lag_in, send},
+};
+use super::{
+    classes::Classes,
+    client::Client,
+    cluster::{Cluster, STEP_MS},
+    image::Crash,
+    nemesis::Nemesis,
+    net::HostId,
+    node::{End, Node, NodeSettings, RAFT_PORT, SharedLedger, lock},
+    random::Random,
+    trial::{Plan, Report},
+};
 
 /// Host of the second broker name.
 const SECOND: HostId = 99;

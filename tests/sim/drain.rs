@@ -1,13 +1,14 @@
 //! Reads the complete queues of each replica after all producers have stopped.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use raftmq::net::Net;
+use raftmq_host::net::Net;
 
-use super::client::{Client, Pulled};
-use super::history::{Drain, MessageId};
-use super::workload::Workload;
+use super::{
+    client::{Client, Pulled},
+    history::{Drain, MessageId},
+    workload::Workload,
+};
 
 /// Pause before replicas are compared again, and before a pull is retried.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -5,16 +5,13 @@
 //! In master-slave mode a slave may be promoted without its master. Then there are two logs with a common prefix, which
 //! ends where the slave reported the end of its log (R9). After it, each log is checked by itself.
 
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use bytes::Bytes;
-use raftmq::host::AppliedEntry;
+use raftmq_host::process::AppliedEntry;
 use raftmq_store::{EntryKind, LogId};
 
-use super::cost;
-use super::net::HostId;
-use super::vote_file::Vote;
+use super::{cost, net::HostId, vote_file::Vote};
 
 /// Maximum number of reported problems; more of the same kind add nothing.
 const PROBLEMS_MAX: usize = 20;

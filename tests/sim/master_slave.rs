@@ -4,21 +4,22 @@
 //! There are no elections in this mode, so each action changes which broker is the master, or removes a disk. Faults
 //! that happen by themselves are in `nemesis.rs`.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use raftmq::config::BrokerRole;
-use raftmq::http::{AdminError, AdminOps, Promotion};
-use raftmq::status::{Member, RaftRole};
+use raftmq_config::BrokerRole;
+use raftmq_frontend::http::{AdminError, AdminOps, Promotion};
+use raftmq_telemetry::status::{Member, RaftRole};
 
-use super::client::Client;
-use super::cluster::{CLIENTS, Cluster};
-use super::image::Crash;
-use super::net::{HostId, Way};
-use super::node::{End, Node, lock};
-use super::oracle;
-use super::random::Random;
-use super::workload::Workload;
+use super::{
+    client::Client,
+    cluster::{CLIENTS, Cluster},
+    image::Crash,
+    net::{HostId, Way},
+    node::{End, Node, lock},
+    oracle,
+    random::Random,
+    workload::Workload,
+};
 
 /// Time without a master after which clients have given up waiting for one: they wait for 3 s. Unit: ms.
 const SILENCE_MS: u64 = 4_000;

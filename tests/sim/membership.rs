@@ -1,15 +1,14 @@
 //! An administrator of the group: adds every node that does not vote yet, and removes replaced ones. Also checks that a
 //! term has one leader.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use raftmq::status::{Member, RaftRole};
+use raftmq_telemetry::status::{Member, RaftRole};
 
-use super::cluster::Cluster;
-use super::master_slave;
-use super::node::Node;
-use super::random::Random;
+use super::{cluster::Cluster, master_slave, node::Node, random::Random};
 
 /// Interval of the checks. Unit: ms.
 const LOOK_MS: u64 = 500;

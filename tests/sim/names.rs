@@ -4,15 +4,17 @@ pub(super) mod world;
 
 use std::sync::Arc;
 
-use raftmq::status::RaftRole;
+use raftmq_telemetry::status::RaftRole;
 
 use self::world::{NAMES, World};
-use super::cluster::{Cluster, STEP_MS};
-use super::image::Crash;
-use super::net::{HostId, Way};
-use super::node::{End, Node, NodeSettings, SharedLedger, lock};
-use super::random::Random;
-use super::trial::Report;
+use super::{
+    cluster::{Cluster, STEP_MS},
+    image::Crash,
+    net::{HostId, Way},
+    node::{End, Node, NodeSettings, SharedLedger, lock},
+    random::Random,
+    trial::Report,
+};
 
 /// Longest time that a name of one broker stays down after a crash. Unit: ms.
 const DOWN_MS: u64 = 40_000;

@@ -6,12 +6,14 @@
 
 mod stream;
 
-use std::collections::{BTreeMap, VecDeque};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::Waker;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    sync::{Arc, Mutex, MutexGuard},
+    task::Waker,
+};
 
-use raftmq::net::Net;
+use raftmq_host::net::Net;
 
 use self::stream::HostNet;
 use super::random::Random;

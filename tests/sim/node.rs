@@ -2,39 +2,41 @@
 
 mod kernel;
 
-use std::cell::{Cell, RefCell};
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::rc::Rc;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::{
+    cell::{Cell, RefCell},
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    rc::Rc,
+    sync::{Arc, Mutex, MutexGuard, atomic::Ordering},
+    time::Duration,
+};
 
-use raftmq::RunError;
-use raftmq::clock::Clock;
-use raftmq::config::{BrokerConfig, BrokerRole, FlushDiskType, HostInfo};
-use raftmq::host::{Host, Simulation, simulate};
-use raftmq::http::AdminOps;
-use raftmq::status::{ArchiveStatus, RaftStatus};
-use raftmq_host::bucket::Bucket;
+use raftmq::{RunError, host::Host};
+use raftmq_config::{BrokerConfig, BrokerRole, FlushDiskType, HostInfo};
+use raftmq_frontend::http::AdminOps;
+use raftmq_host::{
+    bucket::Bucket,
+    clock::Clock,
+    process::{Simulation, simulate},
+};
 use raftmq_store::{Disk, synced_watermark};
-use tokio::runtime::Runtime;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use raftmq_telemetry::status::{ArchiveStatus, RaftStatus};
+use tokio::{runtime::Runtime, sync::watch, task::JoinHandle, time::Instant};
 
 pub use self::kernel::BEGIN_MS;
 use self::kernel::{Kernel, WallClock};
-use super::archive::{Archiving, RETENTION_MS, promises::URL};
-use super::client::BROKER_NAME;
-use super::cost;
-use super::disk::{Change, SimDisk};
-use super::image::{Crash, Standing};
-use super::ledger::Ledger;
-use super::net::{HostId, Network, address};
-use super::random::Random;
-use super::replicas;
-use super::vote_file::{Saved, VoteFile};
+use super::{
+    archive::{Archiving, RETENTION_MS, promises::URL},
+    client::BROKER_NAME,
+    cost,
+    disk::{Change, SimDisk},
+    image::{Crash, Standing},
+    ledger::Ledger,
+    net::{HostId, Network, address},
+    random::Random,
+    replicas,
+    vote_file::{Saved, VoteFile},
+};
 
 /// Port of the remoting protocol.
 pub const CLIENT_PORT: u16 = 10_911;

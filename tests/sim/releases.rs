@@ -15,16 +15,20 @@ mod remoting;
 mod staff;
 mod story;
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{
+    Arc, Mutex, MutexGuard,
+    atomic::{AtomicU64, Ordering},
+};
 
-use raftmq::status::RaftRole;
+use raftmq_telemetry::status::RaftRole;
 
 use self::leaders::Leaders;
-use super::cluster::STEP_MS;
-use super::names::{Names, world::World};
-use super::random::Random;
-use super::trial::{Plan, Report};
+use super::{
+    cluster::STEP_MS,
+    names::{Names, world::World},
+    random::Random,
+    trial::{Plan, Report},
+};
 
 const NAME_COUNT: usize = 2;
 const SETTINGS: [&str; 3] = [

@@ -4,21 +4,22 @@
 mod links;
 pub mod mishaps;
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use raftmq::status::{RaftRole, RaftStatus};
+use raftmq_telemetry::status::{RaftRole, RaftStatus};
 
-use super::classes::{Class, Classes};
-use super::client::Client;
-use super::cluster::{Cluster, STEP_MS};
-use super::damage;
-use super::image::Crash;
-use super::membership::Membership;
-use super::net::Way;
-use super::node::{End, Node};
-use super::random::Random;
-use super::workload::Workload;
+use super::{
+    classes::{Class, Classes},
+    client::Client,
+    cluster::{Cluster, STEP_MS},
+    damage,
+    image::Crash,
+    membership::Membership,
+    net::Way,
+    node::{End, Node},
+    random::Random,
+    workload::Workload,
+};
 
 /// Time limit for a returning node to catch up with the others. Machines start within 3.2 s. Unit: ms.
 const CATCH_UP_MS: u64 = 30_000;
@@ -447,9 +448,10 @@ impl Stage<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::node::NodeSettings;
-    use super::super::workload::Load;
-    use super::*;
+    use super::{
+        super::{node::NodeSettings, workload::Load},
+        *,
+    };
 
     const SETTINGS: NodeSettings = NodeSettings {
         formed: true,

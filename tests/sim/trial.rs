@@ -1,28 +1,31 @@
 //! One simulated run: a cluster goes through faults, recovers, and every promise is checked. One seed decides
 //! everything.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
 
-use raftmq::config::{BrokerRole, FlushDiskType};
+use raftmq_config::{BrokerRole, FlushDiskType};
 
-use super::archive::{Archiving, Archivist};
-use super::bucket::SimBucket;
-use super::classes::{Class, Classes};
-use super::cluster::Cluster;
-use super::cost;
-use super::drain::{catch_up, drain};
-use super::history::{Outcome, Send};
-use super::master_slave;
-use super::membership::Membership;
-use super::nemesis::Nemesis;
-use super::node::{End, Node, NodeSettings, lock};
-use super::oracle;
-use super::random::Random;
-use super::replicas;
-use super::scenario::{self, Stage};
-use super::workload::{Load, PROBES_FROM, Workload};
+use super::{
+    archive::{Archiving, Archivist},
+    bucket::SimBucket,
+    classes::{Class, Classes},
+    cluster::Cluster,
+    cost,
+    drain::{catch_up, drain},
+    history::{Outcome, Send},
+    master_slave,
+    membership::Membership,
+    nemesis::Nemesis,
+    node::{End, Node, NodeSettings, lock},
+    oracle,
+    random::Random,
+    replicas,
+    scenario::{self, Stage},
+    workload::{Load, PROBES_FROM, Workload},
+};
 
 /// Time limit until a cluster is fully available after all faults have ended. Machines start within 3.2 s; a broken
 /// connection is detected within 3 s; an election takes less than a second. Unit: ms.

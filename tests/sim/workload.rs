@@ -8,19 +8,23 @@
 mod absent;
 mod rest;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
-use raftmq::net::Net;
+use raftmq_host::net::Net;
 use tokio::time::sleep;
 
-use super::client::{Client, Message, Popped, Pulled};
-use super::cluster::Addresses;
-use super::history::{
-    Deferred, Delivery, End, History, OffsetKind, OffsetStep, Outcome, Pull, Send,
+use super::{
+    client::{Client, Message, Popped, Pulled},
+    cluster::Addresses,
+    history::{Deferred, Delivery, End, History, OffsetKind, OffsetStep, Outcome, Pull, Send},
+    random::Random,
 };
-use super::random::Random;
 
 /// Attempts of a producer to send one message. Source: RocketMQ.
 const ATTEMPTS: u32 = 3;

@@ -227,6 +227,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 39] = [
             "raftmq-host",
             "raftmq-maintenance",
             "raftmq-monitoring",
+            "raftmq-node",
             "raftmq-remoting",
             "raftmq-replica",
             "raftmq-state",
@@ -372,13 +373,11 @@ pub(crate) const CRATES: [(&str, &[&str]); 39] = [
         &[
             "raftmq-allocator",
             "raftmq-archive",
-            "raftmq-auth",
             "raftmq-bench",
             "raftmq-catalog",
             "raftmq-cli",
             "raftmq-client",
             "raftmq-config",
-            "raftmq-filter",
             "raftmq-frontend",
             "raftmq-grpc",
             "raftmq-host",
@@ -402,17 +401,26 @@ pub(crate) const CRATES: [(&str, &[&str]); 39] = [
         "tests",
         &[
             "raftmq",
-            "raftmq-api",
             "raftmq-archive",
+            "raftmq-auth",
             "raftmq-client",
+            "raftmq-config",
+            "raftmq-filter",
+            "raftmq-frontend",
+            "raftmq-grpc",
             "raftmq-host",
-            "raftmq-operator",
+            "raftmq-namesrv",
+            "raftmq-produce",
             "raftmq-proto",
             "raftmq-remoting",
             "raftmq-replica",
+            "raftmq-server",
+            "raftmq-service",
             "raftmq-simulated-disk",
             "raftmq-state",
             "raftmq-store",
+            "raftmq-telemetry",
+            "raftmq-tls",
         ],
     ),
     ("tests/sim", &["raftmq-store"]),
@@ -507,12 +515,6 @@ pub(crate) const BANNED_WORDS: [(&[&str], &[&str], &str); 6] = [
         ],
         "the operator knows brokers by their admin service alone, never by their files or log",
     ),
-];
-
-/// Crates that re-export modules of others for callers outside of this repository, each with what it defines itself.
-pub(crate) const FACADES: [(&str, &[&str]); 2] = [
-    ("raftmq_service", &["Peers", "ServiceParts", "Services"]),
-    ("raftmq_frontend", &["console", "http"]),
 ];
 
 /// A name that only a few files may use, so that a simulation can replace what it stands for. These are whole crates and

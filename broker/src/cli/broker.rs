@@ -3,14 +3,12 @@
 use std::{env, io, os::unix::process::CommandExt as _, path::PathBuf, process::Command};
 
 use clap::Args;
+use raftmq_config::{BrokerConfig, ConfigError, HTTP_PORT_DEFAULT};
 use raftmq_host::log_output;
 use raftmq_tools::{ConfigArgs, check_first_start, print, shutdown_signal, temporary_folder};
 
 use super::{environment, proxy::ProxyArgs};
-use crate::{
-    RunError,
-    config::{self, BrokerConfig, ConfigError, HTTP_PORT_DEFAULT},
-};
+use crate::RunError;
 
 /// Environment variable for the name servers, the same as for RocketMQ's brokers.
 const NAMESRV_VARIABLE: &str = "NAMESRV_ADDR";
@@ -53,7 +51,7 @@ pub(crate) struct BrokerArgs {
 fn ignored_key(argument: &str) -> Result<String, &'static str> {
     match argument.split_once('=') {
         None => Err("name a configuration file with -c"),
-        Some((key, _)) if config::is_critical(key) => Err("put --set in front of it"),
+        Some((key, _)) if raftmq_config::is_critical(key) => Err("put --set in front of it"),
         Some((key, _)) => Ok(key.to_owned()),
     }
 }

@@ -4,7 +4,6 @@
 mod broker;
 mod environment;
 mod help;
-mod log_targets;
 mod namesrv;
 #[cfg(test)]
 mod page_test;
@@ -12,17 +11,21 @@ mod port_keeper;
 mod proxy;
 mod proxy_keys;
 
-use std::backtrace::{Backtrace, BacktraceStatus};
-use std::ffi::OsStr;
-use std::fmt::Display;
-use std::io::{self, IsTerminal, Write as _};
-use std::process::ExitCode;
+use std::{
+    backtrace::{Backtrace, BacktraceStatus},
+    ffi::OsStr,
+    fmt::Display,
+    io::{self, IsTerminal, Write as _},
+    process::ExitCode,
+};
 
 use clap::{CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use raftmq_bench::BenchCommand;
 use raftmq_cli::ClientCommand;
-use raftmq_host::log_output::{self, LogOutput};
-use raftmq_host::usage::raise_open_files;
+use raftmq_host::{
+    log_output::{self, LogOutput},
+    usage::raise_open_files,
+};
 use raftmq_tools::{
     ToolCommand,
     local::{self, LocalArgs},
@@ -30,9 +33,7 @@ use raftmq_tools::{
 use tokio::runtime::{Builder, Runtime};
 use tracing_subscriber::EnvFilter;
 
-use self::broker::BrokerArgs;
-use self::namesrv::NamesrvArgs;
-use self::port_keeper::PortKeeperArgs;
+use self::{broker::BrokerArgs, namesrv::NamesrvArgs, port_keeper::PortKeeperArgs};
 use crate::run::LocalSurvivors;
 
 /// Environment variable for the log filter, in the syntax of `tracing_subscriber::EnvFilter`.
@@ -177,12 +178,16 @@ fn start_log() -> io::Result<()> {
 
 /// Returns the filter in [`LOG_VARIABLE`], or the default filter and why the variable is not used.
 fn log_filter(given: Option<&OsStr>) -> (EnvFilter, Option<String>) {
-    let default = || EnvFilter::new(format!("{LOG_DEFAULT},{}", crate::RAFT_LOG_FILTER));
+    let default = || {
+        EnvFilter::new(format!(
+            "{LOG_DEFAULT},{}",
+            raftmq_replica::raft::RAFT_LOG_FILTER
+        ))
+    };
     let Some(given) = given.filter(|given| !given.is_empty()) else {
         return (default(), None);
     };
-    let given = given.to_str().map(log_targets::with_present_names);
-    match given.map(EnvFilter::try_new) {
+    match given.to_str().map(EnvFilter::try_new) {
         Some(Ok(filter)) => (filter, None),
         Some(Err(error)) => (default(), Some(error.to_string())),
         None => (default(), Some("it is not UTF-8".to_owned())),

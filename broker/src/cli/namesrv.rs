@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use raftmq_config::NamesrvConfig;
 use raftmq_tools::{print, shutdown_signal};
 
 use super::broker::ServerError;
-use crate::config::NamesrvConfig;
 
 /// `raftmq namesrv`.
 #[derive(Debug, Args)]

@@ -8,10 +8,9 @@ use std::{
 };
 
 use clap::Args;
+use raftmq_host::net::{SocketLink, SocketListener, TcpNet};
 use raftmq_server::port_keeper;
 use raftmq_tools::shutdown_signal;
-
-use crate::net::{SocketLink, SocketListener, TcpNet};
 
 /// `raftmq port-keeper`.
 #[derive(Debug, Args)]

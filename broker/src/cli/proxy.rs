@@ -3,11 +3,11 @@
 use std::{env, ffi::OsString, path::PathBuf};
 
 use clap::Args;
+use raftmq_config::{BrokerConfig, ConfigError};
 use raftmq_text::{Text, parse_json};
 use serde_json::{Map, Value};
 
 use super::proxy_keys;
-use crate::config::{BrokerConfig, ConfigError};
 
 /// Keys of the proxy's file that a broker has too.
 const SHARED_KEYS: [&str; 3] = [

@@ -3,13 +3,10 @@
 
 use std::{io, sync::Arc, thread, time::Duration};
 
+use raftmq_host::process::{aside, end_process, is_simulated, simulated};
 use raftmq_store::{FlushOutcome, Flusher, PreallocOutcome, Preallocator};
+use raftmq_telemetry::metrics::Metrics;
 use tokio::time::sleep;
-
-use crate::{
-    host::{aside, end_process, is_simulated, simulated},
-    metrics::Metrics,
-};
 
 /// Interval at which the tasks that replace these threads in a simulation check for work.
 const SIMULATED_LOOK: Duration = Duration::from_millis(2);

@@ -3,9 +3,8 @@
 use std::{io, net::SocketAddr, path::PathBuf};
 
 use raftmq_maintenance::membership::ha::RoleError;
+use raftmq_namesrv::NamesrvError;
 use raftmq_store::StoreError;
-
-use crate::namesrv::NamesrvError;
 
 /// Why a server process ended.
 #[derive(Debug, thiserror::Error)]

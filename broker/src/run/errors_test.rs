@@ -3,10 +3,10 @@
 
 use std::{io, net::SocketAddr, path::PathBuf};
 
+use raftmq_namesrv::NamesrvError;
 use raftmq_store::StoreError;
 
 use super::*;
-use crate::namesrv::NamesrvError;
 
 const PAGE: &str = include_str!("../../docs/errors.md");
 

@@ -7,6 +7,9 @@ use std::{
     time::Duration,
 };
 
+use raftmq_config::BrokerConfig;
+use raftmq_host::process::blocking;
+use raftmq_replica::checkpoint::Checkpoints;
 use raftmq_store::{CommitLog, Disk, PinnedDisk, Removal, SegmentWatch, StoreError, Survey};
 use tokio::time::sleep;
 
@@ -14,7 +17,6 @@ use super::{
     RunError,
     store::{Opened, read_folder},
 };
-use crate::{checkpoint::Checkpoints, config::BrokerConfig, host::blocking};
 
 /// Interval between looks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

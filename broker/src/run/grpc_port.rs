@@ -2,11 +2,10 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
+use raftmq_config::{BrokerConfig, GRPC_PORT_DEFAULT};
+use raftmq_host::net::{Listener, Net};
+
 use super::{RunError, ports::bind};
-use crate::{
-    config::{BrokerConfig, GRPC_PORT_DEFAULT},
-    net::{Listener, Net},
-};
 
 const KEY: &str = "grpcServerPort";
 
@@ -67,8 +66,9 @@ impl GrpcPort {
 
 #[cfg(test)]
 mod tests {
+    use raftmq_host::net::memory::MemoryNet;
+
     use super::*;
-    use crate::net::memory::MemoryNet;
 
     async fn claim(text: &str, net: &Arc<dyn Net>) -> Result<GrpcPort, RunError> {
         GrpcPort::claim(&BrokerConfig::parse(text, "f").unwrap().0, net).await

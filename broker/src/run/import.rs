@@ -3,18 +3,15 @@
 use std::{io, net::SocketAddr, sync::Arc};
 
 use axum::Router;
-use raftmq_host::process::random_id;
+use raftmq_config::BrokerConfig;
+use raftmq_frontend::http::{Reception, StartupServer};
+use raftmq_host::process::{blocking, random_id};
 use raftmq_import::{Receiver, Target};
 use raftmq_replica::restore::Destination;
 use raftmq_store::Disk;
 use tokio::sync::watch;
 
 use super::RunError;
-use crate::{
-    config::BrokerConfig,
-    host::blocking,
-    http::{Reception, StartupServer},
-};
 
 /// Opens the data folder. Returns the routes by which it is filled, and their progress.
 pub(super) async fn open(

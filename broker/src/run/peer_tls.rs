@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use raftmq_config::{AuthMode, BrokerConfig, TlsMode};
 use raftmq_host::net::{Net, with_peer_security};
+use raftmq_telemetry::metrics::Metrics;
 use raftmq_tls::{TlsError, peer::PeerTls};
-
-use crate::metrics::Metrics;
 
 /// Reads the files for the Raft port, if there are any, and makes `net` use them.
 pub(super) fn install(

@@ -4,16 +4,14 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, Either, OptionFuture, select};
+use raftmq_config::{BrokerConfig, HTTP_PORT_DEFAULT, HTTP_PORT_TRIES, RaftPeer};
+use raftmq_frontend::http::{HttpTls, StartupServer};
+use raftmq_host::net::{Accepted, Listener, Net};
 use raftmq_server::port_keeper::ListenPortKeeper;
+use raftmq_telemetry::metrics::Metrics;
 use tokio::time::{Instant, sleep};
 
 use super::RunError;
-use crate::{
-    config::{BrokerConfig, HTTP_PORT_DEFAULT, HTTP_PORT_TRIES, RaftPeer},
-    http::{HttpTls, StartupServer},
-    metrics::Metrics,
-    net::{Accepted, Listener, Net},
-};
 
 /// Retries for a port that is taken, and the pause before each: five seconds in all.
 const BIND_RETRIES: u32 = 50;

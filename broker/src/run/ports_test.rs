@@ -1,9 +1,9 @@
 //! Tests of the ports of a process.
 
+use raftmq_host::net::memory::MemoryNet;
 use tokio::{io::AsyncWriteExt as _, time::timeout};
 
 use super::*;
-use crate::net::memory::MemoryNet;
 
 fn config(text: &str) -> BrokerConfig {
     BrokerConfig::parse(text, "broker.conf").unwrap().0

@@ -4,7 +4,14 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_catalog::settings::BrokerName;
+use raftmq_config::{BrokerConfig, name_servers};
+use raftmq_host::{limits::NAMESRV_TOPICS_PAUSE, net::Net};
+use raftmq_namesrv::{
+    Announcements, LEADER_BROKER_ID, ReadTopics, RegisteredRole, Registrar, RegistrarInput, Routes,
+    Told,
+};
 use raftmq_remoting::body::{RegisterBrokerBody, TopicConfigSerializeWrapper};
+use raftmq_replica::raft::Role;
 use raftmq_shared::{broker::Broker, peer::name_holder::until_name_is_ours};
 use tokio::{
     sync::watch,
@@ -12,16 +19,6 @@ use tokio::{
 };
 
 use super::send_only;
-use crate::{
-    config::{BrokerConfig, name_servers},
-    limits::NAMESRV_TOPICS_PAUSE,
-    namesrv::{
-        Announcements, LEADER_BROKER_ID, ReadTopics, RegisteredRole, Registrar, RegistrarInput,
-        Routes, Told,
-    },
-    net::Net,
-    raft::Role,
-};
 
 /// Pause between two looks at the brokers of the extra name servers.
 const RIVAL_POLL: Duration = Duration::from_secs(1);

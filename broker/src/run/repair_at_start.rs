@@ -4,25 +4,27 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use raftmq_replica::layout::index_folder;
+use raftmq_config::BrokerConfig;
+use raftmq_host::{
+    net::{Listener, Net},
+    process,
+};
+use raftmq_replica::{
+    checkpoint::Restored,
+    layout::index_folder,
+    raft::{Asked, RepairPeers, RepairSource, Rounds, blocking},
+};
 use raftmq_store::{
     Damage, Disk, Found, LogPosition, Mender, RangeSource, StoreError, Survey,
     checkpoint::Checkpoint, index::QueueIndex,
 };
+use raftmq_telemetry::metrics::Metrics;
 use tokio::{sync::watch, time::sleep};
 
 use super::{
     RunError,
     folders::skip_deleted_beginning,
     store::{Folder, Opened, open_store, read_folder},
-};
-use crate::{
-    checkpoint::Restored,
-    config::BrokerConfig,
-    host,
-    metrics::Metrics,
-    net::{Listener, Net},
-    raft::{Asked, RepairPeers, RepairSource, Rounds, blocking},
 };
 
 /// Interval at which peers are asked again for a checkpoint that none of them had. They may have one once a
@@ -141,7 +143,7 @@ async fn repair_and_open(
 
 async fn open_once(config: &BrokerConfig, disk: &Arc<dyn Disk>) -> Result<Opened, RunError> {
     let (config, disk) = (config.clone(), Arc::clone(disk));
-    let opened = host::blocking(move || match open_store(&config, Arc::clone(&disk)) {
+    let opened = process::blocking(move || match open_store(&config, Arc::clone(&disk)) {
         // If this fails too, the first error says more.
         Err(RunError::Store { source, .. })
             if source.is_corrupt() && skip_deleted_beginning(&config, &disk).unwrap_or(false) =>

@@ -3,16 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use raftmq_config::HostInfo;
+use raftmq_host::net::memory::MemoryNet;
+use raftmq_replica::checkpoint::{Job, MembershipRecord};
 use raftmq_simulated_disk::disk::SimDisk;
 use raftmq_state::State;
 use raftmq_store::{EntryKind, LogId, NewEntry, StoredEntry, index::IndexUnit};
 
 use super::*;
-use crate::{
-    checkpoint::{Job, MembershipRecord},
-    config::HostInfo,
-    net::memory::MemoryNet,
-};
 
 const ENTRIES: u64 = 300;
 const PAYLOAD_BYTES: usize = 200;

@@ -4,18 +4,14 @@ use std::{io, sync::Arc};
 
 use futures::future::join_all;
 use raftmq_archive::{ArchiveError, DiskLimits, Progress, Source, Target, restore_within};
-use raftmq_host::clock::utc;
+use raftmq_config::{BrokerConfig, GroupFormation};
+use raftmq_frontend::http::StartupServer;
+use raftmq_host::{clock::utc, net::Net, process::blocking};
 use raftmq_replica::layout::checkpoint_folder;
 use raftmq_shared::peer::discovery::look_at;
 use raftmq_store::{Disk, Identity, Restoring, StoreError, check_restored, has_data};
 
 use super::RunError;
-use crate::{
-    config::{BrokerConfig, GroupFormation},
-    host::blocking,
-    http::StartupServer,
-    net::Net,
-};
 
 /// Returns whether `restoreInto` asks for a restore: it names this data folder, which is empty or has an unfinished
 /// one. The restored folder has another incarnation, so later starts do not repeat it. A broker that would form its group

@@ -8,7 +8,7 @@ use std::{io, path::Path, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use raftmq_config::{BrokerConfig, GroupFormation};
-use raftmq_host::process::blocking;
+use raftmq_host::{net::Net, process::blocking};
 use raftmq_replica::{
     branch::messages_since_branch,
     machine::Machine,
@@ -19,7 +19,6 @@ use raftmq_store::{Disk, StoreError, note_rival, noted_rival};
 use tokio::time::timeout;
 
 use super::RunError;
-use crate::net::Net;
 
 /// How long a broker that has found such a peer waits to lead its own group. One that is alone does so at once.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -24,6 +24,11 @@ mod votes;
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
+use raftmq_config::{BrokerConfig, BrokerRole, slave_node_id, slave_of_node};
+use raftmq_host::{
+    net::Net,
+    process::{blocking, random_number},
+};
 use raftmq_maintenance::membership::{
     MembershipService,
     ha::{
@@ -34,6 +39,7 @@ use raftmq_maintenance::membership::{
         relation,
     },
 };
+use raftmq_replica::raft::{Consensus, Location};
 use raftmq_shared::peer::discovery::NetDiscovery;
 use raftmq_store::{
     Disk, Identity, SavedRole, StoreError, check_log_present, discard_log, is_setting_aside,
@@ -51,12 +57,6 @@ use super::{
     store::adopt_folder_id,
     survivor::{continue_alone, recover_if_configured},
     waiting::Waiting,
-};
-use crate::{
-    config::{BrokerConfig, BrokerRole, slave_node_id, slave_of_node},
-    host::{blocking, random_number},
-    net::Net,
-    raft::{Consensus, Location},
 };
 
 /// How long a master with a `leaderServiceAddress` waits for brokers that could know of a successor. On

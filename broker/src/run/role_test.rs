@@ -1,23 +1,21 @@
 //! Files, folders and other brokers in all their combinations, on real files and a network in memory.
 
 use bytes::{Bytes, BytesMut};
+use raftmq_config::GroupFormation;
+use raftmq_host::net::memory::MemoryNet;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, frame};
+use raftmq_replica::raft::group_of;
 use raftmq_store::{EntryKind, LogId, NewEntry, RealDisk, Recovery};
+use raftmq_telemetry::status::Member;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     time::{advance, timeout},
 };
 
 use super::*;
-use crate::{
-    config::GroupFormation,
-    net::memory::MemoryNet,
-    raft::group_of,
-    run::{
-        store::{adopt_folder_id, open_store},
-        survivor::runs_without,
-    },
-    status::Member,
+use crate::run::{
+    store::{adopt_folder_id, open_store},
+    survivor::runs_without,
 };
 
 const MASTER: &str = "127.0.0.1:2";

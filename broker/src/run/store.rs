@@ -2,9 +2,12 @@
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
+use raftmq_config::{BrokerConfig, FlushDiskType, GroupFormation};
+use raftmq_host::process::{self, random_id};
 use raftmq_replica::{
+    checkpoint::{Checkpoints, MembershipRecord, Restored},
     layout::{checkpoint_folder, index_folder},
-    raft::is_recovered,
+    raft::{NoteFormation, is_recovered},
     survivor::first_formation,
 };
 use raftmq_state::State;
@@ -15,12 +18,6 @@ use raftmq_store::{
 };
 
 use super::RunError;
-use crate::{
-    checkpoint::{Checkpoints, MembershipRecord, Restored},
-    config::{BrokerConfig, FlushDiskType, GroupFormation},
-    host::{self, random_id},
-    raft::NoteFormation,
-};
 
 /// The opened data folder.
 pub(super) struct Opened {
@@ -72,7 +69,7 @@ pub(super) async fn adopt_folder_id(
         config.store_commitlog.clone(),
         Arc::clone(disk),
     );
-    let found = host::blocking(move || {
+    let found = process::blocking(move || {
         let identity = Identity::read(&*disk, &root)?;
         let has_log = raftmq_store::has_log(&*disk, &log)?;
         Ok::<_, StoreError>(identity.filter(|_| has_log))
@@ -331,10 +328,11 @@ fn move_to_installed(log: &CommitLog, restored: &Restored) -> Result<(), StoreEr
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use raftmq_config::HostInfo;
+    use raftmq_replica::checkpoint::Job;
     use raftmq_store::{EntryKind, NewEntry, RealDisk};
 
     use super::*;
-    use crate::{checkpoint::Job, config::HostInfo};
 
     fn open(dir: &Path) -> Opened {
         try_open(dir).unwrap()

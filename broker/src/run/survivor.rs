@@ -4,6 +4,11 @@
 use std::{io, path::Path, sync::Arc};
 
 use futures::future::join_all;
+use raftmq_config::BrokerConfig;
+use raftmq_host::{
+    net::Net,
+    process::{self, random_id},
+};
 use raftmq_maintenance::membership::ha::{Relation, relation};
 use raftmq_replica::survivor::{Place, SurvivingLog, Survivor};
 use raftmq_shared::peer::discovery::look_at;
@@ -14,11 +19,7 @@ use super::{
     RunError, peer_tls,
     store::{adopt_folder_id, log_config},
 };
-use crate::{
-    config::BrokerConfig,
-    host::{self, Host, random_id},
-    net::Net,
-};
+use crate::host::Host;
 
 /// Opens the data folder of the broker with this configuration. `config` takes the node id of the folder, as
 /// at a start.
@@ -117,7 +118,7 @@ pub(super) async fn recover_if_configured(
         return Ok(());
     };
     let (root, reader) = (config.store_root.clone(), Arc::clone(disk));
-    let read = host::blocking(move || {
+    let read = process::blocking(move || {
         let is_begun = Recovery::read(&*reader, &root)?.is_some();
         let identity = Identity::read(&*reader, &root)?;
         let is_named = identity.is_some_and(|identity| identity.incarnation == named);
@@ -199,7 +200,7 @@ pub(super) async fn continue_alone(
     survivor: Survivor,
 ) -> Result<(), RunError> {
     let address = config.ha_address();
-    let done = host::blocking(move || survivor.continue_alone(&address, random_id)).await;
+    let done = process::blocking(move || survivor.continue_alone(&address, random_id)).await;
     let kept = done.map_err(io::Error::other)?;
     let kept = kept.map_err(in_folder(&config.store_root))?;
     tracing::info!(kept = %kept.display(), "kept copies of the changed files");
@@ -208,7 +209,7 @@ pub(super) async fn continue_alone(
 
 async fn open(place: Place, disk: &Arc<dyn Disk>) -> Result<Survivor, RunError> {
     let (root, disk) = (place.root.clone(), Arc::clone(disk));
-    let opened = host::blocking(move || Survivor::open(disk, place)).await;
+    let opened = process::blocking(move || Survivor::open(disk, place)).await;
     opened.map_err(io::Error::other)?.map_err(in_folder(&root))
 }
 

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use raftmq_config::BrokerConfig;
+use raftmq_frontend::http::HttpTls;
 use raftmq_shared::broker::Broker;
 use raftmq_tls::Tls;
 
 use super::RunError;
-use crate::{config::BrokerConfig, http::HttpTls};
 
 pub(super) fn of_http_port(config: &BrokerConfig, tls: &Arc<Tls>) -> HttpTls {
     HttpTls {

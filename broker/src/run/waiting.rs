@@ -3,17 +3,14 @@
 
 use std::{future::pending, sync::Arc, time::Duration};
 
-use raftmq_host::budget;
+use raftmq_config::{BrokerConfig, HostInfo, NamesrvConfig};
+use raftmq_host::{budget, net::Net};
+use raftmq_namesrv::NameServer;
+use raftmq_replica::raft::Consensus;
 use raftmq_tls::Tls;
 use tokio::{sync::watch, time::sleep};
 
 use super::RunError;
-use crate::{
-    config::{BrokerConfig, HostInfo, NamesrvConfig},
-    namesrv::NameServer,
-    net::Net,
-    raft::Consensus,
-};
 
 /// Delay before the name server starts. A start that need not wait is over by then.
 const NAMESRV_AFTER: Duration = Duration::from_secs(1);
@@ -113,8 +110,9 @@ impl Waiting {
 
 #[cfg(test)]
 mod tests {
+    use raftmq_host::net::memory::MemoryNet;
+
     use super::*;
-    use crate::net::memory::MemoryNet;
 
     #[tokio::test(start_paused = true)]
     async fn a_broker_that_waits_serves_names_and_ends_when_it_is_asked_to() {

@@ -9,7 +9,12 @@ use std::{
     time::Duration,
 };
 
-use raftmq_host::framing::frame_io::FrameClient;
+use raftmq_config::BrokerConfig;
+use raftmq_frontend::http::AdminOps;
+use raftmq_host::{
+    framing::frame_io::FrameClient,
+    net::{Net as _, TcpNet},
+};
 use raftmq_node::access::Authorizer;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body, properties::Properties};
 use tokio::{
@@ -19,14 +24,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{
-    RunError,
-    config::BrokerConfig,
-    host::Host,
-    http::AdminOps,
-    net::{Net as _, TcpNet},
-    run::run_authorized,
-};
+use crate::{RunError, host::Host, run::run_authorized};
 
 /// Timeout for anything in these tests.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);

@@ -2,7 +2,10 @@
 
 use std::net::SocketAddr;
 
-use raftmq_host::framing::frame_io;
+use raftmq_host::{
+    framing::frame_io,
+    net::{Net as _, TcpNet},
+};
 use raftmq_remoting::{
     LanguageCode, RemotingCommand, RequestCode, ResponseCode,
     body::{self, SubscriptionGroupConfig},
@@ -15,7 +18,6 @@ use raftmq_store::{Disk as _, RealDisk};
 use tokio::time::{Duration, sleep, timeout};
 
 use super::console::{PATIENCE, Served};
-use crate::net::{Net as _, TcpNet};
 
 async fn started() -> Served {
     Served::start_with("").await

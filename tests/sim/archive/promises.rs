@@ -1,19 +1,15 @@
 //! Checks the content of a bucket at one instant. Where the rule is about the archive's own bookkeeping, the names of
 //! the objects are read here, and not by the code under test.
 
-use std::rc::Rc;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{rc::Rc, sync::Arc, time::Duration};
 
-use raftmq::config::ArchiveLocation;
-use raftmq::host::{AppliedEntry, Simulation, simulate};
 use raftmq_archive::{Archive, ArchiveError, Backup, Goal, Outline, Replay, Source};
+use raftmq_config::ArchiveLocation;
+use raftmq_host::process::{AppliedEntry, Simulation, simulate};
 use raftmq_store::LogId;
 
 use super::RETENTION_MS;
-use crate::sim::bucket::SimBucket;
-use crate::sim::client::BROKER_NAME;
-use crate::sim::ledger::Ledger;
+use crate::sim::{bucket::SimBucket, client::BROKER_NAME, ledger::Ledger};
 
 /// `archiveUrl` of all simulated brokers.
 pub const URL: &str = "s3://bucket/archive";

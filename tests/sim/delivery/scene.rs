@@ -1,17 +1,20 @@
 //! What the clients of a life share: routes, how each group consumes, and who is owed which message.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::{Arc, Mutex, MutexGuard},
+};
 
-use raftmq::net::Net;
-use raftmq_remoting::message::MessageView;
-use raftmq_remoting::{RemotingCommand, ResponseCode};
+use raftmq_host::net::Net;
+use raftmq_remoting::{RemotingCommand, ResponseCode, message::MessageView};
 
-use crate::sim::client::{BROKER_NAME, Client};
-use crate::sim::history::MessageId;
-use crate::sim::random::Random;
-use crate::sim::trial::Report;
+use crate::sim::{
+    client::{BROKER_NAME, Client},
+    history::MessageId,
+    random::Random,
+    trial::Report,
+};
 
 pub(super) const NAMES: [&str; 2] = [BROKER_NAME, "RaftNode01"];
 pub(super) const GROUPS: usize = 3;

@@ -1,15 +1,19 @@
 //! What all clients of a life share: the routes, the clock and the report.
 
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
 
-use raftmq::net::Net;
+use raftmq_host::net::Net;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use tokio::time::sleep;
 
-use crate::sim::client::{BROKER_NAME, Client, NoAnswer};
-use crate::sim::delivery::send;
-use crate::sim::trial::Report;
+use crate::sim::{
+    client::{BROKER_NAME, Client, NoAnswer},
+    delivery::send,
+    trial::Report,
+};
 
 pub(in crate::sim) const NAMES: [&str; 3] = [BROKER_NAME, "RaftNode01", "RaftNode02"];
 pub(in crate::sim) const SEGMENT_BYTES: u64 = 16 << 10;

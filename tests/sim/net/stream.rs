@@ -1,14 +1,18 @@
 //! The program's side of the simulated network: listeners and streams.
 
-use std::collections::VecDeque;
-use std::io;
-use std::net::SocketAddr;
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::{
+    collections::VecDeque,
+    io,
+    net::SocketAddr,
+    pin::Pin,
+    task::{Context, Poll},
+};
 
 use futures::future::BoxFuture;
-use raftmq::limits::CONNECT_TIMEOUT;
-use raftmq::net::{Accepted, Listener, Net, Stream};
+use raftmq_host::{
+    limits::CONNECT_TIMEOUT,
+    net::{Accepted, Listener, Net, Stream},
+};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{

@@ -1,13 +1,19 @@
 //! The environment of a process: the clock of its machine, and the operating system.
 
-use std::cell::{Cell, RefCell};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::Duration;
+use std::{
+    cell::{Cell, RefCell},
+    sync::{
+        Arc,
+        atomic::{AtomicI64, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
-use raftmq::clock::Clock;
-use raftmq::host::{AppliedEntry, Simulation};
-use raftmq_host::bucket::Bucket;
+use raftmq_host::{
+    bucket::Bucket,
+    clock::Clock,
+    process::{AppliedEntry, Simulation},
+};
 use raftmq_store::LogId;
 
 use super::{HostId, Network, Random, SharedLedger, SimDisk, cost, lock};

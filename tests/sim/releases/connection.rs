@@ -1,16 +1,17 @@
 //! A remoting connection with several requests under way, as a real consumer has one to each broker. A broker knows
 //! whose pull it serves only by the connection.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::BytesMut;
-use raftmq::net::Stream;
+use raftmq_host::net::Stream;
 use raftmq_remoting::{RemotingCommand, ResponseCode, frame};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::{mpsc, oneshot};
-use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    sync::{mpsc, oneshot},
+    task::AbortHandle,
+    time::timeout,
+};
 
 type Request = (RemotingCommand, oneshot::Sender<RemotingCommand>);
 

@@ -1,16 +1,17 @@
 //! What people do to disks: they wipe them, clone them, and let one fill up before the others.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use raftmq::status::RaftRole;
+use raftmq_telemetry::status::RaftRole;
 use tokio::time::sleep;
 
 use super::{Stage, catch_up, leader};
-use crate::sim::client::{Client, Pulled};
-use crate::sim::cluster::{CLIENTS, Cluster, STEP_MS};
-use crate::sim::node::{End, Node};
-use crate::sim::workload::Workload;
+use crate::sim::{
+    client::{Client, Pulled},
+    cluster::{CLIENTS, Cluster, STEP_MS},
+    node::{End, Node},
+    workload::Workload,
+};
 
 /// Longest absence of the only complete log. A wiped node may take 10 s to restart and give up on a silent peer.
 /// Unit: ms.

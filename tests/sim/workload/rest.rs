@@ -1,14 +1,12 @@
 //! The last pops of a run, which receive and acknowledge everything that the group has not acknowledged yet.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use raftmq::net::Net;
+use raftmq_host::net::Net;
 use tokio::time::{Instant, sleep};
 
 use super::Workload;
-use crate::sim::client::Client;
-use crate::sim::history::Outcome;
+use crate::sim::{client::Client, history::Outcome};
 
 /// Maximum messages per pop. Source: RocketMQ, which refuses more.
 const POPPED_MAX: u32 = 32;

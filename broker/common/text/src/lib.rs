@@ -3,8 +3,6 @@
 //! Editors on Windows add a byte order mark, and PowerShell writes UTF-16. Read as bytes, such a file has no known key,
 //! so a broker would start without its security. Every such file therefore goes through [`Text`]. Message bodies do not.
 
-#![doc(hidden)]
-
 mod encoding;
 
 use std::{

@@ -26,5 +26,3 @@ pub use access::{Access, Recipient, Settings};
 pub use authenticator::{Authenticator, SignInError, Visitor};
 pub use guard::cookies;
 pub use page::{router, router_with_admission, router_with_sign_in};
-pub use raftmq_maintenance::membership::MemberChange;
-pub use raftmq_monitoring::monitoring::report::{Election, Lag, Question, Repair, Report, Sample};

@@ -8,6 +8,3 @@
 pub mod console;
 pub mod http;
 mod sign_in;
-
-pub use raftmq_server::{port_keeper, server};
-pub use raftmq_shared::{broker, grpc_relay, peer, proxy_protocol};

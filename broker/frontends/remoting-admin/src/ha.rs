@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftmq_maintenance::membership::{GetMaster, GetReplication};
-use raftmq_monitoring::monitoring::ViewCluster;
+use raftmq_node::access::ViewCluster;
 use raftmq_remoting::body;
 use raftmq_shared::{
     broker::Broker,

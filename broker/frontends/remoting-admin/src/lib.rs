@@ -5,8 +5,6 @@
 //! async function would be compiled once more in the crate that awaits it. It may change
 //! in any release.
 
-#![doc(hidden)]
-
 mod answer;
 mod client;
 mod group;

@@ -3,8 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use prometheus::core::Collector;
-use raftmq_monitoring::monitoring::{Backlog, Flows, RuntimeInfo, TimerLag, ViewCluster};
-use raftmq_node::stats::{Rates, Summary};
+use raftmq_monitoring::monitoring::{Backlog, Flows, RuntimeInfo, TimerLag};
+use raftmq_node::{
+    access::ViewCluster,
+    stats::{Rates, Summary},
+};
 use raftmq_remoting::{
     RequestCode, ResponseCode,
     body::{self, DataVersion, KvTable},

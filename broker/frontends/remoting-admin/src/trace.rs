@@ -1,7 +1,8 @@
 //! RaftMQ's own requests for the person on call: vitals, traces, lists of messages, topics and groups, and redrives.
 
 use raftmq_consume::messages::{ListMessages, TraceMessages};
-use raftmq_monitoring::monitoring::{ListGroupTotals, ListTopicTotals, ViewCluster};
+use raftmq_monitoring::monitoring::{ListGroupTotals, ListTopicTotals};
+use raftmq_node::access::ViewCluster;
 use raftmq_produce::produce::RedriveDeadLetters;
 use raftmq_remoting::{RequestCode, ResponseCode, body};
 use raftmq_shared::broker::Broker;

@@ -6,8 +6,7 @@ use std::{
 };
 
 use futures::future::{BoxFuture, join};
-pub use raftmq_archive::Backup;
-use raftmq_archive::{ArchiveError, Archiver, Source};
+use raftmq_archive::{ArchiveError, Archiver, Backup, Source};
 use raftmq_host::process::blocking;
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission, ViewCluster},

@@ -3,22 +3,19 @@
 
 use std::{sync::Arc, time::Duration};
 
+use raftmq_config::BrokerConfig;
+use raftmq_host::{clock::utc, net::Net};
 use raftmq_maintenance::membership::ha::{
     HaRole, Relation, RoleKeeper,
     find::{self, Discovery, Master, Other, Silence},
     relation,
 };
+use raftmq_replica::raft::is_recovered;
 use raftmq_store::{Disk, SavedRole, read_formation};
 use tokio::time::{Instant, sleep};
 
 use super::{on_disk, settle};
-use crate::{
-    clock::utc,
-    config::BrokerConfig,
-    net::Net,
-    raft::is_recovered,
-    run::{RunError, open_survivor},
-};
+use crate::run::{RunError, open_survivor};
 
 /// How much newer the newest message of the other master must be. Before that time, name servers know the
 /// promoted master, and the old one finds it there. Unit: ms.

@@ -1,7 +1,9 @@
 //! Compares a broker's configuration file with the voters in its log.
 
-use crate::{config::BrokerConfig, run::RunError, status::Member};
-use raftmq_telemetry::health::node_name;
+use raftmq_config::BrokerConfig;
+use raftmq_telemetry::{health::node_name, status::Member};
+
+use crate::run::RunError;
 
 /// Checks the Raft port of one of several voters, which keep their addresses. Only a single master can move,
 /// and tells its slaves.

@@ -8,7 +8,8 @@ use axum::{
 };
 use bytes::Bytes;
 use futures::stream;
-use raftmq_consume::messages::{guarding_topic, listed};
+use raftmq_consume::messages::listed;
+use raftmq_node::lookup::guarding_topic;
 use raftmq_remoting::{
     RemotingCommand, ResponseCode,
     body::{MessageSelection, TraceOutcome},

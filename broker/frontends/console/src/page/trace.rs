@@ -9,7 +9,7 @@ use axum::{
     response::Response,
 };
 use raftmq_auth::{Action, Permission};
-use raftmq_consume::messages::real_topic;
+use raftmq_node::lookup::real_topic;
 use raftmq_remoting::{
     body::{MessageTrace, TraceEvent, TraceOutcome, Traces},
     message::MessageRecord,

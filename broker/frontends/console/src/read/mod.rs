@@ -11,7 +11,7 @@ pub(crate) mod trace;
 pub(crate) mod waiting;
 
 use raftmq_auth::{Action, Permission};
-use raftmq_consume::messages::guarding_topic;
+use raftmq_node::lookup::guarding_topic;
 use raftmq_remoting::message::MessageRecord;
 
 use crate::access::Access;

@@ -14,10 +14,10 @@ use raftmq_console::{Access, Recipient, Settings, Visitor};
 use raftmq_host::budget::Account;
 use raftmq_maintenance::membership::MemberChange;
 use raftmq_monitoring::monitoring::{
-    GetReport, ViewCluster, VisitBroker,
+    GetReport, VisitBroker,
     report::{Question, Report},
 };
-use raftmq_node::access::{Action, Caller, Permission};
+use raftmq_node::access::{Action, Caller, Permission, ViewCluster};
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::machine::Machine;
 use raftmq_server::server::{call, call_leader};

@@ -21,14 +21,13 @@ use raftmq_groups::offsets::ForgetName;
 use raftmq_maintenance::{
     archive::{CreateBackup, CreatedBackup, DeleteBackup, PlanRestore, RestorePlan},
     membership::{
-        AddLearner, ChangeVoters, FormGroup, GetDrain, GetPromotion, Promote, RemoveLearner,
-        SetDrain, TransferLeader,
+        AddLearner, ChangeVoters, DrainStatus, FormGroup, GetDrain, GetPromotion, Promote,
+        Promotion, RemoveLearner, SetDrain, TransferLeader,
     },
     retention::GetUsage,
 };
-use raftmq_monitoring::monitoring::ViewCluster;
 use raftmq_node::{
-    access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission},
+    access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission, ViewCluster},
     error::{Cause, Error},
 };
 use raftmq_remoting::{
@@ -47,7 +46,7 @@ use raftmq_telemetry::{
 use tokio::sync::watch;
 
 use crate::{
-    http::{AdminError, AdminOps, DrainStatus, LogEnd, MetadataChange, Promotion, security, users},
+    http::{AdminError, AdminOps, LogEnd, MetadataChange, security, users},
     sign_in::Client,
 };
 

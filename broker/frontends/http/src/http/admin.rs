@@ -9,8 +9,10 @@ use raftmq_auth::Permission;
 use raftmq_catalog::{catalog::CatalogSummary, metadata::LaneView};
 use raftmq_config::Followed;
 use raftmq_console::SignInError;
-use raftmq_maintenance::archive::{CreatedBackup, RestorePlan};
-pub use raftmq_maintenance::membership::{DrainStatus, Promotion};
+use raftmq_maintenance::{
+    archive::{CreatedBackup, RestorePlan},
+    membership::{DrainStatus, Promotion},
+};
 use raftmq_remoting::{
     RemotingCommand,
     body::{CatalogAnswer, CatalogRequest, LaneChange, SubscriptionGroupConfig, TopicConfig},

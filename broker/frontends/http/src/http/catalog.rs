@@ -1,7 +1,8 @@
 //! The gRPC service `Catalog`: changes that one broker name makes for the whole cluster.
 
 use raftmq_api::admin::{self, catalog_server::Catalog};
-use raftmq_catalog::catalog::{Absence, CatalogSummary};
+use raftmq_catalog::catalog::CatalogSummary;
+use raftmq_node::layout::Absence;
 use raftmq_remoting::{body::CatalogRequest, name};
 use tonic::{Request, Response, Status};
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use raftmq_api::admin;
+use raftmq_maintenance::membership::DrainStatus;
 use tonic::Status;
 
-use super::admin::{AdminOps, DrainStatus};
-use super::service::finish;
+use super::{admin::AdminOps, service::finish};
 
 /// Default notice for producers: stock clients refresh routes every 30 s, and name servers learn of the drain
 /// at once. Unit: ms.

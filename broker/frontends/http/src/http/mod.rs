@@ -24,45 +24,47 @@ mod tls;
 mod topics;
 mod users;
 
-use std::future::pending;
-use std::io;
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{future::pending, io, net::SocketAddr, sync::Arc, time::Duration};
 
-use axum::Router;
-use axum::extract::{Extension, State};
-use axum::http::{StatusCode, header};
-use axum::middleware::{from_fn, map_request_with_state};
-use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, get, post_service};
+use axum::{
+    Router,
+    extract::{Extension, State},
+    http::{StatusCode, header},
+    middleware::{from_fn, map_request_with_state},
+    response::{IntoResponse, Response},
+    routing::{MethodRouter, get, post_service},
+};
 use futures::future::OptionFuture;
 use prometheus::TEXT_FORMAT;
-use raftmq_api::admin::admin_server::{AdminServer, SERVICE_NAME};
-use raftmq_api::admin::catalog_server::{self, CatalogServer};
-use raftmq_api::admin::lanes_server::{self, LanesServer};
-use raftmq_host::{log_output, process::blocking, usage};
+use raftmq_api::admin::{
+    admin_server::{AdminServer, SERVICE_NAME},
+    catalog_server::{self, CatalogServer},
+    lanes_server::{self, LanesServer},
+};
+use raftmq_host::{
+    log_output,
+    net::{Listener, Net},
+    process::blocking,
+    usage,
+};
+pub use raftmq_maintenance::membership::{DrainStatus, Promotion};
 use raftmq_telemetry::{
     health::{Finding, GroupTrouble},
+    metrics::{Metrics, ProcessReading},
     problem::Problem,
-    status::ArchiveStatus,
+    status::{ArchiveStatus, RaftRole, RaftStatus},
 };
 use serde::Serialize;
 use tokio::sync::{oneshot, watch};
 
-pub use self::adapter::Admin;
-pub use self::admin::{AdminError, AdminOps, DrainStatus, LogEnd, Promotion};
-pub use self::change::MetadataChange;
-pub use self::import::Reception;
-pub use self::startup::StartupServer;
-pub use self::tls::HttpTls;
-
-use raftmq_host::net::{Listener, Net};
-use raftmq_telemetry::{
-    metrics::{Metrics, ProcessReading},
-    status::{RaftRole, RaftStatus},
+pub use self::{
+    adapter::Admin,
+    admin::{AdminError, AdminOps, LogEnd},
+    change::MetadataChange,
+    import::Reception,
+    startup::StartupServer,
+    tls::HttpTls,
 };
-
 use self::{listener::HttpListener, service::AdminService};
 
 /// How long open requests may take once the process stops. A scrape or probe takes milliseconds, and status

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use raftmq_catalog::catalog::{Exchange, Exchanged, NamePeers, Served};
 use raftmq_config::AuthMode;
-use raftmq_node::error::{Cause, Error};
+use raftmq_node::{
+    error::{Cause, Error},
+    registry::exchange::{Exchange, Exchanged, NamePeers, Served},
+};
 use raftmq_remoting::{
     LanguageCode, RemotingCommand, RequestCode, ResponseCode,
     body::{self, LAYOUT_FIELD, PERM_WRITE, TopicRouteData},

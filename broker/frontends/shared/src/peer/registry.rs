@@ -7,12 +7,11 @@ use std::{
 };
 
 use futures::future::{BoxFuture, join_all};
-use raftmq_catalog::catalog::NamePeers;
 use raftmq_host::limits::NAMESRV_CONFIRM_TIMEOUT;
 use raftmq_namesrv::{Routes, Told};
 use raftmq_node::{
     node::Node,
-    registry::{ListStarts, Registry, StartList, Untold},
+    registry::{ListStarts, Registry, StartList, Untold, exchange::NamePeers},
 };
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,

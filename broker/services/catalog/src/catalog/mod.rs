@@ -41,12 +41,12 @@ use raftmq_groups::{clients::ClientService, offsets::commits::OffsetCommits};
 use raftmq_host::process::random_number;
 use raftmq_node::{
     error::Error,
-    node::{Node, startup::Stage},
-    registry::{Registry, exchange::Cursor},
-};
-pub use raftmq_node::{
     layout::Absence,
-    registry::exchange::{Exchange, Exchanged, NamePeers, Served},
+    node::{Node, startup::Stage},
+    registry::{
+        Registry,
+        exchange::{Cursor, Exchange, Exchanged, NamePeers, Served},
+    },
 };
 use raftmq_state::catalog::{Deletion, Intent, Kind, Version};
 use tokio::{
@@ -54,8 +54,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-pub use self::topics::wanted_config;
-pub use self::{absent::CatalogSummary, requests::AskCatalog};
+pub use self::{absent::CatalogSummary, requests::AskCatalog, topics::wanted_config};
 pub(crate) use self::{
     records::Reach,
     resize::{PAUSE, PAUSE_SECONDS_MAX, WAIT, WAIT_SECONDS_MAX},

@@ -14,9 +14,9 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use raftmq_groups::clients::session::Sessions;
-pub use raftmq_node::lookup::{guarding_topic, real_topic};
 use raftmq_node::{
     filter::FilterParser,
+    lookup::{guarding_topic, real_topic},
     node::{Node, disk_queue::DiskQueue},
 };
 use raftmq_store::Disk;

@@ -32,10 +32,9 @@ mod waits;
 use std::sync::{Arc, atomic::AtomicU64};
 
 use futures::future::BoxFuture;
-pub use raftmq_groups::modes::forget_request_modes;
 use raftmq_groups::{
     clients::ClientService,
-    modes::ModeStore,
+    modes::{ModeStore, forget_request_modes},
     offsets::{moves::PendingMoves, starts::Starts},
 };
 use raftmq_node::{
@@ -46,7 +45,6 @@ use raftmq_produce::arrivals::Arrivals;
 use raftmq_replica::long_poll::LongPoll;
 
 pub(crate) use self::checks::check_enabled;
-pub use self::unsent::GiveBack;
 use self::{acks::Acks, leases::Leases, waits::PopWaits};
 pub use self::{
     assignment::{Assignment, QueryAssignment},
@@ -61,6 +59,7 @@ pub use self::{
     request::{
         AwaitMessages, CountWaitingPops, Expression, PopMessages, Queues, RollBackPops, Start,
     },
+    unsent::GiveBack,
 };
 use crate::pull::QueueReader;
 

@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 
-use raftmq_node::{access::Authorized, error::Error, node::Node};
+use raftmq_node::{
+    access::{Authorized, ViewCluster},
+    error::Error,
+    node::Node,
+};
 use raftmq_remoting::name::TIMER_TOPIC;
 
-use super::{MonitoringService, ViewCluster};
+use super::MonitoringService;
 
 /// Totals at one time.
 #[derive(Clone, Copy, Debug, Default)]

@@ -23,8 +23,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftmq_groups::clients::session::Sessions;
-pub use raftmq_node::access::ViewCluster;
 use raftmq_node::{
+    access::ViewCluster,
     error::Error,
     node::Node,
     stats::{MS_PER_DAY, SAMPLE_INTERVAL, Stats},
@@ -32,7 +32,6 @@ use raftmq_node::{
 use raftmq_produce::timers::Upcoming;
 use tokio::{sync::Semaphore, time::sleep};
 
-pub use self::watch::Watched;
 pub use self::{
     consumers::{GetSubscription, ListGroupsOfTopic, ListTopicsOfGroup},
     flows::{Flows, TimerLag},
@@ -45,6 +44,7 @@ pub use self::{
     sampler::SendTimes,
     topic_totals::{ListTopicTotals, queue_totals},
     totals::{ListGroupTotals, group_totals},
+    watch::Watched,
 };
 use self::{history::History, vitals::CutOffSlave, watch::LastLook};
 

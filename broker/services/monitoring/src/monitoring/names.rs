@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_host::process::blocking;
-use raftmq_node::access::Authorized;
+use raftmq_node::access::{Authorized, ViewCluster};
 use raftmq_remoting::name;
 use raftmq_replica::{
     lag::{self, QueueLag},
@@ -16,7 +16,7 @@ use raftmq_state::State;
 use raftmq_telemetry::metrics::{NameReading, Rows};
 use tokio::time::timeout;
 
-use super::{MonitoringService, ViewCluster};
+use super::MonitoringService;
 
 /// Timeout for reading all groups. Prometheus abandons a scrape after 10 s, and all other metrics of the node
 /// with it.

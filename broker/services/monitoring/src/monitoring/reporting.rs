@@ -3,14 +3,14 @@
 use std::{fmt::Debug, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use raftmq_node::access::{Action, Authorized, Operation, Permission};
+use raftmq_node::access::{Action, Authorized, Operation, Permission, ViewCluster};
 use raftmq_replica::raft::ForwardError;
 use raftmq_state::level::LEVEL_CLOCKS;
 use raftmq_telemetry::status::RaftRole;
 use tokio::time::{Instant, timeout};
 
 use super::{
-    MonitoringService, ViewCluster,
+    MonitoringService,
     report::{Lag, Question, Report},
 };
 

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use raftmq_groups::clients::session::Client;
 use raftmq_node::{
-    access::Authorized,
+    access::{Authorized, ViewCluster},
     stats::{Delivery, SIZE_BOUNDS},
 };
 use raftmq_remoting::{LanguageCode, code::version, name};
@@ -14,7 +14,7 @@ use raftmq_replica::lag;
 use raftmq_telemetry::metrics::{Bounds, Exposition};
 use tokio::time::timeout;
 
-use super::{MonitoringService, ViewCluster};
+use super::MonitoringService;
 
 /// Timeout for reading all groups, after which the other metrics are sent without them.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);

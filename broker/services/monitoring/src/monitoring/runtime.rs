@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use raftmq_node::{
-    access::{Action, Authorized, Operation, Permission},
+    access::{Action, Authorized, Operation, Permission, ViewCluster},
     error::Error,
     stats::Summary,
 };
@@ -12,7 +12,7 @@ use raftmq_remoting::{body::BrokerStatsData, name::SCHEDULE_TOPIC};
 use raftmq_store::EntryKind;
 use raftmq_telemetry::{metrics::LogReading, problem::Problem};
 
-use super::{MonitoringService, SendTimes, ViewCluster};
+use super::{MonitoringService, SendTimes};
 
 /// Entries at the start of the log searched for the first message.
 const EARLIEST_ENTRIES: u64 = 64;

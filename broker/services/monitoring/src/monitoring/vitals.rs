@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use raftmq_node::{access::Authorized, node::losses::Waiter};
+use raftmq_node::{
+    access::{Authorized, ViewCluster},
+    node::losses::Waiter,
+};
 use raftmq_remoting::version;
 use raftmq_telemetry::{
     health::{Cause, Entrance, Finding, Verdict, Vitals, Waiting, span},
@@ -15,7 +18,7 @@ use raftmq_telemetry::{
 use tokio::time::Instant;
 
 use super::{
-    MonitoringService, ViewCluster,
+    MonitoringService,
     report::{Question, Report},
 };
 

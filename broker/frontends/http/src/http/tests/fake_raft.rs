@@ -9,6 +9,7 @@ use std::{
 
 use futures::future::{BoxFuture, ready};
 use raftmq_config::Followed;
+use raftmq_maintenance::membership::{DrainStatus, Promotion};
 use raftmq_remoting::{
     RemotingCommand,
     body::{SubscriptionGroupConfig, TopicConfig},
@@ -19,7 +20,7 @@ use raftmq_telemetry::{
 };
 use tokio::sync::watch;
 
-use crate::http::{AdminError, AdminOps, DrainStatus, LogEnd, Promotion};
+use crate::http::{AdminError, AdminOps, LogEnd};
 
 /// Records its calls, and returns prepared answers.
 pub(super) struct FakeRaft {

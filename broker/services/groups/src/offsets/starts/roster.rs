@@ -132,7 +132,7 @@ impl Operation for ListNames {
 
 /// Says that a broker name is gone for good, so that nothing waits for it. That ends if it comes back.
 #[derive(Debug)]
-pub struct ForgetName<'a>(#[doc(hidden)] pub &'a str);
+pub struct ForgetName<'a>(pub &'a str);
 
 impl<'a> ForgetName<'a> {
     pub fn new(name: &'a str) -> Self {
