@@ -2,11 +2,11 @@
 
 use std::{fmt::Debug, sync::Arc};
 
-use raftmq_frontend::http::AdminOps;
 use raftmq_host::{
     clock::{Clock, SystemClock},
     net::{Net, TcpNet},
 };
+use raftmq_http::http::AdminOps;
 use raftmq_store::{Disk, RealDisk};
 use tokio::sync::watch;
 

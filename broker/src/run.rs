@@ -27,28 +27,28 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::Router;
 use raftmq_config::{BrokerConfig, NamesrvConfig};
-use raftmq_frontend::{
-    console,
-    http::{self, AdminOps, StartupServer},
-};
 use raftmq_host::{
     clock::Clock,
     net::{Listener, Net, TcpNet},
     process::blocking,
 };
+use raftmq_http::{
+    console,
+    http::{self, AdminOps, StartupServer},
+};
 use raftmq_maintenance::retention::disk_space;
 use raftmq_namesrv::Routes;
 use raftmq_node::{access::Authorizer, node::Node};
+use raftmq_peers::{
+    broker::{Broker, BrokerParts},
+    peer::PeerClient,
+};
+use raftmq_remoting_clients::server::{self, ForwardedRequests, serve_further_ports};
 use raftmq_replica::{
     disk_guard::RoomLimits,
     long_poll::LongPoll,
     machine::Machine,
     raft::{Consensus, ConsensusParts},
-};
-use raftmq_server::server::{self, ForwardedRequests, serve_further_ports};
-use raftmq_shared::{
-    broker::{Broker, BrokerParts},
-    peer::PeerClient,
 };
 use raftmq_store::{Disk, PinnedDisk};
 use raftmq_telemetry::{metrics::Metrics, status::NodeAddresses};

@@ -33,7 +33,7 @@ pub fn java_options(bytes: &[u8]) {
 
 /// The first bytes of a client connection. How they are split into packets must not matter, and few must decide.
 pub fn relay_preamble(bytes: &[u8]) {
-    use raftmq_server::port_keeper::Preamble;
+    use raftmq_remoting_clients::port_keeper::Preamble;
     let (whole, half) = (
         Preamble::parse(bytes),
         Preamble::parse(&bytes[..bytes.len() / 2]),

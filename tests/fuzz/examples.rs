@@ -42,7 +42,10 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         ],
         "java_options" => vec![b"-Xmx1g -Dtls.server.mode=enforcing -Dtls.enable=true".to_vec()],
         "relay_preamble" => {
-            vec![raftmq_server::port_keeper::Preamble::encode(([10, 0, 0, 1], 7).into()).to_vec()]
+            vec![
+                raftmq_remoting_clients::port_keeper::Preamble::encode(([10, 0, 0, 1], 7).into())
+                    .to_vec(),
+            ]
         }
         "pem_file" => vec![
             raftmq_tls::fuzz_pem_example()

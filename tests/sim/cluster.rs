@@ -12,8 +12,8 @@ use std::{
     },
 };
 
-use raftmq_frontend::http::AdminOps;
 use raftmq_host::net::Net;
+use raftmq_http::http::AdminOps;
 use tokio::{runtime::Runtime, time::Instant};
 
 use super::{

@@ -277,7 +277,7 @@ mod tests {
                           at /rustc/library/alloc/src/vec.rs:1:1
                      2: raftmq_store::tail::Tail::push
                           at ./broker/storage/store/src/tail.rs:7:9
-                     3: raftmq_service::produce::send
+                     3: produce::send
                      4: tokio::runtime::task::poll";
         let named = "broker/storage/store/src/tail.rs:7:9 < raftmq_produce::produce::send";
         assert_eq!(places(trace), named);

@@ -13,12 +13,12 @@ use std::{
 
 use raftmq::{RunError, host::Host};
 use raftmq_config::{BrokerConfig, BrokerRole, FlushDiskType, HostInfo};
-use raftmq_frontend::http::AdminOps;
 use raftmq_host::{
     bucket::Bucket,
     clock::Clock,
     process::{Simulation, simulate},
 };
+use raftmq_http::http::AdminOps;
 use raftmq_store::{Disk, synced_watermark};
 use raftmq_telemetry::status::{ArchiveStatus, RaftStatus};
 use tokio::{runtime::Runtime, sync::watch, task::JoinHandle, time::Instant};

@@ -13,7 +13,7 @@ const SERVERS: [&str; 5] = [
     "broker/frontends/http/src/",
     "broker/frontends/namesrv/src/",
     "broker/frontends/remoting-clients/src/",
-    "broker/frontends/shared/src/",
+    "broker/frontends/peers/src/",
 ];
 const NAME: &str = "ResponseCode::";
 

@@ -9,7 +9,7 @@ use std::{
 
 use clap::Args;
 use raftmq_host::net::{SocketLink, SocketListener, TcpNet};
-use raftmq_server::port_keeper;
+use raftmq_remoting_clients::port_keeper;
 use raftmq_tools::shutdown_signal;
 
 /// `raftmq port-keeper`.

@@ -5,9 +5,9 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, Either, OptionFuture, select};
 use raftmq_config::{BrokerConfig, HTTP_PORT_DEFAULT, HTTP_PORT_TRIES, RaftPeer};
-use raftmq_frontend::http::{HttpTls, StartupServer};
 use raftmq_host::net::{Accepted, Listener, Net};
-use raftmq_server::port_keeper::ListenPortKeeper;
+use raftmq_http::http::{HttpTls, StartupServer};
+use raftmq_remoting_clients::port_keeper::ListenPortKeeper;
 use raftmq_telemetry::metrics::Metrics;
 use tokio::time::{Instant, sleep};
 

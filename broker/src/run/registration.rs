@@ -10,9 +10,9 @@ use raftmq_namesrv::{
     Announcements, LEADER_BROKER_ID, ReadTopics, RegisteredRole, Registrar, RegistrarInput, Routes,
     Told,
 };
+use raftmq_peers::{broker::Broker, peer::name_holder::until_name_is_ours};
 use raftmq_remoting::body::{RegisterBrokerBody, TopicConfigSerializeWrapper};
 use raftmq_replica::raft::Role;
-use raftmq_shared::{broker::Broker, peer::name_holder::until_name_is_ours};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},

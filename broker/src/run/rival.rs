@@ -9,12 +9,12 @@ use std::{io, path::Path, sync::Arc, time::Duration};
 use futures::future::join_all;
 use raftmq_config::{BrokerConfig, GroupFormation};
 use raftmq_host::{net::Net, process::blocking};
+use raftmq_peers::peer::discovery::look_at;
 use raftmq_replica::{
     branch::messages_since_branch,
     machine::Machine,
     raft::{Consensus, descends_from, is_recovered},
 };
-use raftmq_shared::peer::discovery::look_at;
 use raftmq_store::{Disk, StoreError, note_rival, noted_rival};
 use tokio::time::timeout;
 

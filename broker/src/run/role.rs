@@ -39,8 +39,8 @@ use raftmq_maintenance::membership::{
         relation,
     },
 };
+use raftmq_peers::peer::discovery::NetDiscovery;
 use raftmq_replica::raft::{Consensus, Location};
-use raftmq_shared::peer::discovery::NetDiscovery;
 use raftmq_store::{
     Disk, Identity, SavedRole, StoreError, check_log_present, discard_log, is_setting_aside,
     read_formation, set_aside,

@@ -10,8 +10,8 @@ use raftmq_host::{
     process::{self, random_id},
 };
 use raftmq_maintenance::membership::ha::{Relation, relation};
+use raftmq_peers::peer::discovery::look_at;
 use raftmq_replica::survivor::{Place, SurvivingLog, Survivor};
-use raftmq_shared::peer::discovery::look_at;
 use raftmq_store::{Disk, FORMAT_VERSION, Identity, LogConfig, Recovery, StoreError};
 use raftmq_tools::Survivors;
 

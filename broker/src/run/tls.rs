@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftmq_config::BrokerConfig;
-use raftmq_frontend::http::HttpTls;
-use raftmq_shared::broker::Broker;
+use raftmq_http::http::HttpTls;
+use raftmq_peers::broker::Broker;
 use raftmq_tls::Tls;
 
 use super::RunError;

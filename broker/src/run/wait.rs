@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_config::{BrokerConfig, GroupFormation};
-use raftmq_shared::broker::Broker;
+use raftmq_peers::broker::Broker;
 use raftmq_telemetry::health::node_name;
 use tokio::time::timeout;
 

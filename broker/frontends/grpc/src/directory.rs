@@ -13,12 +13,12 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use raftmq_config::name_servers;
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, ClusterInfo, PERM_WRITE, QueueData, TopicRouteData},
     request,
 };
-use raftmq_shared::broker::Broker;
 use tokio::{
     sync::{Mutex as AsyncMutex, Semaphore},
     time::{Instant, timeout, timeout_at},

@@ -25,7 +25,7 @@ pub fn transaction_id(bytes: &[u8]) -> Option<Vec<u8>> {
 
 pub fn relayed_call(bytes: &[u8]) -> Option<Vec<u8>> {
     let command =
-        RemotingCommand::request(raftmq_shared::grpc_relay::CALL).with_body(bytes.to_vec());
+        RemotingCommand::request(raftmq_peers::grpc_relay::CALL).with_body(bytes.to_vec());
     let (header, request) = wire::decode_call(&command).ok()?;
     Some([header.encode_length_delimited_to_vec(), request.to_vec()].concat())
 }

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use raftmq_host::{budget::Account, net::Net};
 use raftmq_node::error::Error;
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::body::QueueData;
-use raftmq_shared::broker::Broker;
 use tokio::sync::watch;
 
 use crate::{

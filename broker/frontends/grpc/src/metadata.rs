@@ -8,8 +8,8 @@ use raftmq_node::{
     access::{Caller, Identity, Listener},
     error::Error,
 };
+use raftmq_peers::broker::Broker;
 use raftmq_proto::v2::Code;
-use raftmq_shared::broker::Broker;
 
 use crate::{status::Failure, validation::ensure};
 

@@ -16,6 +16,7 @@ use raftmq_node::{
     error::{Cause, Error},
     leader::Repeat,
 };
+use raftmq_peers::broker::Broker;
 use raftmq_produce::produce::{Redelivery, SendBack};
 use raftmq_proto::v2::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry,
@@ -23,7 +24,6 @@ use raftmq_proto::v2::{
     ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse, Status,
 };
 use raftmq_remoting::pop::ReceiptHandle;
-use raftmq_shared::broker::Broker;
 use raftmq_state::lite;
 
 use crate::{

@@ -15,15 +15,15 @@ use raftmq_node::{
     access::{Operation, Permission},
     error::Error,
 };
+use raftmq_peers::{
+    broker::Broker,
+    grpc_relay::{RelayHandler, Sender, WAIT_ID, attempt_of, set_attempt},
+};
 use raftmq_proto::v2::{
     AckMessageRequest, ChangeInvisibleDurationRequest, Code, EndTransactionRequest,
     ForwardMessageToDeadLetterQueueRequest, RecallMessageRequest, SyncLiteSubscriptionRequest,
 };
 use raftmq_remoting::{RemotingCommand, ResponseCode};
-use raftmq_shared::{
-    broker::Broker,
-    grpc_relay::{RelayHandler, Sender, WAIT_ID, attempt_of, set_attempt},
-};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{

@@ -14,7 +14,7 @@ use raftmq_node::{
     access::{Caller, Identity, Listener},
     error::{Cause, Error},
 };
-use raftmq_shared::broker::Broker;
+use raftmq_peers::broker::Broker;
 
 /// A generated secret of this length needs no protection from guessing. Unit: bytes.
 const STRONG_SECRET_BYTES: usize = 32;

@@ -8,6 +8,7 @@ use raftmq_groups::clients::{
     ListProducers, session::Client,
 };
 use raftmq_node::access::{Authorized, Caller};
+use raftmq_peers::{broker::Broker, peer::clients::at_other_members, relay};
 use raftmq_remoting::{
     LanguageCode, RemotingCommand, ResponseCode,
     body::{
@@ -16,7 +17,6 @@ use raftmq_remoting::{
     },
     message_id,
 };
-use raftmq_shared::{broker::Broker, peer::clients::at_other_members, relay};
 
 use super::{Handled, Refusal, Request, success};
 

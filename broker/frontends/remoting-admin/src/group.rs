@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use raftmq_catalog::metadata::{DeleteGroups, DeleteOffsets, GetGroup, ListGroups, PutGroups};
+use raftmq_peers::{broker::Broker, peer::clients::at_other_members};
 use raftmq_remoting::{
     RequestCode, ResponseCode,
     body::{self, SubscriptionGroupConfig},
 };
-use raftmq_shared::{broker::Broker, peer::clients::at_other_members};
 use serde::Deserialize;
 
 use super::{

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use raftmq_maintenance::membership::{GetMaster, GetReplication};
 use raftmq_node::access::ViewCluster;
-use raftmq_remoting::body;
-use raftmq_shared::{
+use raftmq_peers::{
     broker::Broker,
     peer::{
         ha_status::{CUT_OFF_SLAVE, HaRuntimeInfo, NEWEST_MESSAGE},
         name_holder::GROUP_CARD,
     },
 };
+use raftmq_remoting::body;
 
 use super::{Handled, Request, success};
 

@@ -2,8 +2,8 @@
 
 use raftmq_catalog::metadata::ChangeLane;
 use raftmq_consume::lanes::{HandOverLane, ListLanes};
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::body;
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Request, success};
 

@@ -31,12 +31,12 @@ mod user;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use raftmq_remoting::RequestCode;
-use raftmq_shared::{
+use raftmq_peers::{
     broker::Broker,
     refusal::Refusal,
     request::{ANSWER_BYTES_FEW, Handled, Request, apart, success},
 };
+use raftmq_remoting::RequestCode;
 
 pub use self::{
     answer::{ANSWER_BYTES_MAX, too_long},

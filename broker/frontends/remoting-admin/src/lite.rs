@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use raftmq_consume::pop::lite::{
     DispatchGroup, GetClient, GetLag, GetLiteTopic, GetOverview, GetParent, LiteLag,
 };
-use raftmq_shared::broker::Broker;
+use raftmq_peers::broker::Broker;
 use serde_json::{Value, json};
 
 use super::{Handled, Request, success};

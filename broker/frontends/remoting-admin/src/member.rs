@@ -4,11 +4,11 @@ use std::{future::ready, sync::Arc};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use raftmq_node::access::Caller;
-use raftmq_remoting::{RemotingCommand, RequestCode};
-use raftmq_shared::{
+use raftmq_peers::{
     broker::Broker,
     peer::{clients, log, members, membership, offsets, pops, reply, report, trace, transactions},
 };
+use raftmq_remoting::{RemotingCommand, RequestCode};
 
 /// Answers a request of another member, on any node. Returns `None` for a client's request that the member forwards.
 pub fn answer_member<'a>(

@@ -1,11 +1,11 @@
 //! Single messages: 33 VIEW_MESSAGE_BY_ID and 321 QUERY_CONSUME_QUEUE.
 
 use raftmq_consume::messages::{ReadConsumeQueue, ViewMessage};
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{
     ResponseCode,
     body::{self, ConsumeQueueData, QueryConsumeQueue},
 };
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};
 

@@ -4,8 +4,8 @@ use raftmq_catalog::catalog::AskCatalog;
 use raftmq_groups::offsets::{ForgetName, ListNames};
 use raftmq_maintenance::membership::TransferLeader;
 use raftmq_node::{access::Identity, registry::exchange::Exchange};
+use raftmq_peers::{broker::Broker, peer::envelope};
 use raftmq_remoting::{ResponseCode, body};
-use raftmq_shared::{broker::Broker, peer::envelope};
 
 use super::{Handled, Refusal, Request, success};
 

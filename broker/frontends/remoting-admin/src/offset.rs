@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use raftmq_groups::offsets::{CloneOffsets, ListOffsets, OffsetRow};
+use raftmq_peers::{broker::Broker, peer::registry::BODY_CRC};
 use raftmq_remoting::{
     RequestCode,
     body::{self, DataVersion},
     message::body_crc,
 };
-use raftmq_shared::{broker::Broker, peer::registry::BODY_CRC};
 
 use super::{Handled, Refusal, Request, answer::Answer, success};
 

@@ -1,8 +1,8 @@
 //! 12 QUERY_MESSAGE: messages of a topic by key, unique key or tag.
 
 use raftmq_consume::messages::{KeyKind, QueryMessages, QueryOutcome};
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{ExtFields, RemotingCommand, ResponseCode};
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};
 

@@ -2,11 +2,11 @@
 //! messages that it has skipped.
 
 use raftmq_groups::offsets::{DescribeFilters, ReplaySkipped, ResetOffsets};
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{
     ExtFields,
     body::{self, ResetOffsetBody},
 };
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use raftmq_maintenance::retention::{GetUsage, PurgeTopic, Removal};
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{ResponseCode, body};
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};
 

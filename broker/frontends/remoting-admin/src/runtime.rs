@@ -8,12 +8,12 @@ use raftmq_node::{
     access::ViewCluster,
     stats::{Rates, Summary},
 };
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{
     RequestCode, ResponseCode,
     body::{self, DataVersion, KvTable},
     version,
 };
-use raftmq_shared::broker::Broker;
 use serde::Serialize;
 
 use super::{Handled, Request, apart, success};

@@ -2,11 +2,11 @@
 
 use raftmq_catalog::settings::{Clean, GetConfig, UpdateConfig};
 use raftmq_config::Properties;
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{
     RequestCode, ResponseCode,
     body::{self, DataVersion},
 };
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};
 

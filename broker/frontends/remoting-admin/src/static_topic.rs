@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::ResponseCode;
-use raftmq_shared::broker::Broker;
 use serde::Deserialize;
 
 use super::{Handled, Refusal, Request, topic};

@@ -8,6 +8,7 @@ use raftmq_monitoring::monitoring::{
     ListTopicsOfGroup, TopicProgress,
 };
 use raftmq_node::access::{Action, Permission};
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{
     RequestCode, ResponseCode,
     body::{
@@ -15,7 +16,6 @@ use raftmq_remoting::{
         TopicStatsTable,
     },
 };
-use raftmq_shared::broker::Broker;
 use serde::Serialize;
 
 use super::{

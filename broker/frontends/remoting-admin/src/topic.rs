@@ -6,11 +6,11 @@ use raftmq_catalog::metadata::{
     AttributeChange, DeleteTopics, GetTopic, ListSystemTopics, ListTopics, Page, PutTopics,
     TopicChange,
 };
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{
     ExtFields, RequestCode, ResponseCode,
     body::{self, TopicConfig, TopicList},
 };
-use raftmq_shared::broker::Broker;
 use serde::Deserialize;
 
 use super::{

@@ -3,9 +3,9 @@
 use raftmq_consume::messages::{ListMessages, TraceMessages};
 use raftmq_monitoring::monitoring::{ListGroupTotals, ListTopicTotals};
 use raftmq_node::access::ViewCluster;
+use raftmq_peers::broker::Broker;
 use raftmq_produce::produce::RedriveDeadLetters;
 use raftmq_remoting::{RequestCode, ResponseCode, body};
-use raftmq_shared::broker::Broker;
 use raftmq_telemetry::health::Vitals;
 
 use super::{Handled, Refusal, Request, success};

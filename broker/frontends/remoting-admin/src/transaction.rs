@@ -1,11 +1,11 @@
 //! RaftMQ's own requests about transactions: the list of the undecided ones, and the decision about one.
 
+use raftmq_peers::broker::Broker;
 use raftmq_produce::transactions::{DecideTransaction, ListTransactions};
 use raftmq_remoting::{
     ResponseCode,
     body::{self, Decision},
 };
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};
 

@@ -6,8 +6,8 @@ use raftmq_auth::{
 };
 use raftmq_catalog::users::{CreateUser, DeleteAcl, DeleteUser, ListUsers, PutAcl, UpdateUser};
 use raftmq_node::error::{Cause, Error};
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
-use raftmq_shared::broker::Broker;
 use serde::Serialize;
 
 use super::{Handled, Refusal, Request, answer::Answer, success};

@@ -32,8 +32,8 @@ use futures::{
 };
 use raftmq_config::BrokerConfig;
 use raftmq_host::net::{Net, SocketLink, SocketListener, Stream, relay_listener_of, resolve_all};
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{RequestCode, frame};
-use raftmq_shared::broker::Broker;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional_with_sizes},
     sync::{Notify, Semaphore},

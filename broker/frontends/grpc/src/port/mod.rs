@@ -27,7 +27,7 @@ use raftmq_host::{
     lobby::Pass,
     net::{Accepted, Listener},
 };
-use raftmq_shared::proxy_protocol;
+use raftmq_peers::proxy_protocol;
 use raftmq_tls::{Admitted, Peeked, Protocol};
 use tokio::time::{sleep, timeout};
 

@@ -14,8 +14,8 @@ use std::{
 use bytes::Bytes;
 use prost::Message as _;
 use raftmq_node::leader::Attempt;
+use raftmq_peers::grpc_relay::set_attempt;
 use raftmq_proto::v2::Code;
-use raftmq_shared::grpc_relay::set_attempt;
 use tokio::sync::oneshot;
 
 use super::{

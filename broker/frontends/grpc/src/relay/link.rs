@@ -18,8 +18,8 @@ use raftmq_host::{
     framing::frame_io::{self, ConnectionError, FrameReader, FrameWriter},
     net::Net,
 };
+use raftmq_peers::{broker::Broker, grpc_relay::CANCEL};
 use raftmq_remoting::{RemotingCommand, frame};
-use raftmq_shared::{broker::Broker, grpc_relay::CANCEL};
 use tokio::{
     sync::{Notify, oneshot},
     time::{Instant, timeout, timeout_at},

@@ -17,9 +17,9 @@ use std::{future::pending, sync::Arc, time::Duration};
 use futures::FutureExt as _;
 use prost::Message as _;
 use raftmq_node::leader::{Attempt, Policy, Repeat, Tried};
+use raftmq_peers::grpc_relay::set_attempt;
 use raftmq_proto::v2::Code;
 use raftmq_remoting::RemotingCommand;
-use raftmq_shared::grpc_relay::set_attempt;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 pub(crate) use self::{bundle::Bundles, link::Links};

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 use prost::Message;
 use raftmq_host::process::random_number;
+use raftmq_peers::grpc_relay::{CALL, CANCEL, WAIT_ID};
 use raftmq_proto::v2::Code;
 use raftmq_remoting::{RemotingCommand, ResponseCode, SerializeType, limits::FRAME_BYTES_MAX};
-use raftmq_shared::grpc_relay::{CALL, CANCEL, WAIT_ID};
 use tokio::time::Instant;
 
 use crate::{

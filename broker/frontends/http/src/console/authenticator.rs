@@ -7,7 +7,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use raftmq_auth::Credentials;
 use raftmq_console::{Access, Authenticator, Settings, SignInError, cookies};
 use raftmq_node::access::Listener;
-use raftmq_shared::broker::Broker;
+use raftmq_peers::broker::Broker;
 use raftmq_tls::Transport;
 use ring::{
     digest::{SHA256, digest},

@@ -18,10 +18,10 @@ use raftmq_monitoring::monitoring::{
     report::{Question, Report},
 };
 use raftmq_node::access::{Action, Caller, Permission, ViewCluster};
+use raftmq_peers::{broker::Broker, peer::members};
 use raftmq_remoting::RemotingCommand;
+use raftmq_remoting_clients::server::{call, call_leader};
 use raftmq_replica::machine::Machine;
-use raftmq_server::server::{call, call_leader};
-use raftmq_shared::{broker::Broker, peer::members};
 use raftmq_store::{StoreError, timer::TimerUnit};
 use raftmq_telemetry::status::{ArchiveStatus, RaftStatus};
 use tokio::{sync::watch, time::Instant};

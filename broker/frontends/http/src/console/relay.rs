@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use raftmq_node::access::{Action, Caller, Identity, Operation, Permission};
+use raftmq_peers::refusal::Refusal;
 use raftmq_remoting::{RemotingCommand, RequestCode, name};
-use raftmq_shared::refusal::Refusal;
 
 /// Timeout for what a server has in memory, so that a page does not wait for one that hangs.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(1);

@@ -30,13 +30,13 @@ use raftmq_node::{
     access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission, ViewCluster},
     error::{Cause, Error},
 };
+use raftmq_peers::{broker::Broker, refusal::Refusal};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{CatalogAnswer, CatalogRequest, LaneChange, SubscriptionGroupConfig, TopicConfig},
 };
+use raftmq_remoting_clients::server;
 use raftmq_replica::raft::Consensus;
-use raftmq_server::server;
-use raftmq_shared::{broker::Broker, refusal::Refusal};
 use raftmq_telemetry::{
     health::Vitals,
     metrics::{LogReading, NameReading},

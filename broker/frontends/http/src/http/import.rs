@@ -25,7 +25,7 @@ use raftmq_host::{
     process::{blocking, random_id},
 };
 use raftmq_import::{ImportError, Receiver};
-use raftmq_shared::sign_in_throttle::SignInThrottle;
+use raftmq_peers::sign_in_throttle::SignInThrottle;
 use raftmq_store::Boundary;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};

@@ -2,7 +2,7 @@
 
 use raftmq_api::admin::{self, Security};
 use raftmq_config::AuthMode;
-use raftmq_shared::broker::Broker;
+use raftmq_peers::broker::Broker;
 use serde_json::{Value, json};
 
 pub(super) fn of(broker: &Broker) -> Security {

@@ -5,14 +5,14 @@ use std::slice::from_ref;
 use bytes::Bytes;
 use raftmq_monitoring::monitoring::{GetAllProgress, GetTimeSpans, TopicProgress};
 use raftmq_node::error::Error;
-use raftmq_remoting::{
-    RequestCode,
-    body::{self, MessageQueue},
-};
-use raftmq_shared::{
+use raftmq_peers::{
     broker::Broker,
     refusal::Refusal,
     request::{Handled, Request, success},
+};
+use raftmq_remoting::{
+    RequestCode,
+    body::{self, MessageQueue},
 };
 use serde::Serialize;
 

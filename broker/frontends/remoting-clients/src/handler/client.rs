@@ -3,11 +3,11 @@
 use futures::FutureExt as _;
 use raftmq_groups::clients::{CheckSubscription, Heartbeat, ListConsumers, UnregisterClient};
 use raftmq_node::access::Operation as _;
+use raftmq_peers::{broker::Broker, forwarding, peer::clients::member_ids};
 use raftmq_remoting::{
     ResponseCode,
     body::{self, CheckClientConfig, ConsumerListByGroup},
 };
-use raftmq_shared::{broker::Broker, forwarding, peer::clients::member_ids};
 
 use super::{Handled, Refusal, Request, success};
 

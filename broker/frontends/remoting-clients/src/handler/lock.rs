@@ -1,8 +1,8 @@
 //! Queue locks of orderly consumers: 41 LOCK_BATCH_MQ, 42 UNLOCK_BATCH_MQ.
 
 use raftmq_groups::locks::{LockQueues, UnlockQueues};
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::body::{self, LockBatchRequest, LockBatchResponse};
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Request, success};
 

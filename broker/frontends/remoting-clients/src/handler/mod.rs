@@ -18,14 +18,14 @@ pub(crate) use transaction::prepare_end;
 
 use std::sync::Arc;
 
-use raftmq_admin::{ANSWER_BYTES_MAX, too_long};
-use raftmq_remoting::{RemotingCommand, RequestCode};
-use raftmq_shared::{
+use raftmq_peers::{
     broker::Broker,
     refusal::Refusal,
     report,
     request::{ANSWER_BYTES_FEW, Handled, Request, apart, success},
 };
+use raftmq_remoting::{RemotingCommand, RequestCode};
+use raftmq_remoting_admin::{ANSWER_BYTES_MAX, too_long};
 
 /// Handles a request on this node, except sends, which the dispatcher handles itself.
 pub(crate) async fn handle(broker: &Arc<Broker>, request: &Request) -> RemotingCommand {
@@ -107,7 +107,7 @@ async fn route(broker: &Arc<Broker>, request: &Request) -> Handled {
         RequestCode::RESUME_CHECK_HALF_MESSAGE => {
             apart(transaction::resume_check(broker, request)).await
         }
-        _ => raftmq_admin::handle(broker, request).await,
+        _ => raftmq_remoting_admin::handle(broker, request).await,
     }
 }
 

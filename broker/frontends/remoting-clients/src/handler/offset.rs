@@ -6,8 +6,8 @@ use raftmq_groups::offsets::{
     SearchOffset,
 };
 use raftmq_node::access::Caller;
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{ExtFields, HeaderError, LanguageCode, RemotingCommand, ResponseCode, body};
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};
 

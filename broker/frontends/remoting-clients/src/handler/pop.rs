@@ -14,11 +14,11 @@ use raftmq_consume::pop::{
     RollBackPops, Start,
 };
 use raftmq_node::error::{Cause, Error};
+use raftmq_peers::broker::Broker;
 use raftmq_remoting::{
     ExtFields, RemotingCommand, ResponseCode,
     pop::{ORDERED_REVIVE_QUEUE_ID, OffsetInfo, OrderCountInfo},
 };
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};
 

@@ -7,11 +7,11 @@ use raftmq_consume::pull::{
     FilterSource, ForwardedFilters, Outcome, Pull, PullForwarder, PullResult, Pulled, Referral,
     Status,
 };
+use raftmq_peers::{broker::Broker, forwarding};
 use raftmq_remoting::{
     LanguageCode, RemotingCommand, RequestCode, ResponseCode, body,
     sys_flag::{self, PULL_COMMIT_OFFSET, PULL_SUBSCRIPTION, PULL_SUSPEND},
 };
-use raftmq_shared::{broker::Broker, forwarding};
 use tokio::time::Instant;
 
 use super::{Handled, Refusal, Request};

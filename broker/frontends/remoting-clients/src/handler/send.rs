@@ -9,6 +9,7 @@ use raftmq_node::{
     error::{Cause, Error},
     leader::{Attempt, Tried},
 };
+use raftmq_peers::broker::Broker;
 use raftmq_produce::produce::{Preparation, SendMessage, Sent, Stored};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
@@ -16,7 +17,6 @@ use raftmq_remoting::{
     message_id,
     properties::{self, PROPERTY_REPLY_TO_CLIENT, Properties},
 };
-use raftmq_shared::broker::Broker;
 
 use super::{Refusal, Request};
 

@@ -1,9 +1,9 @@
 //! 36 CONSUMER_SEND_MSG_BACK.
 
 use raftmq_node::error::Cause;
+use raftmq_peers::broker::Broker;
 use raftmq_produce::produce::{Redelivery, SendBack};
 use raftmq_remoting::{ResponseCode, code::version};
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};
 

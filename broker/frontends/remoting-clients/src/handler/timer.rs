@@ -1,7 +1,7 @@
 //! 370 RECALL_MESSAGE.
 
+use raftmq_peers::broker::Broker;
 use raftmq_produce::timers::RecallMessage;
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Request, success};
 

@@ -1,12 +1,12 @@
 //! Transactions: 37 END_TRANSACTION, 323 RESUME_CHECK_HALF_MESSAGE.
 
 use raftmq_node::access::Caller;
+use raftmq_peers::broker::Broker;
 use raftmq_produce::transactions::{EndTransaction, PreparedEnd, Resolution, ResumeCheck};
 use raftmq_remoting::{
     RemotingCommand, ResponseCode, message_id,
     sys_flag::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK},
 };
-use raftmq_shared::broker::Broker;
 
 use super::{Handled, Refusal, Request, success};
 

@@ -17,7 +17,7 @@ use raftmq_host::{
     process::blocking,
 };
 use raftmq_monitoring::monitoring::{ReportPeers as _, report::Question};
-use raftmq_shared::{broker::Broker, peer::PeerClient};
+use raftmq_peers::{broker::Broker, peer::PeerClient};
 use tokio::{
     process::Command,
     sync::watch,

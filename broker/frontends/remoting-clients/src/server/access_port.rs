@@ -7,8 +7,8 @@ use std::{
 };
 
 use raftmq_config::name_servers;
+use raftmq_peers::{broker::Broker, refusal::Refusal};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_shared::{broker::Broker, refusal::Refusal};
 
 /// An open access port.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use raftmq_host::lobby::Pass;
 use raftmq_node::quotas::Seat;
-use raftmq_shared::broker::Broker;
+use raftmq_peers::broker::Broker;
 
 use crate::port_keeper;
 

@@ -11,13 +11,13 @@ use raftmq_node::{
         TransactionCheck,
     },
 };
+use raftmq_peers::relay;
 use raftmq_remoting::{
     LanguageCode, RemotingCommand, RequestCode, ResponseCode,
     body::{self, ConsumerStatusBody, ResetOffsetBody},
     message_id,
     name::TRANSACTION_HALF_TOPIC,
 };
-use raftmq_shared::relay;
 
 use super::Connection;
 

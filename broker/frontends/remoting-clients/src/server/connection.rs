@@ -26,8 +26,8 @@ use raftmq_host::{
 };
 use raftmq_namesrv::{RouteRefresh, ZoneLimit};
 use raftmq_node::access::Caller;
+use raftmq_peers::refusal::{Refusal, understood};
 use raftmq_remoting::{RemotingCommand, RequestCode};
-use raftmq_shared::refusal::{Refusal, understood};
 use tokio::{
     sync::{Notify, oneshot, watch},
     time::timeout,

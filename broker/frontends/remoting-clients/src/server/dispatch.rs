@@ -13,10 +13,7 @@ use raftmq_node::{
     error::{Cause, Error},
     leader::{Attempt, Policy, Repeat, Tried},
 };
-use raftmq_produce::produce::{Preparation, ProduceService};
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_replica::raft::ForwardError;
-use raftmq_shared::{
+use raftmq_peers::{
     broker::Broker,
     forwarding,
     grpc_relay::{self, Sender, Waits},
@@ -26,6 +23,9 @@ use raftmq_shared::{
     },
     request::Request,
 };
+use raftmq_produce::produce::{Preparation, ProduceService};
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
+use raftmq_replica::raft::ForwardError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Connection, InFlight, leaders_view, origin::Origin};

@@ -10,8 +10,8 @@ use raftmq_host::{
     net::resolve_all,
 };
 use raftmq_namesrv::{Attempt, NameServer};
+use raftmq_peers::{broker::Broker, refusal::Refusal};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_shared::{broker::Broker, refusal::Refusal};
 use tokio::time::timeout;
 
 use super::{

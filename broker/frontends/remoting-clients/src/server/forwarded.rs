@@ -16,15 +16,15 @@ use raftmq_node::{
     context::Context,
     leader::Tried,
 };
-use raftmq_remoting::RemotingCommand;
-use raftmq_replica::raft::{ForwardHandler, ForwardOutcome};
-use raftmq_shared::{
+use raftmq_peers::{
     broker::Broker,
     forwarding,
     grpc_relay::{self, Sender, Waits},
     refusal::Refusal,
     request::Request,
 };
+use raftmq_remoting::RemotingCommand;
+use raftmq_replica::raft::{ForwardHandler, ForwardOutcome};
 use tokio::{runtime::Handle, time::Instant};
 
 use super::dispatch::serve;
@@ -85,7 +85,7 @@ impl ForwardHandler for ForwardedRequests {
                 return ForwardOutcome::Late;
             }
             let member = broker.caller(Identity::Member, peer, Listener::Raft);
-            if let Some(answer) = raftmq_admin::answer_member(&broker, &member, &command) {
+            if let Some(answer) = raftmq_remoting_admin::answer_member(&broker, &member, &command) {
                 return ForwardOutcome::Handled(answer.await.map(Box::new));
             }
             if !broker.is_serving() {

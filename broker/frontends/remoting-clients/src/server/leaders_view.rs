@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use raftmq_peers::{broker::Broker, request::Request};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, ProducerConnection, ProducerTableInfo},
 };
-use raftmq_shared::{broker::Broker, request::Request};
 
 use crate::handler;
 

@@ -5,7 +5,7 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use raftmq_host::process::random_number;
-use raftmq_shared::broker::Broker;
+use raftmq_peers::broker::Broker;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},

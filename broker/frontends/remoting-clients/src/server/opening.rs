@@ -18,8 +18,8 @@ use raftmq_host::{
     limits::{CONNECTION_IDLE_TIMEOUT, FRAME_TIMEOUT},
     net::{Accepted, resolve_all},
 };
+use raftmq_peers::{broker::Broker, proxy_protocol};
 use raftmq_remoting::{RemotingCommand, ResponseCode, frame};
-use raftmq_shared::{broker::Broker, proxy_protocol};
 use raftmq_tls::{Admitted, Peeked, Protocol, Transport};
 use tokio::{
     io::AsyncWriteExt as _,

@@ -13,8 +13,8 @@ use std::{
 use futures::future::BoxFuture;
 use raftmq_config::{BrokerConfig, ClientPort, bind_address_for};
 use raftmq_host::net::{Listener, Net, SocketLink, listener_of};
+use raftmq_peers::broker::Broker;
 use raftmq_replica::raft::Role;
-use raftmq_shared::broker::Broker;
 use tokio::{
     sync::watch,
     task::JoinSet,

@@ -10,7 +10,7 @@ use raftmq_host::{
     net::{Accepted, Listener},
 };
 use raftmq_node::access::{self, Identity};
-use raftmq_shared::{broker::Broker, proxy_protocol};
+use raftmq_peers::{broker::Broker, proxy_protocol};
 use tokio::{sync::watch, time::sleep};
 
 use super::{

@@ -9,8 +9,8 @@ use std::{
 };
 
 use raftmq_node::error::{Cause, Error};
+use raftmq_peers::refusal::may_follow_a_refusal;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use raftmq_shared::refusal::may_follow_a_refusal;
 use tokio::time::{Instant, timeout};
 
 use super::farewell::Farewell;

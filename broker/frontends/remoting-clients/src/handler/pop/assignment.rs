@@ -3,16 +3,16 @@
 
 use raftmq_consume::pop::{Assignment, ListRequestModes, QueryAssignment, SetRequestMode};
 use raftmq_node::error::Cause;
+use raftmq_peers::{
+    broker::Broker,
+    request::{Handled, Request, success},
+};
 use raftmq_remoting::{
     ResponseCode,
     body::{
         self, MessageQueueAssignment, MessageRequestModes, QueryAssignmentRequest,
         QueryAssignmentResponse,
     },
-};
-use raftmq_shared::{
-    broker::Broker,
-    request::{Handled, Request, success},
 };
 
 use super::with_code;

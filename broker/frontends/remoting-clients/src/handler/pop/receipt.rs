@@ -9,15 +9,15 @@ use raftmq_node::{
     access::Caller,
     error::{Cause, Error},
 };
+use raftmq_peers::{
+    broker::Broker,
+    refusal::Refusal,
+    request::{Handled, Request, success},
+};
 use raftmq_remoting::{
     ExtFields, ResponseCode,
     body::{BatchAck, BatchAckRequest},
     pop::{ORDERED_REVIVE_QUEUE_ID, PopSource},
-};
-use raftmq_shared::{
-    broker::Broker,
-    refusal::Refusal,
-    request::{Handled, Request, success},
 };
 
 use super::{empty, revive_queue_id, unsigned, with_code};

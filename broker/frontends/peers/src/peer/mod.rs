@@ -35,7 +35,7 @@ pub struct PeerClient {
     address: SocketAddr,
 }
 
-impl raftmq_service::Peers for PeerClient {
+impl raftmq_assembly::Peers for PeerClient {
     fn transactions(&self) -> Option<&dyn TransactionPeers> {
         Some(self)
     }

@@ -9,6 +9,7 @@ use std::{
 };
 
 use arc_swap::Guard;
+use raftmq_assembly::{ServiceParts, Services};
 use raftmq_auth::{Secret, signature};
 use raftmq_config::BrokerConfig;
 use raftmq_host::{
@@ -25,7 +26,6 @@ use raftmq_node::{
 use raftmq_produce::produce::ProduceService;
 use raftmq_remoting::{RemotingCommand, RequestCode};
 use raftmq_replica::{long_poll::LongPoll, proposer::Proposer, raft::Consensus};
-use raftmq_service::{ServiceParts, Services};
 use raftmq_telemetry::metrics::Metrics;
 use raftmq_tls::Tls;
 
