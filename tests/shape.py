@@ -21,8 +21,8 @@ import tempfile
 import tomllib
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[1]
-FRONTENDS = ("http", "remoting-admin", "remoting-clients", "peers")
-SERVICES = ("catalog", "consume", "groups", "maintenance", "monitoring", "node", "produce", "assembly")
+FRONTENDS = ("remoting-admin", "remoting-clients", "peers")
+SERVICES = ("catalog", "consume", "groups", "maintenance", "node", "produce", "assembly")
 PROCESS = ("broker", *(f"broker/frontends/{name}" for name in FRONTENDS), *(f"broker/services/{name}" for name in SERVICES))
 USE = re.compile(r"^\s*(?:pub(?:\([^)]*\))?\s+)?use\s+([^;]+);", re.MULTILINE)
 INLINE_PATH = re.compile(r"\b((?:crate|super|self)(?:::\w+)+)")

@@ -6,7 +6,7 @@ use raftmq_host::{
     clock::{Clock, SystemClock},
     net::{Net, TcpNet},
 };
-use raftmq_http::http::AdminOps;
+use raftmq_http::AdminOps;
 use raftmq_store::{Disk, RealDisk};
 use tokio::sync::watch;
 

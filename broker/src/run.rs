@@ -32,13 +32,10 @@ use raftmq_host::{
     net::{Listener, Net, TcpNet},
     process::blocking,
 };
-use raftmq_http::{
-    console,
-    http::{self, AdminOps, StartupServer},
-};
+use raftmq_http::{AdminOps, StartupServer, console};
 use raftmq_maintenance::retention::disk_space;
 use raftmq_namesrv::Routes;
-use raftmq_node::{access::Authorizer, node::Node};
+use raftmq_node::{Node, access::Authorizer};
 use raftmq_peers::{
     broker::{Broker, BrokerParts},
     peer::PeerClient,
@@ -269,7 +266,7 @@ async fn start_and_serve(
     let broker = Broker::with_tls(parts, Arc::clone(tls));
     forwards.begin(&broker);
     host.admin
-        .send_replace(Some(Arc::new(http::Admin::local(&broker))));
+        .send_replace(Some(Arc::new(raftmq_http::Admin::local(&broker))));
     serve_until(
         broker,
         (tls.outgoing(&net), net),
@@ -429,14 +426,14 @@ async fn serve_http(
     closing: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
     let metrics = Arc::clone(&broker.metrics);
-    let admin: Arc<dyn AdminOps> = Arc::new(http::Admin::local(&broker));
+    let admin: Arc<dyn AdminOps> = Arc::new(raftmq_http::Admin::local(&broker));
     let tls = tls::of_http_port(&broker.config(), &broker.tls);
     let pages = if broker.config().console_enable {
         console::router(broker, closing.clone())
     } else {
         Router::new()
     };
-    Ok(http::serve_with_tls(listener, tls, Some(admin), pages, metrics, closing).await?)
+    Ok(raftmq_http::serve_with_tls(listener, tls, Some(admin), pages, metrics, closing).await?)
 }
 
 /// Transfers the leadership, if this node has it, and waits for the outcome of pending proposals. The new

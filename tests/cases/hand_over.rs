@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use raftmq_http::http::AdminOps;
+use raftmq_http::AdminOps;
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{self, ConsumerData, ConsumerListByGroup, HeartbeatData},

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_config::BrokerRole;
-use raftmq_http::http::{AdminError, AdminOps};
+use raftmq_http::{AdminError, AdminOps};
 use raftmq_telemetry::status::RaftRole;
 use raftmq_tests::sim::{
     client::{Client, Pulled},

@@ -76,7 +76,7 @@ pub fn plain_acl(bytes: &[u8]) {
 
 /// An SQL92 expression of a consumer.
 pub fn selector(bytes: &[u8]) {
-    let is_one = selector(bytes);
+    let is_one = is_selector(bytes);
     assert!(!is_one || !bytes.is_empty(), "nothing selects nothing");
 }
 
@@ -138,7 +138,7 @@ pub fn kv_config(bytes: &[u8]) {
 
 /// Whether a text is an SQL92 selector. A valid one is also matched against messages whose properties all
 /// have the same value, or none.
-fn selector(bytes: &[u8]) -> bool {
+pub(super) fn is_selector(bytes: &[u8]) -> bool {
     let text = std::str::from_utf8(bytes).ok();
     let Some(selector) = text.and_then(|text| raftmq_filter::Selector::parse(text).ok()) else {
         return false;

@@ -301,7 +301,11 @@ mod tests {
         assert!(texts("message_id").all(|id| message_id::decode(&id).is_ok()));
         assert!(texts("receipt_handle").all(|handle| ReceiptHandle::parse(&handle).is_some()));
         assert!(texts("tag_expression").all(|tags| TagExpression::parse(&tags).is_ok()));
-        assert!(corpus("selector").iter().all(|one| selector(one)));
+        assert!(
+            corpus("selector")
+                .iter()
+                .all(|one| super::super::broker::is_selector(one))
+        );
         assert!(raftmq_auth::fuzzing::plain_acl(PLAIN_ACL.as_bytes()));
         let ways = [COMPRESSION_ZLIB, COMPRESSION_LZ4, COMPRESSION_ZSTD];
         for body in corpus("compressed_body") {
@@ -358,17 +362,4 @@ mod tests {
         assert_eq!((index.runs(), index.bounds(0)), (2, (0, 300)));
         assert_eq!(index.read(0, 0, 1000).unwrap().len(), 300);
     }
-}
-
-/// Whether a text is an SQL92 selector. A valid one is also matched against messages whose properties all
-/// have the same value, or none.
-fn selector(bytes: &[u8]) -> bool {
-    let text = std::str::from_utf8(bytes).ok();
-    let Some(selector) = text.and_then(|text| raftmq_filter::Selector::parse(text).ok()) else {
-        return false;
-    };
-    for value in [None, Some("3"), Some("-2.5e3"), Some("true")] {
-        selector.matches(|_| value);
-    }
-    true
 }

@@ -13,7 +13,7 @@ use std::{
 };
 
 use raftmq_host::net::Net;
-use raftmq_http::http::AdminOps;
+use raftmq_http::AdminOps;
 use tokio::{runtime::Runtime, time::Instant};
 
 use super::{

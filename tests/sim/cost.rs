@@ -277,9 +277,9 @@ mod tests {
                           at /rustc/library/alloc/src/vec.rs:1:1
                      2: raftmq_store::tail::Tail::push
                           at ./broker/storage/store/src/tail.rs:7:9
-                     3: produce::send
+                     3: raftmq_produce::sending::send
                      4: tokio::runtime::task::poll";
-        let named = "broker/storage/store/src/tail.rs:7:9 < raftmq_produce::produce::send";
+        let named = "broker/storage/store/src/tail.rs:7:9 < raftmq_produce::sending::send";
         assert_eq!(places(trace), named);
     }
 

@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftmq_config::BrokerRole;
-use raftmq_http::http::{AdminError, AdminOps, Promotion};
+use raftmq_http::{AdminError, AdminOps, Promotion};
 use raftmq_telemetry::status::{Member, RaftRole};
 
 use super::{

@@ -18,7 +18,7 @@ use raftmq_host::{
     clock::Clock,
     process::{Simulation, simulate},
 };
-use raftmq_http::http::AdminOps;
+use raftmq_http::AdminOps;
 use raftmq_store::{Disk, synced_watermark};
 use raftmq_telemetry::status::{ArchiveStatus, RaftStatus};
 use tokio::{runtime::Runtime, sync::watch, task::JoinHandle, time::Instant};

@@ -105,7 +105,6 @@ pub(crate) const CRATES: [(&str, &[&str]); 39] = [
             "raftmq-archive",
             "raftmq-auth",
             "raftmq-config",
-            "raftmq-filter",
             "raftmq-host",
             "raftmq-remoting",
             "raftmq-replica",
@@ -118,6 +117,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 39] = [
         "broker/services/groups",
         &[
             "raftmq-auth",
+            "raftmq-filter",
             "raftmq-host",
             "raftmq-node",
             "raftmq-remoting",
@@ -402,7 +402,6 @@ pub(crate) const CRATES: [(&str, &[&str]); 39] = [
         &[
             "raftmq",
             "raftmq-archive",
-            "raftmq-assembly",
             "raftmq-auth",
             "raftmq-client",
             "raftmq-config",

@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr, sync::Arc};
 use axum::Router;
 use raftmq_config::BrokerConfig;
 use raftmq_host::process::{blocking, random_id};
-use raftmq_http::http::{Reception, StartupServer};
+use raftmq_http::{Reception, StartupServer};
 use raftmq_import::{Receiver, Target};
 use raftmq_replica::restore::Destination;
 use raftmq_store::Disk;

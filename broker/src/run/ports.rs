@@ -6,7 +6,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use futures::future::{BoxFuture, Either, OptionFuture, select};
 use raftmq_config::{BrokerConfig, HTTP_PORT_DEFAULT, HTTP_PORT_TRIES, RaftPeer};
 use raftmq_host::net::{Accepted, Listener, Net};
-use raftmq_http::http::{HttpTls, StartupServer};
+use raftmq_http::{HttpTls, StartupServer};
 use raftmq_remoting_clients::port_keeper::ListenPortKeeper;
 use raftmq_telemetry::metrics::Metrics;
 use tokio::time::{Instant, sleep};

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use raftmq_archive::{ArchiveError, DiskLimits, Progress, Source, Target, restore_within};
 use raftmq_config::{BrokerConfig, GroupFormation};
 use raftmq_host::{clock::utc, net::Net, process::blocking};
-use raftmq_http::http::StartupServer;
+use raftmq_http::StartupServer;
 use raftmq_peers::peer::discovery::look_at;
 use raftmq_replica::layout::checkpoint_folder;
 use raftmq_store::{Disk, Identity, Restoring, StoreError, check_restored, has_data};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftmq_config::BrokerConfig;
-use raftmq_http::http::HttpTls;
+use raftmq_http::HttpTls;
 use raftmq_peers::broker::Broker;
 use raftmq_tls::Tls;
 

@@ -14,7 +14,7 @@ use raftmq_host::{
     framing::frame_io::FrameClient,
     net::{Net as _, TcpNet},
 };
-use raftmq_http::http::AdminOps;
+use raftmq_http::AdminOps;
 use raftmq_node::access::Authorizer;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body, properties::Properties};
 use tokio::{

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use raftmq_auth::{Permission, User};
 use raftmq_host::budget::{Account, BUDGET_BYTES_MIN, Budget};
 use raftmq_maintenance::membership::MemberChange;
-use raftmq_monitoring::monitoring::report::{Question, Report};
+use raftmq_monitoring::report::{Question, Report};
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::machine::Machine;
 use raftmq_store::{StoreError, timer::TimerUnit};

@@ -148,7 +148,7 @@ fn path(points: &[(u64, f64)], count: usize) -> (String, String) {
 
 #[cfg(test)]
 mod tests {
-    use raftmq_monitoring::monitoring::report::Sample;
+    use raftmq_monitoring::report::Sample;
 
     use super::*;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use raftmq_maintenance::membership::MemberChange;
-use raftmq_monitoring::monitoring::report::Report;
+use raftmq_monitoring::report::Report;
 use serde::Deserialize;
 
 use crate::{

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use raftmq_monitoring::monitoring::report::{Election, Question, Report, Sample};
+use raftmq_monitoring::report::{Election, Question, Report, Sample};
 use raftmq_telemetry::status::{Member, RaftStatus};
 use tokio::{
     sync::Mutex,
@@ -325,7 +325,7 @@ fn health(status: &RaftStatus, members: &[(bool, &Member)], reports: &[Option<Re
 
 #[cfg(test)]
 mod tests {
-    use raftmq_monitoring::monitoring::report::Lag;
+    use raftmq_monitoring::report::Lag;
 
     use super::*;
 

@@ -10,7 +10,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use raftmq_client::{Asker, ClientError, listed_brokers, names_by_server, survey};
-use raftmq_monitoring::monitoring::report::Sample;
+use raftmq_monitoring::report::Sample;
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{self, ClusterInfo},

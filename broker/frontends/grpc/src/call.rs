@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use raftmq_host::budget::Account;
-use raftmq_node::{access::Caller, leader::Attempt};
+use raftmq_node::{access::Caller, leadership::router::Attempt};
 use tokio::time::Instant;
 
 use crate::metadata::Metadata;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use raftmq_consume::pop::lite::{OffsetOption, SyncAction, SyncSubscription};
-use raftmq_node::{access::Permission, leader::Repeat};
+use raftmq_node::{access::Permission, leadership::router::Repeat};
 use raftmq_proto::v2::{
     self, Code, LiteSubscriptionAction as Action, SyncLiteSubscriptionRequest,
     SyncLiteSubscriptionResponse,

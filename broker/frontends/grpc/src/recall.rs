@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE};
-use raftmq_node::leader::Repeat;
+use raftmq_node::leadership::router::Repeat;
 use raftmq_produce::timers::RecallMessage;
 use raftmq_proto::v2::{Code, MessageType, RecallMessageRequest, RecallMessageResponse};
 

@@ -14,10 +14,10 @@ use raftmq_consume::pop::{AckMessage, ChangeInvisibleTime, Receipt};
 use raftmq_node::{
     access::Caller,
     error::{Cause, Error},
-    leader::Repeat,
+    leadership::router::Repeat,
 };
 use raftmq_peers::broker::Broker;
-use raftmq_produce::produce::{Redelivery, SendBack};
+use raftmq_produce::sending::{Redelivery, SendBack};
 use raftmq_proto::v2::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry,
     ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse, Code,

@@ -15,7 +15,7 @@ use raftmq_host::{
     budget::{Holder, NoRoom, Permit},
     process::random_number,
 };
-use raftmq_node::{access::Permission, context::Context, error::Error, leader::Repeat};
+use raftmq_node::{access::Permission, context::Context, error::Error, leadership::router::Repeat};
 use raftmq_proto::v2::{
     ChangeInvisibleDurationRequest, Code, FilterExpression, FilterType, Message,
     ReceiveMessageRequest, Resource,

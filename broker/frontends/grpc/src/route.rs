@@ -8,7 +8,7 @@ use raftmq_host::budget::{Holder, NoRoom, Permit};
 use raftmq_node::{
     access::{Action, Operation, Permission},
     error::Error,
-    leader::Repeat,
+    leadership::router::Repeat,
 };
 use raftmq_proto::v2::{
     self, Assignment, Code, Endpoints, MessageQueue, MessageType, QueryAssignmentRequest,

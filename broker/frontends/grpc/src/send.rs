@@ -9,9 +9,9 @@ use raftmq_host::{
 use raftmq_node::{
     access::{Action, Permission},
     error::{Cause, Error},
-    leader::Repeat,
+    leadership::router::Repeat,
 };
-use raftmq_produce::produce::{Preparation, ProduceService, SendMessage, Sent, Stored};
+use raftmq_produce::sending::{Preparation, ProduceService, SendMessage, Sent, Stored};
 use raftmq_proto::v2::{
     Code, Message, MessageType, SendMessageRequest, SendMessageResponse, SendResultEntry,
 };

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use raftmq_node::{
     access::{Action, Permission},
     error::Cause,
-    leader::Repeat,
+    leadership::router::Repeat,
 };
 use raftmq_produce::transactions::{EndTransaction, Resolution};
 use raftmq_proto::v2::{

@@ -19,11 +19,11 @@ use raftmq_host::{
 use raftmq_maintenance::membership::ha::RoleKeeper;
 use raftmq_namesrv::{NameServer, Routes, Told};
 use raftmq_node::{
+    Node,
     access::{Authorizer, Caller, Identity, Listener},
     error::Error,
-    node::Node,
 };
-use raftmq_produce::produce::ProduceService;
+use raftmq_produce::sending::ProduceService;
 use raftmq_remoting::{RemotingCommand, RequestCode};
 use raftmq_replica::{long_poll::LongPoll, proposer::Proposer, raft::Consensus};
 use raftmq_telemetry::metrics::Metrics;

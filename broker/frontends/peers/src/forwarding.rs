@@ -10,9 +10,9 @@ use std::borrow::Cow;
 
 use raftmq_auth::signature;
 use raftmq_node::{
+    Node,
     access::{Caller, Identity, Listener},
-    leader::Attempt,
-    node::Node,
+    leadership::router::Attempt,
 };
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::raft::ForwardError;

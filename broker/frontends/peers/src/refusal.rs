@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use raftmq_host::budget::NoRoom;
 use raftmq_node::{
+    Node,
     error::{Cause, Error},
-    node::Node,
 };
 use raftmq_remoting::{
     HeaderError, LanguageCode, RemotingCommand, RequestCode, ResponseCode, body::BodyError,

@@ -1,9 +1,9 @@
 //! RaftMQ's own requests about the broker names of a cluster, and their catalog.
 
-use raftmq_catalog::catalog::AskCatalog;
+use raftmq_catalog::cluster::AskCatalog;
 use raftmq_groups::offsets::{ForgetName, ListNames};
 use raftmq_maintenance::membership::TransferLeader;
-use raftmq_node::{access::Identity, registry::exchange::Exchange};
+use raftmq_node::{access::Identity, names::registry::exchange::Exchange};
 use raftmq_peers::{broker::Broker, peer::envelope};
 use raftmq_remoting::{ResponseCode, body};
 

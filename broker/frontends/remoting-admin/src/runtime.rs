@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use prometheus::core::Collector;
-use raftmq_monitoring::monitoring::{Backlog, Flows, RuntimeInfo, TimerLag};
+use raftmq_monitoring::{Backlog, Flows, RuntimeInfo, TimerLag};
 use raftmq_node::{
     access::ViewCluster,
     stats::{Rates, Summary},

@@ -3,7 +3,7 @@
 
 pub(super) mod lists;
 
-use raftmq_monitoring::monitoring::{
+use raftmq_monitoring::{
     GetCounter, GetOwnCounter, GetProgress, GetSubscription, GetTopicStats, ListGroupsOfTopic,
     ListTopicsOfGroup, TopicProgress,
 };

@@ -1,10 +1,10 @@
 //! RaftMQ's own requests for the person on call: vitals, traces, lists of messages, topics and groups, and redrives.
 
 use raftmq_consume::messages::{ListMessages, TraceMessages};
-use raftmq_monitoring::monitoring::{ListGroupTotals, ListTopicTotals};
+use raftmq_monitoring::{ListGroupTotals, ListTopicTotals};
 use raftmq_node::access::ViewCluster;
 use raftmq_peers::broker::Broker;
-use raftmq_produce::produce::RedriveDeadLetters;
+use raftmq_produce::sending::RedriveDeadLetters;
 use raftmq_remoting::{RequestCode, ResponseCode, body};
 use raftmq_telemetry::health::Vitals;
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftmq_catalog::{
-    catalog::CatalogService,
+    cluster::CatalogService,
     metadata::{MetadataService, Remover},
     settings::{SettingsPeers, SettingsService},
     users::UserService,
@@ -25,6 +25,7 @@ use raftmq_consume::{
 };
 use raftmq_groups::{
     clients::{ClientPeers, ClientService, session::Sessions},
+    filter::FilterParser,
     locks::LockService,
     offsets::{OffsetPeers, OffsetService, commits::OffsetCommits, mover::Mover, starts::Starts},
 };
@@ -34,19 +35,18 @@ use raftmq_maintenance::{
     membership::{MemberPeers, MembershipService, formation, ha::RoleKeeper, levels},
     retention::StorageService,
 };
-use raftmq_monitoring::monitoring::{MonitoringService, ReportPeers, Watched};
+use raftmq_monitoring::{MonitoringService, ReportPeers, Watched};
 use raftmq_node::{
+    Node,
     auth::AuthService,
-    filter::FilterParser,
     in_sync::{self, InSync},
-    leader::LeaderRouter,
-    node::Node,
+    leadership::router::LeaderRouter,
+    names::registry::Registry,
     quotas::QuotaService,
-    registry::Registry,
     stats::Stats,
 };
 use raftmq_produce::{
-    produce::{ProduceService, ReplyPeers},
+    sending::{ProduceService, ReplyPeers},
     timers::TimerService,
     transactions::{CheckForLeader, CheckResult, TransactionPeers, TransactionService},
 };
@@ -173,6 +173,7 @@ impl Services {
             node: Arc::clone(&node),
             commits: Arc::clone(&commits),
             mover: Arc::clone(&mover),
+            sessions: Arc::clone(&sessions),
         };
         let catalog = Arc::new(CatalogService::new(
             Arc::clone(&node),

@@ -5,8 +5,10 @@
 
 use std::sync::Arc;
 
-use raftmq_groups::clients::{filters::Asker, session::Sessions};
-use raftmq_node::filter::{Subscription, Subscriptions};
+use raftmq_groups::{
+    clients::{filters::Asker, session::Sessions},
+    filter::{Subscription, Subscriptions},
+};
 
 /// A request with a filter that leaves messages out.
 #[derive(Debug)]

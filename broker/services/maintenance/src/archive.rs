@@ -1,17 +1,15 @@
 //! The archive of the log in object storage: its uploads, its backups, and what a restore from it would do.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join};
 use raftmq_archive::{ArchiveError, Archiver, Backup, Source};
 use raftmq_host::process::blocking;
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission, ViewCluster},
     error::{Cause, Error},
-    node::{Node, time::StoreTime},
+    local::{findings::Finding, time::StoreTime},
 };
 use raftmq_telemetry::status::ArchiveStatus;
 use tokio::time::sleep;
@@ -104,9 +102,7 @@ impl ArchiveService {
                 sleep(self.node.until_tick(METRICS_INTERVAL)).await;
                 let status = self.node.is_serving().then(|| archiver.status());
                 let is_damaged = status.is_some() && archiver.is_damaged();
-                self.node
-                    .archive_is_damaged
-                    .store(is_damaged, Ordering::Relaxed);
+                self.node.findings.set(Finding::ArchiveDamaged, is_damaged);
                 self.node.metrics.archive.show(&status.unwrap_or_default());
                 let is_led = self.node.is_serving() || self.node.consensus.hears_leader();
                 leaderless = if is_led {

@@ -20,9 +20,9 @@ use raftmq_state::State;
 use raftmq_store::StoreError;
 
 use crate::{
+    Node,
     access::{Caller, Permission},
     error::{Cause, Error},
-    node::Node,
 };
 
 /// Returns the internal number of a topic's queue, if it exists.

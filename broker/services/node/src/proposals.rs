@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use raftmq_state::Command;
 
-use crate::{error::Error, node::Node};
+use crate::{Node, error::Error};
 
 /// Commands that wait in the proposer at a time, so that sends get in between.
 const COMMANDS_AT_A_TIME: usize = 256;

@@ -3,6 +3,6 @@
 pub mod arrivals;
 pub mod dead_letters;
 pub mod dedup;
-pub mod produce;
+pub mod sending;
 pub mod timers;
 pub mod transactions;

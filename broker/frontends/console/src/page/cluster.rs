@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::{extract::Extension, http::HeaderMap, response::Response};
-use raftmq_monitoring::monitoring::report::{Election, Repair, Sample};
+use raftmq_monitoring::report::{Election, Repair, Sample};
 use raftmq_remoting::body::{GroupTotals, TopicSelection};
 use raftmq_telemetry::{
     health::{Cause, Finding},

@@ -13,7 +13,7 @@ use axum::{
 };
 use futures::future::join_all;
 use raftmq_auth::{Action, Permission};
-use raftmq_monitoring::monitoring::report::Question;
+use raftmq_monitoring::report::Question;
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{

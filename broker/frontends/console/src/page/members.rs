@@ -9,7 +9,7 @@ use axum::{
     response::Response,
 };
 use raftmq_auth::{Action, Permission};
-use raftmq_monitoring::monitoring::report::Report;
+use raftmq_monitoring::report::Report;
 use serde::Deserialize;
 
 use super::{Console, Frame, Problem, confirm::Confirmation, done, render};

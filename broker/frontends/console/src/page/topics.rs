@@ -8,7 +8,7 @@ use axum::{
     http::HeaderMap,
     response::Response,
 };
-use raftmq_monitoring::monitoring::report::Question;
+use raftmq_monitoring::report::Question;
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{self, TopicConfig, TopicList, TopicSelection, TopicTotals},

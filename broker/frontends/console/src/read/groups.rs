@@ -1,6 +1,6 @@
 //! Consumer groups and their lag.
 
-use raftmq_monitoring::monitoring::queue_totals;
+use raftmq_monitoring::queue_totals;
 use raftmq_remoting::body::{QueueTotals, SubscriptionGroupConfig};
 use raftmq_replica::lag;
 use raftmq_state::level::LEVEL_TRACE;

@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message as _;
-use raftmq_node::leader::Attempt;
+use raftmq_node::leadership::router::Attempt;
 use raftmq_peers::grpc_relay::set_attempt;
 use raftmq_proto::v2::Code;
 use tokio::sync::oneshot;

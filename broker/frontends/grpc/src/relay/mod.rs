@@ -5,7 +5,7 @@
 //!   other name:   entry ── client port ──► any member of that name ── Raft port ──► its leader
 //! ```
 //!
-//! Only the entry has a call held and repeated, by [`raftmq_node::leader`], so none goes in circles.
+//! Only the entry has a call held and repeated, by [`raftmq_node::leadership::router`], so none goes in circles.
 
 mod bundle;
 mod link;
@@ -16,7 +16,7 @@ use std::{future::pending, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use prost::Message as _;
-use raftmq_node::leader::{Attempt, Policy, Repeat, Tried};
+use raftmq_node::leadership::router::{Attempt, Policy, Repeat, Tried};
 use raftmq_peers::grpc_relay::set_attempt;
 use raftmq_proto::v2::Code;
 use raftmq_remoting::RemotingCommand;

@@ -12,7 +12,7 @@ use raftmq_groups::clients::Heartbeat;
 use raftmq_node::{
     access::Authorized,
     error::{Cause, Error},
-    leader::Repeat,
+    leadership::router::Repeat,
 };
 use raftmq_proto::v2::{Code, TelemetryCommand};
 use raftmq_remoting::code::version;

@@ -17,7 +17,7 @@ use std::{
 use futures::future::join_all;
 use raftmq_consume::pop::LeaseMessages;
 use raftmq_host::budget::{Holder, Permit};
-use raftmq_node::leader::Repeat;
+use raftmq_node::leadership::router::Repeat;
 use raftmq_proto::v2;
 use raftmq_remoting::pop::ReceiptHandle;
 use raftmq_state::lite;

@@ -13,7 +13,7 @@ use raftmq_catalog::{metadata::ForgetRoute, users::ListUsers};
 use raftmq_console::{Access, Recipient, Settings, Visitor};
 use raftmq_host::budget::Account;
 use raftmq_maintenance::membership::MemberChange;
-use raftmq_monitoring::monitoring::{
+use raftmq_monitoring::{
     GetReport, VisitBroker,
     report::{Question, Report},
 };

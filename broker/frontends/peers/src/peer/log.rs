@@ -5,10 +5,8 @@ use futures::future::{BoxFuture, join};
 use raftmq_node::{
     access::Caller,
     error::{Cause, Error},
-    node::{
-        purged::{self, DiskReport, LogPeers, QueueStart, RoomReport, StorePack},
-        ranking::Standing,
-    },
+    leadership::purged::{self, QueueStart},
+    local::log_peers::{DiskReport, LogPeers, RoomReport, Standing, StorePack},
 };
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use raftmq_replica::raft::ForwardError;

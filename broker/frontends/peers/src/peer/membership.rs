@@ -8,7 +8,7 @@ use raftmq_maintenance::membership::{
     ClockReading, Condition, LogDigest, MemberPeers, MembershipService, ReadClock, ReadDigest,
     ha::{Candidate, HandedOver, Joined, Newcomer, Successor, TurnResponse},
 };
-use raftmq_monitoring::monitoring::report::{Question, Report};
+use raftmq_monitoring::report::{Question, Report};
 use raftmq_node::access::Caller;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body};
 use raftmq_replica::raft::Consensus;

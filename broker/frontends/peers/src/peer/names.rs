@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use raftmq_config::AuthMode;
 use raftmq_node::{
     error::{Cause, Error},
-    registry::exchange::{Exchange, Exchanged, NamePeers, Served},
+    names::registry::exchange::{Exchange, Exchanged, NamePeers, Served},
 };
 use raftmq_remoting::{
     LanguageCode, RemotingCommand, RequestCode, ResponseCode,

@@ -10,8 +10,8 @@ use futures::future::{BoxFuture, join_all};
 use raftmq_host::limits::NAMESRV_CONFIRM_TIMEOUT;
 use raftmq_namesrv::{Routes, Told};
 use raftmq_node::{
-    node::Node,
-    registry::{ListStarts, Registry, StartList, Untold, exchange::NamePeers},
+    Node,
+    names::registry::{ListStarts, Registry, StartList, Untold, exchange::NamePeers},
 };
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use raftmq_node::{access::Caller, channel::ReplyMessage};
-use raftmq_produce::produce::{PushReply, ReplyPeers};
+use raftmq_produce::sending::{PushReply, ReplyPeers};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use raftmq_monitoring::monitoring::{
+use raftmq_monitoring::{
     ReportPeers, ReportToMember,
     report::{Question, Report},
 };

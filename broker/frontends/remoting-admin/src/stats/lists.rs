@@ -3,7 +3,7 @@
 use std::slice::from_ref;
 
 use bytes::Bytes;
-use raftmq_monitoring::monitoring::{GetAllProgress, GetTimeSpans, TopicProgress};
+use raftmq_monitoring::{GetAllProgress, GetTimeSpans, TopicProgress};
 use raftmq_node::error::Error;
 use raftmq_peers::{
     broker::Broker,
@@ -144,7 +144,7 @@ impl<'a> GroupsWriter<'a> {
 mod tests {
     use std::iter::{empty, repeat_with};
 
-    use raftmq_monitoring::monitoring::QueueProgress;
+    use raftmq_monitoring::QueueProgress;
     use raftmq_remoting::body::{ConsumeStats, OffsetWrapper};
 
     use super::*;

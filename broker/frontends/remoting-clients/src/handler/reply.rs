@@ -1,7 +1,7 @@
 //! Replies of the request-reply pattern: 324 SEND_REPLY_MESSAGE, 325 SEND_REPLY_MESSAGE_V2.
 
 use raftmq_peers::broker::Broker;
-use raftmq_produce::produce::SendReply;
+use raftmq_produce::sending::SendReply;
 
 use super::{Handled, Request, send, success};
 

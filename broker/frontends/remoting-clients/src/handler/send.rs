@@ -7,10 +7,10 @@ use raftmq_node::{
     access::Caller,
     channel::ClientChannel,
     error::{Cause, Error},
-    leader::{Attempt, Tried},
+    leadership::router::{Attempt, Tried},
 };
 use raftmq_peers::broker::Broker;
-use raftmq_produce::produce::{Preparation, SendMessage, Sent, Stored};
+use raftmq_produce::sending::{Preparation, SendMessage, Sent, Stored};
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{HeartbeatData, ProducerData},

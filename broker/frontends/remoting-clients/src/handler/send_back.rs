@@ -2,7 +2,7 @@
 
 use raftmq_node::error::Cause;
 use raftmq_peers::broker::Broker;
-use raftmq_produce::produce::{Redelivery, SendBack};
+use raftmq_produce::sending::{Redelivery, SendBack};
 use raftmq_remoting::{ResponseCode, code::version};
 
 use super::{Handled, Refusal, Request, success};

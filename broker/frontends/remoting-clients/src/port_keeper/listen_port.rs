@@ -16,7 +16,7 @@ use raftmq_host::{
     net::{Listener, SocketLink, listener_of},
     process::blocking,
 };
-use raftmq_monitoring::monitoring::{ReportPeers as _, report::Question};
+use raftmq_monitoring::{ReportPeers as _, report::Question};
 use raftmq_peers::{broker::Broker, peer::PeerClient};
 use tokio::{
     process::Command,

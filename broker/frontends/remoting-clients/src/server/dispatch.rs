@@ -1,6 +1,6 @@
 //! Decides which requests are handled here, which are forwarded to the leader, and which wait for one.
 //!
-//! A replica forwards requests that only the leader can answer; [`raftmq_node::leader`] holds and repeats them. On the leader, sends, acknowledgements and the
+//! A replica forwards requests that only the leader can answer; [`raftmq_node::leadership::router`] holds and repeats them. On the leader, sends, acknowledgements and the
 //! ends of transactions need no task of their own: one task answers all that complete together.
 
 use std::{borrow::Cow, sync::Arc, time::Duration};
@@ -11,7 +11,7 @@ use raftmq_node::{
     access::Caller,
     context::Context,
     error::{Cause, Error},
-    leader::{Attempt, Policy, Repeat, Tried},
+    leadership::router::{Attempt, Policy, Repeat, Tried},
 };
 use raftmq_peers::{
     broker::Broker,
@@ -23,7 +23,7 @@ use raftmq_peers::{
     },
     request::Request,
 };
-use raftmq_produce::produce::{Preparation, ProduceService};
+use raftmq_produce::sending::{Preparation, ProduceService};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
 use raftmq_replica::raft::ForwardError;
 use tokio::time::{Instant, sleep, timeout_at};

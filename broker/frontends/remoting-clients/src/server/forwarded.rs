@@ -14,7 +14,7 @@ use raftmq_host::{
 use raftmq_node::{
     access::{Identity, Listener},
     context::Context,
-    leader::Tried,
+    leadership::router::Tried,
 };
 use raftmq_peers::{
     broker::Broker,

@@ -13,7 +13,7 @@ use raftmq_state::{
     retention,
 };
 
-use crate::catalog::{PAUSE, PAUSE_SECONDS_MAX, WAIT, WAIT_SECONDS_MAX};
+use crate::cluster::{PAUSE, PAUSE_SECONDS_MAX, WAIT, WAIT_SECONDS_MAX};
 
 /// Attributes a topic may have, with their values. Source: RocketMQ `TopicAttributes`, without the
 /// unsupported compaction.

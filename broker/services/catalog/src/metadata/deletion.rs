@@ -4,16 +4,16 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use raftmq_groups::clients::subscriptions;
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
     lookup::refuse_owed_retries,
-    node::Node,
 };
 use raftmq_remoting::name;
 use raftmq_state::{Command, catalog::Kind};
 
 use super::{MetadataService, system::refuse_system_topic};
-use crate::catalog::{Reach, is_shared_topic, lanes::rules::check_deletion};
+use crate::cluster::{Reach, is_shared_topic, lanes::rules::check_deletion};
 
 /// Deleted topics whose subscriptions are looked for together.
 const TOPICS_AT_A_TIME: usize = 64;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
-    node::Node,
 };
 use raftmq_remoting::{body::SubscriptionGroupConfig, name};
 use raftmq_state::{
@@ -22,7 +22,7 @@ use super::{
     attributes::{marked, marked_change},
     table::{Listing, Page, ROWS_AT_A_TIME, Table, data_version, read_all},
 };
-use crate::catalog::{
+use crate::cluster::{
     expiry::{EXPIRY, NEVER},
     lanes::rules::{self, Find},
 };

@@ -92,7 +92,9 @@ impl MetadataService {
         commands.push(subscriptions::forget(group, topic));
         commands.push(forget_beginning(group, topic));
         node.propose_all(commands).await?;
-        node.skips_turn()
+        self.sessions
+            .skips
+            .turn(node)
             .await
             .replace((group, topic), Vec::new())
             .await?;

@@ -19,19 +19,21 @@ mod whole_cluster;
 use std::sync::Arc;
 
 use raftmq_groups::{clients::session::Sessions, offsets::commits::OffsetCommits};
-use raftmq_node::{node::Node, registry::Registry};
+use raftmq_node::{Node, names::registry::Registry};
 
 pub use self::{
     attributes::AttributeChange,
     deletion::{DeleteGroups, DeleteTopics, ForgetRoute},
     groups::{GetGroup, ListGroups, PutGroups},
+    lane_view::LaneView,
+    lanes::ChangeLane,
     leaving::DeleteOffsets,
+    removal::Remover,
     system::ListSystemTopics,
     table::{Listing, Page, Table},
     topics::{GetTopic, ListTopics, PutTopics, TopicChange},
 };
-pub use self::{lane_view::LaneView, lanes::ChangeLane, removal::Remover};
-use crate::catalog::CatalogService;
+use crate::cluster::CatalogService;
 
 /// Begins the refusal of a duration with a unit, below its feature level.
 const UNIT_NEEDS: &str = "give a plain number of seconds for now: a unit needs";

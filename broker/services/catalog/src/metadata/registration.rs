@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftmq_node::{autocreate::PERM_READ_WRITE, layout, node::Node};
+use raftmq_node::{Node, autocreate::PERM_READ_WRITE, names::layout};
 use raftmq_remoting::body::{PERM_WRITE, TopicConfig};
 use raftmq_state::State;
 

@@ -4,13 +4,13 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use futures::future::BoxFuture;
 use raftmq_groups::{
-    clients::subscriptions,
+    clients::{session::Sessions, subscriptions},
     modes::forget_request_modes,
     offsets::{commits::OffsetCommits, mover::Mover},
 };
 use raftmq_node::{
+    Node,
     error::{Cause, Error},
-    node::Node,
 };
 use raftmq_remoting::name;
 use raftmq_state::{
@@ -19,13 +19,14 @@ use raftmq_state::{
 };
 
 use super::system::own_topics;
-use crate::catalog::Tables;
+use crate::cluster::Tables;
 
 #[derive(Clone, Debug)]
 pub struct Remover {
     pub node: Arc<Node>,
     pub commits: Arc<OffsetCommits>,
     pub mover: Arc<Mover>,
+    pub sessions: Arc<Sessions>,
 }
 
 impl Tables for Remover {
@@ -148,7 +149,7 @@ impl Remover {
         if is_own {
             node.propose(Command::DeleteTopic { topic: retry }).await?;
         }
-        subscriptions::forget_group(node, group).await?;
+        subscriptions::forget_group(node, &self.sessions.skips, group).await?;
         forget_request_modes(node, group).await
     }
 }

@@ -17,7 +17,7 @@ use raftmq_state::{
 };
 
 use super::MetadataService;
-use crate::catalog::is_shared_topic;
+use crate::cluster::is_shared_topic;
 
 impl MetadataService {
     /// Refuses a change that would take retries from a group that pops. The attributes are marked as changes.

@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use raftmq_config::BrokerConfig;
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     autocreate::PERM_READ_WRITE,
     error::{Cause, Error},
-    node::Node,
 };
 use raftmq_remoting::{
     body::{PERM_INHERIT, TopicConfig},

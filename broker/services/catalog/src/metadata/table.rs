@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, iter::from_fn, ops::Range, sync::Arc};
 
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_remoting::body::DataVersion;
 use raftmq_state::State;
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     autocreate::MESSAGE_TYPE,
     error::{Cause, Error},
-    node::Node,
 };
 use raftmq_produce::dedup;
 use raftmq_remoting::{body::TopicConfig, name};
@@ -25,7 +25,7 @@ use super::{
     system::{PERM_ALL, refuse_system_topic},
     table::{Listing, Page, ROWS_AT_A_TIME, Table, data_version, read_all},
 };
-use crate::catalog::{PAUSE, WAIT, is_shared_topic, wanted_config};
+use crate::cluster::{PAUSE, WAIT, is_shared_topic, wanted_config};
 
 /// The wanted settings of a topic, not validated yet. See [`TopicConfig`] for their meaning.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use raftmq_state::level::LEVEL_ROUTE_WAIT;
 use super::{
     MetadataService, deletion::refuse_system_group, system::refuse_system_topic, topics::checked,
 };
-use crate::catalog::{AskCatalog, WAIT, is_shared_topic};
+use crate::cluster::{AskCatalog, WAIT, is_shared_topic};
 
 impl MetadataService {
     pub async fn ask_catalog(

@@ -9,9 +9,10 @@ use raftmq_auth::Secret;
 use raftmq_config::{BrokerConfig, Entry, Properties};
 use raftmq_maintenance::retention::disk_space;
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
-    node::{Node, disk_queue::DiskQueue, live_config::ConfigVersion},
+    local::{disk_queue::DiskQueue, live_config::ConfigVersion},
 };
 use raftmq_state::catalog::Kind;
 use tokio::sync::Notify;

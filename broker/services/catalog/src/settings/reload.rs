@@ -8,7 +8,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use raftmq_config::{with_files, with_listeners_of_files};
 use raftmq_host::process::blocking;
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use tokio::time::sleep;
 
 /// Interval between checks of the files.

@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use raftmq_auth::{Entry, Secret, User};
 use raftmq_node::{
+    Node,
     access::Authorized,
     auth::AuthService,
     error::{Cause, Error},
-    node::Node,
 };
 use tokio::sync::Mutex;
 
 pub use self::requests::{
     CreateUser, DeleteAcl, DeleteUser, ListUsers, PutAcl, PutUser, UpdateUser,
 };
-use crate::catalog::CatalogService;
+use crate::cluster::CatalogService;
 
 /// Only the leader makes changes. Each method that does returns whether anything has changed.
 #[derive(Debug)]

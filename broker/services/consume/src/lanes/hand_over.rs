@@ -6,11 +6,13 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use raftmq_groups::clients::{activity::Way, filters::Asker, subscriptions};
+use raftmq_groups::{
+    clients::{activity::Way, filters::Asker, subscriptions},
+    filter::{Selection, Subscription, TagCheck, Verdict},
+};
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
-    filter::{Selection, Subscription, TagCheck, Verdict},
 };
 use raftmq_remoting::{
     body::HandedOver,

@@ -13,14 +13,11 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use raftmq_groups::{
     clients::{ClientService, activity::Way},
+    filter::{FilterParser, Selection},
     offsets::commits::OffsetCommits,
 };
-use raftmq_node::{
-    error::Error,
-    filter::{FilterParser, Selection},
-    node::{Node, purged},
-};
-use raftmq_produce::produce::ProduceService;
+use raftmq_node::{Node, error::Error, leadership::purged};
+use raftmq_produce::sending::ProduceService;
 use raftmq_remoting::{message::MessageView, name, properties::PROPERTY_ORIGIN_GROUP};
 use raftmq_replica::lag::lanes::{Backlog, Unread};
 use raftmq_state::{Command, Pop, PopPart, PopTake, Reply, lane::Lane};

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use raftmq_groups::filter::{Selection, Subscription, TagCheck, Verdict, wants};
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     error::Error,
-    filter::{Selection, Subscription, TagCheck, Verdict, wants},
     lookup,
-    node::Node,
 };
 use raftmq_remoting::{body::SubscriptionData, message::MessageView};
 use raftmq_store::{StoreError, index::IndexUnit};

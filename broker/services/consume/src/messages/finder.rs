@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_remoting::message::MessageRecord;
 use raftmq_store::{StoreError, keys::KeyIndex};
 

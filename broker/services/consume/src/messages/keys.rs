@@ -12,7 +12,7 @@ use std::{
 
 use raftmq_config::BrokerConfig;
 use raftmq_host::process::blocking;
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_remoting::{
     message::MessageView,
     properties::{PROPERTY_KEYS, PROPERTY_TAGS, PROPERTY_UNIQ_KEY, iter_properties},

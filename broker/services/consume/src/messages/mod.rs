@@ -13,12 +13,8 @@ mod view;
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use raftmq_groups::clients::session::Sessions;
-use raftmq_node::{
-    filter::FilterParser,
-    lookup::{guarding_topic, real_topic},
-    node::{Node, disk_queue::DiskQueue},
-};
+use raftmq_groups::{clients::session::Sessions, filter::FilterParser};
+use raftmq_node::{Node, local::disk_queue::DiskQueue};
 use raftmq_store::Disk;
 
 use self::keys::Keys;

@@ -13,7 +13,7 @@ use raftmq_node::{
     access::{Authorized, Operation, Permission},
     context::Context,
     error::{Cause, Error},
-    node::disk_queue::DiskQueueError,
+    local::disk_queue::DiskQueueError,
 };
 
 use super::{

@@ -4,8 +4,8 @@ use std::{cmp::Reverse, ops::Range};
 
 use bytes::Bytes;
 use raftmq_node::{
+    Node,
     lookup::{find, first_from_address, patched},
-    node::Node,
 };
 use raftmq_remoting::{
     message::MessageView,

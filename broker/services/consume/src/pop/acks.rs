@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error};
 use raftmq_replica::proposer::Urgency;
 use raftmq_state::{Places, PopAck};
 use tokio::task::yield_now;

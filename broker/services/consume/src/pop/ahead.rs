@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_state::{Command, DuePop, Pop, PopChange};
 use tokio::time::Instant;
 

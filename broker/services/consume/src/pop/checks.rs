@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use raftmq_groups::clients::filters::Asker;
+use raftmq_groups::{
+    clients::filters::Asker,
+    filter::{Filter, Selection, TagCheck},
+};
 use raftmq_node::{
+    Node,
     access::Caller,
     autocreate::find_or_create_group,
     context::Context,
     error::{Cause, Error},
-    filter::{Filter, Selection, TagCheck},
-    node::Node,
 };
 use raftmq_produce::timers::half_kept_ms;
 use raftmq_remoting::body::{PERM_READ, SubscriptionGroupConfig, TopicConfig};

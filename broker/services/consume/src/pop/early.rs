@@ -8,7 +8,8 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use raftmq_node::{context::Context, error::Error, filter::Selection};
+use raftmq_groups::filter::Selection;
+use raftmq_node::{context::Context, error::Error};
 use raftmq_produce::arrivals::Arrival;
 use raftmq_remoting::{name, pop::PopSource};
 use raftmq_state::{Command, Places, PopAck, PopPart};

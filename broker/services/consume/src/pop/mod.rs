@@ -34,12 +34,12 @@ use std::sync::{Arc, atomic::AtomicU64};
 use futures::future::BoxFuture;
 use raftmq_groups::{
     clients::ClientService,
-    modes::{ModeStore, forget_request_modes},
+    filter::FilterParser,
+    modes::ModeStore,
     offsets::{moves::PendingMoves, starts::Starts},
 };
 use raftmq_node::{
-    access::Authorized, filter::FilterParser, node::Node, quotas::QuotaService, registry::Registry,
-    stats::Stats,
+    Node, access::Authorized, names::registry::Registry, quotas::QuotaService, stats::Stats,
 };
 use raftmq_produce::arrivals::Arrivals;
 use raftmq_replica::long_poll::LongPoll;

@@ -3,10 +3,10 @@
 use raftmq_config::ConsumeMode;
 use raftmq_groups::modes::{MODES, mode_key};
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     autocreate::find_or_create_group,
     error::{Cause, Error},
-    node::Node,
 };
 use raftmq_remoting::{
     body::{self, MessageRequestMode},

@@ -4,8 +4,8 @@
 //! After a change of filter, that would be the end of retries. So these go to `%RETRY%group`, which push consumers read
 //! without a filter. If the group does not subscribe to that, or they must stay in order, they become dead letters.
 
-use raftmq_groups::clients::activity::Way;
-use raftmq_node::{filter::TagCheck, node::Node};
+use raftmq_groups::{clients::activity::Way, filter::TagCheck};
+use raftmq_node::Node;
 use raftmq_remoting::{
     message::{MessageView, views},
     name,

@@ -1,11 +1,11 @@
 //! Shows the messages that a group would pop next, without taking them.
 
 use bytes::{Bytes, BytesMut};
+use raftmq_groups::filter::Selection;
 use raftmq_node::{
     access::{Authorized, Operation, Permission},
     context::Context,
     error::Error,
-    filter::Selection,
     lookup::{bounds_of, check_retries},
 };
 

@@ -2,14 +2,16 @@
 
 use std::{future::pending, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
-use raftmq_groups::clients::{activity::Way, filters::Asker};
+use raftmq_groups::{
+    clients::{activity::Way, filters::Asker},
+    filter::{Subscription, TagCheck},
+};
 use raftmq_node::{
+    Node,
     access::Authorized,
     context::Context,
     error::{Cause, Error},
-    filter::{Subscription, TagCheck},
     lookup::bounds_of,
-    node::Node,
     quotas::Amount,
 };
 use raftmq_produce::arrivals::Arrival;

@@ -6,10 +6,10 @@
 use std::{mem, net::SocketAddr};
 
 use raftmq_node::{
+    Node,
     access::{Authorized, Operation, Permission},
     error::{Cause, Error},
     lookup::bounds_of,
-    node::Node,
 };
 use raftmq_remoting::{
     name,

@@ -11,11 +11,13 @@ use std::{sync::Arc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
 use raftmq_node::{
+    Node,
     autocreate::{PERM_READ_WRITE, ensure_topic},
     error::{Cause, Error},
-    node::{Node, losses::Waiter, purged},
+    leadership::purged,
+    local::losses::Waiter,
 };
-use raftmq_produce::produce::{dead_letter, moved};
+use raftmq_produce::sending::{dead_letter, moved};
 use raftmq_remoting::{
     body::TopicConfig,
     message::MessageRecord,

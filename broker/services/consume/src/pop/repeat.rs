@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error};
 use raftmq_remoting::{message::views, properties::PROPERTY_SHARDING_KEY};
 use raftmq_state::{ClaimChange, Command, OrderedMessage, level::LEVEL_RECEIPTS};
 

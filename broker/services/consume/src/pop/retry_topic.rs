@@ -3,7 +3,7 @@
 //! RocketMQ's name `%RETRY%a_b_c` may stand for group `a` and topic `b_c`, for group `a_b` and topic `c`, or for what
 //! group `a_b_c` pulls. While it has a second owner, new retries go to `%RETRY%a+b_c`, which has only one. Pops read both.
 
-use raftmq_node::{error::Error, lookup::poppers_of, node::Node};
+use raftmq_node::{Node, error::Error, lookup::poppers_of};
 use raftmq_remoting::name;
 use raftmq_state::{Command, CommitMode, OffsetCommit};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftmq_host::process::random_number;
-use raftmq_node::{autocreate::has_priorities, error::Error, lookup, node::Node};
+use raftmq_node::{Node, autocreate::has_priorities, error::Error, lookup};
 use raftmq_remoting::{
     message::{MessageView, views},
     name,

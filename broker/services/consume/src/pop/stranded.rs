@@ -11,14 +11,17 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use raftmq_groups::clients::{activity::Way, filters::Asker};
+use raftmq_groups::{
+    clients::{activity::Way, filters::Asker},
+    filter::{Selection, Subscriptions, TagCheck},
+    skips::Skipping,
+};
 use raftmq_node::{
     autocreate::{PERM_READ_WRITE, ensure_topic},
     error::{Cause, Error},
-    filter::{Selection, Subscriptions, TagCheck},
-    node::{purged, skips::Skipping},
+    leadership::purged,
 };
-use raftmq_produce::produce::{dead_letter, fitted, moved};
+use raftmq_produce::sending::{dead_letter, fitted, moved};
 use raftmq_remoting::{
     body::TopicConfig,
     message::{MessageRecord, views},
@@ -216,7 +219,12 @@ impl PopService {
         let skipped = found.select(&selection.after_read(node, group, topic), MESSAGES_MAX);
         if !skipped.is_empty() {
             let skipping = Skipping::by(&selection, source.queue, skipped);
-            node.record_skips((group, topic), skipping).await?;
+            self.parts
+                .clients
+                .sessions()
+                .skips
+                .record(node, (group, topic), skipping)
+                .await?;
         }
         leave_popped(group, topic, &mut found, MESSAGES_MAX);
         leave_unwanted(node, group, source, &mut found, MESSAGES_MAX);

@@ -6,14 +6,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use raftmq_groups::{filter::Selection, skips::Skipping};
 use raftmq_host::budget::NoRoom;
 use raftmq_node::{
+    Node,
     autocreate::create_group,
     context::Context,
     error::{Cause, Error},
-    filter::Selection,
-    layout,
-    node::{Node, purged, skips::Skipping},
+    leadership::purged,
+    names::layout,
     stats::Delivery,
 };
 use raftmq_remoting::{name, pop::PopSource};
@@ -189,7 +190,12 @@ impl PopService {
                 continue;
             }
             for skipping in std::mem::take(&mut batch.skips) {
-                Box::pin(node.record_skips((pop.queues.group, pop.queues.topic), skipping)).await?;
+                Box::pin(parts.clients.sessions().skips.record(
+                    node,
+                    (pop.queues.group, pop.queues.topic),
+                    skipping,
+                ))
+                .await?;
             }
             let is_moving = batch.is_moving;
             let wanted = batch.messages;

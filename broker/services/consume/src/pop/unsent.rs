@@ -8,8 +8,8 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::join_all;
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
-    node::Node,
 };
 use raftmq_state::{Command, Pop, PopChange, PopTake, level::LEVEL_RECEIPTS};
 use tokio::{

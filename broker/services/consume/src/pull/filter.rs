@@ -20,14 +20,16 @@ use std::{
     time::Duration,
 };
 
-use raftmq_groups::clients::{
-    filters::{Asker, Subscribers},
-    subscriptions,
+use raftmq_groups::{
+    clients::{
+        filters::{Asker, Subscribers},
+        subscriptions,
+    },
+    filter::{Filter, Selection, Subscription, Subscriptions, TagCheck},
 };
 use raftmq_node::{
     context::Context,
     error::{Cause, Error},
-    filter::{Filter, Selection, Subscription, Subscriptions, TagCheck},
 };
 use raftmq_remoting::{body::SubscriptionData, name};
 use raftmq_state::level::LEVEL_SKIPS;

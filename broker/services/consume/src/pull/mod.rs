@@ -18,20 +18,21 @@ use std::{sync::Arc, time::Duration};
 
 use raftmq_groups::{
     clients::{activity::Span, session::Sessions},
+    filter::FilterParser,
     offsets::{
         commits::{Commit, OffsetCommits},
         moves::PendingMoves,
     },
+    skips::Skipping,
 };
 use raftmq_host::{budget::Holder, process::memory_bytes};
 use raftmq_node::{
+    Node,
     access::{Authorized, Caller},
     context::Context,
     error::Error,
-    filter::FilterParser,
-    layout,
     lookup::check_retries,
-    node::{Node, skips::Skipping},
+    names::layout,
     quotas::{Allowance, Amount, QuotaService},
     stats::{Delivery, Stats},
 };
@@ -47,15 +48,15 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub use self::filter::ForwardedFilters;
+pub use self::{
+    filter::ForwardedFilters,
+    read::{Outcome, QueueReader, Status},
+    request::{FilterSource, Pull, PullForwarder, PullResult, Pulled, Referral},
+};
 use self::{
     filter::PullFilter,
     read::{Found, Range},
     target::{Target, check_readable},
-};
-pub use self::{
-    read::{Outcome, QueueReader, Status},
-    request::{FilterSource, Pull, PullForwarder, PullResult, Pulled, Referral},
 };
 
 /// Longest time a pull is parked. Clients ask for 15 to 20 s; a silent connection is closed after 120 s.
@@ -342,8 +343,11 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         let (node, Pull { group, topic, .. }) = (&self.parts.node, self.pull);
         let skipping = Skipping::by(&target.filter.selection, target.queue, offsets);
         let outcome = match node.is_serving() || node.has_lost_master() {
-            true => node
-                .record_skips((group, topic), skipping)
+            true => self
+                .parts
+                .sessions
+                .skips
+                .record(node, (group, topic), skipping)
                 .await
                 .ok()
                 .map(|()| step),

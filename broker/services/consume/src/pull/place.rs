@@ -1,7 +1,7 @@
 //! Where a consumer continues if not at the offset that it asks for: outside of its queue, or after a restore.
 
 use raftmq_groups::offsets::stale::{self, GroupQueue, PullPosition};
-use raftmq_node::{error::Error, node::purged};
+use raftmq_node::{error::Error, leadership::purged};
 use raftmq_remoting::name;
 use tokio::time::sleep;
 

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use prometheus::IntGauge;
+use raftmq_groups::filter::{Selection, Verdict, wants};
 use raftmq_host::{
     budget::{Budget, Holder, Shown},
     framing::intake::REQUEST_COST_BYTES,
 };
 use raftmq_node::{
+    Node,
     error::{Cause, Error},
-    filter::{Selection, Verdict, wants},
-    node::Node,
     records::read_records,
 };
 use raftmq_remoting::message::{

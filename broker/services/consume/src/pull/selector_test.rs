@@ -1,7 +1,7 @@
 //! Tests of pulls with an SQL92 selector.
 
 use raftmq_filter::Selector;
-use raftmq_node::filter::{Filter, TagCheck};
+use raftmq_groups::filter::{Filter, TagCheck};
 use raftmq_remoting::{
     message::{MessageRecord, views},
     properties::Properties,

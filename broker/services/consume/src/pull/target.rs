@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use raftmq_node::{
+    Node,
     access::Authorized,
     autocreate::find_or_create_group,
     context::Context,
     error::{Cause, Error},
-    node::Node,
 };
 use raftmq_remoting::body::{PERM_READ, SubscriptionGroupConfig};
 use raftmq_state::State;

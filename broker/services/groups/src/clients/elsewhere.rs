@@ -9,8 +9,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
-    filter::Subscription,
-    node::members::ask_each,
+    local::members::ask_each,
 };
 use raftmq_state::level::LEVEL_SKIPS;
 use serde::{Deserialize, Serialize};
@@ -20,6 +19,7 @@ use super::{
     ClientService,
     members::{FIRST_HEARTBEATS_MS, MEMBERS_TIMEOUT},
 };
+use crate::filter::Subscription;
 
 /// Interval between two questions. A filter is unknown to the other brokers for this long, and for the time of one answer.
 pub(super) const EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);

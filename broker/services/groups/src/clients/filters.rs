@@ -9,11 +9,11 @@ use std::{
 };
 
 use raftmq_host::budget::Permit;
-use raftmq_node::filter::Subscription;
 use raftmq_remoting::body::{ConsumerData, SubscriptionData};
 use tokio::time::Instant;
 
 use super::session::Client;
+use crate::filter::Subscription;
 
 /// Connection and client id.
 pub(super) type MemberKey = (u64, String);

@@ -5,7 +5,7 @@ use std::{fmt::Debug, time::Duration};
 use futures::future::BoxFuture;
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
-    node::members::ask_each,
+    local::members::ask_each,
 };
 use tokio::time::Instant;
 

@@ -18,7 +18,7 @@ pub mod usage;
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use raftmq_node::{filter::FilterParser, node::Node, registry::Registry};
+use raftmq_node::{Node, names::registry::Registry};
 use raftmq_replica::long_poll::LongPoll;
 use tokio::{
     sync::Mutex,
@@ -39,6 +39,7 @@ pub use self::{
     },
     members::{ClientPeers, ListConsumers, ListLocalConsumers},
 };
+use crate::filter::FilterParser;
 
 /// Interval between checks for silent clients.
 const SESSION_SCAN_INTERVAL: Duration = Duration::from_secs(10);

@@ -180,6 +180,8 @@ pub struct Sessions {
     knows_leaders_filters: AtomicBool,
     /// What consumers have recently read. It has its own locks.
     pub activity: Arc<ConsumerActivity>,
+    /// What members with different filters have passed. It has its own locks too.
+    pub skips: crate::skips::Skips,
 }
 
 /// What a heartbeat or a leaving client changed.

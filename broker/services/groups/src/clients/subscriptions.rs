@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use raftmq_node::{error::Error, filter::Subscription, node::Node};
+use raftmq_node::{Node, error::Error};
 use raftmq_remoting::{
     body::{ConsumerData, HeartbeatData, SubscriptionData},
     name,
@@ -16,6 +16,7 @@ use raftmq_remoting::{
 use raftmq_state::{Command, KeyValues, State, limits::KEY_VALUES_MAX};
 
 use super::{filters::Asker, session::Sessions};
+use crate::filter::Subscription;
 
 /// Feature level from which subscriptions are stored. An older leader would not keep them up to date.
 const LEVEL: u8 = 4;
@@ -180,7 +181,11 @@ fn change(key: String, known: Option<&str>, wanted: &SubscriptionData) -> Option
 }
 
 /// Removes the subscriptions of a group that was deleted, and the records of what it has skipped.
-pub async fn forget_group(node: &Node, group: &str) -> Result<(), Error> {
+pub async fn forget_group(
+    node: &Node,
+    skips: &crate::skips::Skips,
+    group: &str,
+) -> Result<(), Error> {
     let commands = {
         let (state, prefix) = (node.machine.state(), format!("{group}@"));
         let keys = state.key_values.keys_with_prefix(NAMESPACE, &prefix);
@@ -189,8 +194,8 @@ pub async fn forget_group(node: &Node, group: &str) -> Result<(), Error> {
             .collect()
     };
     node.propose_all(commands).await?;
-    for (_, topic) in node.skipping_readers(Some(group)) {
-        let turn = node.skips_turn().await;
+    for (_, topic) in skips.readers(node, Some(group)) {
+        let turn = skips.turn(node).await;
         if node.machine.state().group(group).is_none() {
             turn.replace((group, &topic), Vec::new()).await?;
         }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
-    node::members::ask_each,
+    local::members::ask_each,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

@@ -6,9 +6,9 @@ mod clock;
 use std::{collections::BTreeSet, iter::once, sync::Arc};
 
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     error::Error,
-    node::Node,
 };
 use raftmq_remoting::body::MessageQueue;
 use raftmq_state::{Command, Reply};

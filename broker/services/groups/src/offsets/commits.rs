@@ -29,7 +29,7 @@ use std::{
 };
 
 use futures::{StreamExt, stream};
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error};
 use raftmq_replica::machine::check_lock_order;
 use raftmq_state::{
     Command, CommitMode, EncodedCommand, OffsetCommit, Reject, Reply, State, limits::NAME_BYTES_MAX,

@@ -4,7 +4,7 @@
 //! Epochs are in the replicated key-value table, so they outlast restarts and deleted groups. Groups share a fixed
 //! number of keys. At worst, the reset of one group makes another consume some messages twice.
 
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error};
 use raftmq_remoting::tags::tags_code;
 use raftmq_state::{Command, State};
 use tokio::sync::{RwLock, RwLockWriteGuard};

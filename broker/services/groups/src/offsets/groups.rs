@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Caller, Operation, Permission},
     autocreate,
     error::{Cause, Error},
     lookup,
-    node::Node,
 };
 use raftmq_remoting::name;
 use raftmq_state::{CommitMode, MoveKind, State};

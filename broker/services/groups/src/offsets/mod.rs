@@ -27,7 +27,7 @@ mod table;
 use std::{fmt::Debug, sync::Arc};
 
 use futures::future::BoxFuture;
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_store::Disk;
 use tokio::{sync::Mutex, time::Instant};
 
@@ -37,15 +37,12 @@ pub use self::{
     hand_over::AdoptOffsets,
     held::HeldOffset,
     queues::{Boundary, GetEarliestTime, GetMaxOffset, GetMinOffset, SearchOffset},
-    reset::{AnnounceReset, ResetOffsets},
+    reset::{AnnounceReset, ResetOffsets, broadcasts},
+    skipped::{DescribeFilters, ReplaySkipped, is_replayable, is_reported},
     starts::{ForgetName, ListNames},
     table::{ListOffsets, OffsetRow, OffsetTable},
 };
 use self::{commits::OffsetCommits, mover::Mover, starts::Starts};
-pub use self::{
-    reset::broadcasts,
-    skipped::{DescribeFilters, ReplaySkipped, is_replayable, is_reported},
-};
 use crate::clients::{ClientService, session::Sessions};
 
 /// What [`OffsetService`] asks of other members.

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use raftmq_node::{error::Error, lookup, node::Node};
+use raftmq_node::{Node, error::Error, lookup};
 use raftmq_remoting::body::MessageQueue;
 use raftmq_replica::long_poll::LongPoll;
 use raftmq_state::{

@@ -34,7 +34,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error};
 use raftmq_state::{ClaimChange, Command, Move, MoveChange, Moves, level::LEVEL_MOVES};
 
 use self::redirects::Redirects;

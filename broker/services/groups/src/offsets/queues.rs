@@ -5,8 +5,8 @@ use std::sync::Arc;
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
     error::Error,
+    leadership::purged,
     lookup,
-    node::purged,
 };
 
 use super::OffsetService;

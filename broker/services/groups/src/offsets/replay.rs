@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use raftmq_node::{access::Authorized, error::Error, node::Node};
+use raftmq_node::{Node, access::Authorized, error::Error};
 use raftmq_remoting::body::ReplayLimits;
 use raftmq_store::StoreError;
 

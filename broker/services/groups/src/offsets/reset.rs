@@ -30,12 +30,13 @@
 use std::sync::Arc;
 
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     autocreate,
     channel::{Notification, OffsetsReset, QueueOffsets},
     error::{Cause, Error},
+    leadership::purged,
     lookup,
-    node::{Node, purged},
 };
 use raftmq_remoting::{body::MessageQueue, code::version};
 use raftmq_state::{MoveKind, Unfinished, level::LEVEL_RECEIPTS};

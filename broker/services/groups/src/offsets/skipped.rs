@@ -8,16 +8,20 @@
 use std::collections::BTreeMap;
 
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
-    filter::Subscription,
+    leadership::purged,
     lookup,
-    node::{Node, purged, skips::Skip},
 };
 use raftmq_remoting::body::{GroupFilters, ReplayedQueue, SkippedMessages, SkippedReplay};
 
 use super::{OffsetService, ResetOffsets, broadcasts};
-use crate::clients::{filters::Asker, session::Sessions, subscriptions};
+use crate::{
+    clients::{filters::Asker, session::Sessions, subscriptions},
+    filter::Subscription,
+    skips::Skip,
+};
 
 /// Describes the filters of a group's members, and what they have skipped.
 #[derive(Debug)]
@@ -104,8 +108,8 @@ impl OffsetService {
         let (node, group, mut told) = (&self.node, request.group, GroupFilters::default());
         told.members = self.sessions.member_filters(group);
         told.differing_topics = self.sessions.differing_topics(group);
-        for (_, topic) in node.skipping_readers(Some(group)) {
-            for skip in node.skips(group, &topic) {
+        for (_, topic) in self.sessions.skips.readers(node, Some(group)) {
+            for skip in self.sessions.skips.of(node, group, &topic) {
                 let mut row = SkippedMessages::default();
                 row.replayable = is_replayable(node, &self.sessions, (group, &topic), &skip);
                 row.first_offsets = first_offsets(node, &topic, &skip);
@@ -127,10 +131,15 @@ impl OffsetService {
         self.clients.exchange_filters().await;
         self.commits.flush(node).await;
         // A message that is skipped again after the move is recorded after the records are cleared.
-        let turn = node.skips_turn().await;
+        let turn = self.sessions.skips.turn(node).await;
         self.check_agreement(group, topic)?;
         let is_due = |skip: &Skip| is_replayable(node, &self.sessions, (group, topic), skip);
-        let (due, kept): (Vec<_>, Vec<_>) = node.skips(group, topic).into_iter().partition(is_due);
+        let (due, kept): (Vec<_>, Vec<_>) = self
+            .sessions
+            .skips
+            .of(node, group, topic)
+            .into_iter()
+            .partition(is_due);
         let mut replay = self.plan_replay(group, topic, &due).await?;
         let members = self.sessions.subscribers(group, topic, Asker::Unknown);
         replay.stopped = members.clustering.is_empty();

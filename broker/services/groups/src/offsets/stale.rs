@@ -33,7 +33,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use raftmq_node::{error::Error, lookup, node::Node};
+use raftmq_node::{Node, error::Error, lookup};
 use raftmq_replica::{lag, raft::has_ancestor};
 
 use self::connections::Connections;

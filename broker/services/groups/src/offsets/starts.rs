@@ -45,12 +45,14 @@ use std::{
 
 use futures::future::{join, join_all};
 use raftmq_node::{
+    Node,
     access::Authorized,
-    catalog_records::roster::Met,
     error::Error,
     lookup,
-    node::Node,
-    registry::{ListStarts, Registry, StartList, Untold, start_list::has_shared_start},
+    names::{
+        records::roster::Met,
+        registry::{ListStarts, Registry, StartList, Untold, start_list::has_shared_start},
+    },
 };
 use raftmq_replica::lag;
 use raftmq_state::level::LEVEL_DELIVERY;
@@ -59,8 +61,10 @@ use tokio::{
     time::Instant,
 };
 
-pub use self::beginning::forget_beginning;
-pub use self::roster::{ForgetName, ListNames};
+pub use self::{
+    beginning::forget_beginning,
+    roster::{ForgetName, ListNames},
+};
 use self::{
     listing::Listing,
     plan::{Backlog, RemoteStart, Restore, earliest},

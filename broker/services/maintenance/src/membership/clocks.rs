@@ -1,15 +1,15 @@
-//! Compares the machine's clock with those of the other members, for [`raftmq_node::node::time`]. A leader that the majority
+//! Compares the machine's clock with those of the other members, for [`raftmq_node::local::time`]. A leader that the majority
 //! overrules hands over: its time is right only for as long as it hears them.
 
 use std::{sync::Arc, time::Duration};
 
 use raftmq_host::process::blocking;
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
-    node::{
-        Node,
+    leadership::ranking::{Survey, hand_over},
+    local::{
         members::ask_each,
-        ranking::{Survey, hand_over},
         time::{PeerClock, agree},
     },
 };

@@ -6,19 +6,14 @@
 
 mod verdict;
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use raftmq_host::process::blocking;
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
-    node::{
-        Node,
-        members::ask_each,
-        ranking::{Survey, hand_over},
-    },
+    leadership::ranking::{Survey, hand_over},
+    local::{findings::Finding, members::ask_each},
 };
 use raftmq_remoting::message::MessageView;
 use raftmq_state::{level::LEVEL_DELIVERY, visit_records};
@@ -140,7 +135,7 @@ pub(super) async fn run(
         let answers = ask_each(&members, |member| this.relation(member)).await;
         let Some(index) = Comparison::first_difference(&answers.heard) else {
             if answers.silent.is_empty() {
-                node.log_differs.store(false, Ordering::Relaxed);
+                node.findings.set(Finding::LogDiffers, false);
                 pause = INTERVAL;
             }
             continue;
@@ -149,8 +144,8 @@ pub(super) async fn run(
             continue;
         };
         let (own, right) = (node.config().raft.self_id, copies.right());
-        node.log_differs
-            .store(!right.contains(&own), Ordering::Relaxed);
+        node.findings
+            .set(Finding::LogDiffers, !right.contains(&own));
         if logged.replace(right.clone()).as_ref() != Some(&right) {
             tracing::error!(
                 index,

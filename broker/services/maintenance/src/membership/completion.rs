@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error};
 use raftmq_produce::timers::Upcoming;
 use tokio::time::{Instant, sleep};
 

@@ -19,10 +19,10 @@ use raftmq_groups::{
     offsets::starts::Starts,
 };
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
-    layout,
-    node::Node,
+    names::layout,
 };
 use raftmq_produce::{
     dead_letters,

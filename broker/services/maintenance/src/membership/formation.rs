@@ -8,7 +8,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use raftmq_host::process::{blocking, random_id};
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_state::Command;
 use raftmq_store::{Disk, write_formation};
 use tokio::time::sleep;

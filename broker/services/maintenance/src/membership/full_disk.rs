@@ -2,9 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_node::node::{
+use raftmq_node::{
     Node,
-    ranking::{Survey, hand_over},
+    leadership::ranking::{Survey, hand_over},
 };
 use tokio::time::{Instant, sleep};
 

@@ -8,7 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_state::{
     Command,
     level::{LEVEL_MAX, LEVEL_MIN},

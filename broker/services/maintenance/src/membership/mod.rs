@@ -21,10 +21,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use raftmq_config::BrokerConfig;
 use raftmq_groups::{clients::session::Sessions, offsets::starts::Starts};
-use raftmq_node::{
-    in_sync::InSync,
-    node::{Node, ranking::Survey},
-};
+use raftmq_node::{Node, in_sync::InSync, leadership::ranking::Survey};
 use raftmq_produce::timers::Upcoming;
 use raftmq_replica::raft::ChangeError;
 use raftmq_store::Disk;

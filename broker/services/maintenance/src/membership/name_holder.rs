@@ -1,9 +1,10 @@
 //! Decides whether another living group holds this broker name. A restored, recovered, imported or copied group has a
 //! later term, and would take the name's routes and traffic from it.
 
-use std::sync::atomic::Ordering;
-
-use raftmq_node::{access::Authorized, node::startup::Stage};
+use raftmq_node::{
+    access::Authorized,
+    local::{findings::Finding, startup::Stage},
+};
 use raftmq_replica::raft::is_restored;
 use serde::{Deserialize, Serialize};
 
@@ -103,7 +104,7 @@ impl MembershipService {
 
     /// Shows among the problems whether this broker stays out of the name servers.
     pub fn note_name_taken(&self, is_taken: bool) {
-        self.node.name_is_taken.store(is_taken, Ordering::Relaxed);
+        self.node.findings.set(Finding::NameTaken, is_taken);
         self.node.startup.reach(Stage::Named);
     }
 }

@@ -2,9 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_node::node::{
+use raftmq_node::{
     Node,
-    ranking::{Survey, preferred},
+    leadership::ranking::{Survey, preferred},
 };
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_replica::raft::{ChangeError, Location};
 use tokio::time::sleep;
 

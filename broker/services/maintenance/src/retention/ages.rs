@@ -17,7 +17,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftmq_host::process::blocking;
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_replica::checkpoint::RollPoint;
 
 /// How far store times may go back along the log without a wrong clock. Unit: ms.

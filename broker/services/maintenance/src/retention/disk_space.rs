@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_host::process::blocking;
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use tokio::time::sleep;
 
 /// Interval between measurements. A process that writes 300 MB/s takes 30 MB in that time, which is less than

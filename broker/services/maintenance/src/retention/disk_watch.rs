@@ -8,7 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use tokio::time::{Instant, sleep};
 
 /// Interval between checks while the log is written.

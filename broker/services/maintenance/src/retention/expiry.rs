@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error};
 use raftmq_replica::{
     branch::branches,
     raft::{has_ancestor, is_restored},

@@ -3,10 +3,12 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
+    leadership::purged,
+    local::members::ask_each,
     lookup::refuse_owed_retries,
-    node::{Node, members::ask_each, purged},
 };
 use raftmq_remoting::{body::GroupLoss, name};
 use raftmq_replica::lag;

@@ -28,7 +28,7 @@ use std::{
     time::Duration,
 };
 
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error, local::findings::Finding};
 use raftmq_produce::timers::Upcoming;
 use raftmq_replica::{checkpoint::RollPoint, disk_guard::room};
 use raftmq_state::{kept::PackedMessage, level::LEVEL_RETENTION};
@@ -154,13 +154,12 @@ impl Headroom {
             Ok(found) => outlook = found,
             Err(error) => {
                 tracing::warn!(%error, "failed to add up the unread messages");
-                outlook.is_at_risk = node.unread_at_risk.load(Ordering::Relaxed);
+                outlook.is_at_risk = node.findings.has(Finding::UnreadAtRisk);
                 outlook.margin = u64::MAX;
             }
         }
         log.space().set_headroom(outlook.headroom);
-        node.unread_at_risk
-            .store(outlook.is_at_risk, Ordering::Relaxed);
+        node.findings.set(Finding::UnreadAtRisk, outlook.is_at_risk);
         self.is_due.store(outlook.is_due, Ordering::Relaxed);
         outlook
     }

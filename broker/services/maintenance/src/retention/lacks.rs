@@ -4,7 +4,7 @@
 //! disk records it, so the offsets that are owed are compared with the first ones in the log. Timers have no such offset,
 //! and are left out. A message can also become owed after its purge, as by a reset.
 
-use raftmq_node::node::losses::Gap;
+use raftmq_node::local::losses::Gap;
 use raftmq_remoting::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_HALF_TOPIC};
 use raftmq_state::kept::QueueName;
 use raftmq_store::StoreError;

@@ -18,8 +18,10 @@ use std::{
 };
 
 use raftmq_node::{
+    Node,
     error::{Cause, Error},
-    node::{Node, members::ask_each, purged, ranking::Survey},
+    leadership::{purged, ranking::Survey},
+    local::{findings::Finding, members::ask_each},
 };
 use raftmq_produce::timers::Upcoming;
 use raftmq_replica::raft::ChangeError;
@@ -337,9 +339,7 @@ impl LastCopies {
             let now = self.is_incomplete().await;
             // One look may have come just before the offsets or the copies that were on their way.
             if let Some(is_missing) = now.filter(|is_missing| !is_missing || before == now) {
-                self.node
-                    .backlog_is_missing
-                    .store(is_missing, Ordering::Relaxed);
+                self.node.findings.set(Finding::BacklogMissing, is_missing);
             }
             before = now;
             sleep(self.node.until_tick(INTERVAL)).await;

@@ -63,18 +63,18 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use raftmq_host::process::blocking;
 use raftmq_node::{
+    Node,
     access::Authorized,
     error::{Cause, Error},
-    node::{Node, purged::StorePack},
+    local::log_peers::StorePack,
 };
 use raftmq_produce::timers::Upcoming;
 use raftmq_store::StoreError;
 use tokio::sync::Notify;
 
-pub use self::usage::{Removal, is_stricter, losses_by, would_delete};
 pub use self::{
     floors::{PurgeTopic, Purged},
-    usage::GetUsage,
+    usage::{GetUsage, Removal, is_stricter, losses_by, would_delete},
 };
 use self::{headroom::Headroom, packing::Packer, relocation::Relocator};
 use crate::archive::ArchiveService;

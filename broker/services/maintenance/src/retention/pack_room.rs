@@ -3,10 +3,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_node::node::{
+use raftmq_node::{
     Node,
-    members::{Answers, ask_each},
-    purged::RoomReport,
+    local::{
+        log_peers::RoomReport,
+        members::{Answers, ask_each},
+    },
 };
 use tokio::time::Instant;
 

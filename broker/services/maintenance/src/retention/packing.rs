@@ -13,8 +13,9 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use raftmq_host::process::blocking;
 use raftmq_node::{
+    Node,
     error::{Cause, Error},
-    node::{Node, purged::StorePack},
+    local::log_peers::StorePack,
     records::read_records,
 };
 use raftmq_replica::{disk_guard::room, machine::Machine};

@@ -14,7 +14,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_produce::timers::Upcoming;
 use raftmq_replica::{checkpoint::RollPoint, lag};
 use raftmq_state::kept::PackedMessage;

@@ -31,11 +31,9 @@ use std::{sync::Arc, time::Duration};
 
 use raftmq_host::process::blocking;
 use raftmq_node::{
+    Node,
     error::Error,
-    node::{
-        Node,
-        ranking::{Survey, hand_over},
-    },
+    leadership::ranking::{Survey, hand_over},
 };
 use raftmq_produce::timers::{Upcoming, schedule};
 use raftmq_remoting::name::TIMER_TOPIC;

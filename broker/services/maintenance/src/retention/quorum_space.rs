@@ -3,17 +3,12 @@
 //! A member makes room with packs, which the leader must store and a quorum must commit. So sends stop while too few voters
 //! have room for them, and a leader without room for packs makes way for a voter that has some.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use raftmq_node::node::{
+use raftmq_node::{
     Node,
-    members::ask_each,
-    purged::DiskReport,
-    ranking::{Survey, Voter, hand_over},
+    leadership::ranking::{Survey, Voter, hand_over},
+    local::{findings::Finding, log_peers::DiskReport, members::ask_each},
 };
 use raftmq_store::DiskSpace;
 use raftmq_telemetry::status::RaftStatus;
@@ -41,7 +36,7 @@ pub(super) async fn run(node: Arc<Node>, packer: Arc<Packer>) {
     loop {
         node.until_serving().await;
         lead(&node, &packer).await;
-        node.quorum_is_full.store(false, Ordering::Relaxed);
+        node.findings.set(Finding::QuorumFull, false);
         sleep(disk_space::CHECK_INTERVAL).await;
     }
 }
@@ -58,7 +53,7 @@ async fn lead(node: &Node, packer: &Packer) {
         } else {
             next + RESTING_DELAY
         };
-        let was_full = node.quorum_is_full.load(Ordering::Relaxed);
+        let was_full = node.findings.has(Finding::QuorumFull);
         if growth >= step || Instant::now() >= due || was_full {
             (asked_end, next) = (end, Instant::now() + SLOW_INTERVAL);
             let status = Arc::clone(&node.consensus.status().borrow());
@@ -124,7 +119,7 @@ fn in_the_way(disks: &Disks, voters: usize) -> Vec<u64> {
 fn note_quorum(node: &Node, disks: &Disks, voters: usize) {
     let full = in_the_way(disks, voters);
     let refuse_messages = !full.is_empty();
-    if node.quorum_is_full.swap(refuse_messages, Ordering::Relaxed) != refuse_messages {
+    if node.findings.set(Finding::QuorumFull, refuse_messages) != refuse_messages {
         tracing::warn!(
             refuse_messages,
             full = raftmq_telemetry::health::node_names(&full),

@@ -11,7 +11,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error};
 use raftmq_produce::timers::Upcoming;
 use raftmq_replica::checkpoint::RollPoint;
 use raftmq_state::level::LEVEL_RETENTION;

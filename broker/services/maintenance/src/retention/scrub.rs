@@ -5,7 +5,7 @@
 use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use raftmq_host::process::blocking;
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_store::{Scrub, Scrubbed};
 use tokio::time::{Instant, sleep, sleep_until};
 

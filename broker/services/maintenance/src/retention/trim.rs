@@ -3,14 +3,9 @@
 //! This is the only way in which a full disk costs a consumer group messages. The leader raises floors through the log,
 //! so all members lose the same messages, and each then purges what the floors have freed.
 
-use std::{
-    collections::BTreeMap,
-    ops::Range,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error, local::findings::Finding};
 use raftmq_produce::timers::Upcoming;
 use raftmq_state::{
     kept::{PackedMessage, QueueName},
@@ -77,7 +72,7 @@ async fn trim(node: &Arc<Node>, timers: &Arc<Upcoming>) -> Result<(), Error> {
     let mut topics = Vec::from_iter(floors.iter().map(|(queue, _)| queue.topic.as_str()));
     topics.dedup();
     topics.truncate(NAMED_MAX);
-    node.unread_at_risk.store(true, Ordering::Relaxed);
+    node.findings.set(Finding::UnreadAtRisk, true);
     tracing::warn!(
         topics = topics.join(", "),
         "the disk is full of unread messages; deleting the oldest of these topics"

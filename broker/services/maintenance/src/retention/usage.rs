@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Caller, Operation, Permission},
     error::{Cause, Error},
-    node::Node,
 };
 use raftmq_remoting::body::{GroupLoss, Holder, TopicUsage};
 use raftmq_state::{

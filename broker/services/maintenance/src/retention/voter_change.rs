@@ -6,8 +6,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftmq_node::{
+    Node,
     error::{Cause, Error},
-    node::Node,
 };
 use raftmq_produce::timers::Upcoming;
 use raftmq_state::level::LEVEL_RETENTION;

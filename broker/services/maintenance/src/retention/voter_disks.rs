@@ -3,10 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use raftmq_node::{
-    error::Error,
-    node::{Node, purged::RoomReport},
-};
+use raftmq_node::{Node, error::Error, local::log_peers::RoomReport};
 use raftmq_replica::disk_guard::RoomLimits;
 use raftmq_store::DiskSpace;
 use raftmq_telemetry::status::RaftStatus;

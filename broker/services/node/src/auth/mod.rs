@@ -20,9 +20,9 @@ use tokio::sync::watch;
 
 use self::directory::Directory;
 use crate::{
+    Node,
     access::{Caller, Identity},
     error::{Cause, Error},
-    node::Node,
 };
 
 /// Begins with RocketMQ's words.

@@ -10,8 +10,8 @@ use raftmq_state::{Command, limits::NAME_BYTES_MAX};
 
 use super::topics::{PERM_READ_WRITE, unit_flag};
 use crate::{
+    Node,
     error::{Cause, Error},
-    node::Node,
 };
 
 /// Returns a group's configuration, creating the group if it is missing and auto-creation is

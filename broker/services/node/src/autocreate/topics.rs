@@ -6,7 +6,7 @@ use raftmq_remoting::{
 };
 use raftmq_state::{Command, State};
 
-use crate::{error::Error, node::Node};
+use crate::{Node, error::Error};
 
 /// Permission to read and write.
 pub const PERM_READ_WRITE: i32 = PERM_READ | PERM_WRITE;

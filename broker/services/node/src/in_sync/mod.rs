@@ -23,8 +23,8 @@ use tokio::{
 use self::silence::Silences;
 pub use self::waiting::InSync;
 use crate::{
+    Node,
     error::{Cause, Error},
-    node::Node,
 };
 
 /// Interval at which the slaves in sync are counted and overdue sends are answered.

@@ -20,17 +20,16 @@ use raftmq_host::framing::frame_io::Refusals;
 use raftmq_telemetry::health::QuotaTrouble;
 use tokio::time::Instant;
 
-pub use self::seats::Seat;
-pub use self::{rates::Amount, receive::Allowance};
+pub use self::{rates::Amount, receive::Allowance, seats::Seat};
 use self::{
     rates::{Limits, Rates},
     seats::Seats,
     streaks::Streaks,
 };
 use crate::{
+    Node,
     access::Caller,
     error::{Cause, Error},
-    node::Node,
 };
 
 /// Longest pause of a client that sends one-way. Its heartbeats wait too.

@@ -3,8 +3,9 @@
 use std::hash::{DefaultHasher, Hasher as _};
 
 use raftmq_node::{
+    Node,
     error::{Cause, Error},
-    node::{Node, time::TOLERANCE_MS},
+    local::time::TOLERANCE_MS,
 };
 use raftmq_remoting::{
     body::TopicConfig,

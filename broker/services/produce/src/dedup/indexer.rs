@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use raftmq_host::process::blocking;
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_remoting::message::MessageView;
 use raftmq_state::{store_timestamp_of, visit_records};
 use raftmq_store::{EntryKind, StoredEntry};

@@ -16,10 +16,10 @@ use std::{
 };
 
 use raftmq_node::{
+    Node,
     error::{Cause, Error},
-    leader::Attempt,
+    leadership::router::Attempt,
     lookup,
-    node::Node,
 };
 use raftmq_remoting::{body::TopicConfig, message::MessageRecord};
 use raftmq_replica::proposer::{Outcome, Proposal, SubmitError};

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use foldhash::{HashMap, HashSet};
-use raftmq_node::node::time::TOLERANCE_MS;
+use raftmq_node::local::time::TOLERANCE_MS;
 
 use super::Keys;
 

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
-use raftmq_node::{leader::Attempt, node::Node};
+use raftmq_node::{Node, leadership::router::Attempt};
 use raftmq_state::visit_tokens;
 use raftmq_store::{CommitLog, EntryKind};
 use tokio::{sync::Mutex, time::sleep};

@@ -2,8 +2,8 @@
 
 use raftmq_config::BrokerConfig;
 use raftmq_node::{
+    Node,
     error::{Cause, Error},
-    node::Node,
 };
 use raftmq_remoting::{
     message::MessageRecord,

@@ -16,7 +16,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use raftmq_node::node::{Node, losses::Waiter, purged};
+use raftmq_node::{Node, leadership::purged, local::losses::Waiter};
 use raftmq_remoting::{
     message::MessageRecord,
     name::TIMER_TOPIC,

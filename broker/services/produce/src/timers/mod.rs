@@ -13,7 +13,7 @@ mod upcoming;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_store::Disk;
 
 pub use self::{

@@ -2,9 +2,9 @@
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE};
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
-    node::Node,
 };
 use raftmq_remoting::{
     body::PERM_WRITE,

@@ -17,9 +17,11 @@ use futures::future::join_all;
 use raftmq_groups::clients::session::Sessions;
 use raftmq_host::budget::UNSENT_BYTES_MAX;
 use raftmq_node::{
+    Node,
     access::{Action, Permission},
     channel::{ClientChannel, Notification, TransactionCheck},
-    node::{Node, losses::Waiter, purged},
+    leadership::purged,
+    local::losses::Waiter,
 };
 use raftmq_remoting::{
     message::MessageRecord,

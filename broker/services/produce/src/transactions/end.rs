@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
     in_sync::Wanted,
     lookup::find_record,
-    node::Node,
 };
 use raftmq_remoting::{
     body::Decided,
@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     dedup::{self, Keys, Verdict},
-    produce::{
+    sending::{
         checks::{check_disk, illegal},
         half::immunity_ms,
     },

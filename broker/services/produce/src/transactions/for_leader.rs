@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
-    node::members::ask_each,
+    local::members::ask_each,
 };
 use raftmq_replica::raft::ForwardError;
 use serde::{Deserialize, Serialize};

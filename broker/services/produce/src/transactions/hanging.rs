@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::BoxFuture;
-use raftmq_node::node::{Node, losses::REPORTED_MS};
+use raftmq_node::{Node, local::losses::REPORTED_MS};
 use raftmq_remoting::properties::PROPERTY_PRODUCER_GROUP;
 use raftmq_store::StoreError;
 

@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use futures::future::BoxFuture;
 use raftmq_node::{
+    Node,
     access::{Authorized, Caller, Operation, Permission},
     error::Error,
     lookup,
-    node::Node,
 };
 use raftmq_remoting::{
     body::{TransactionCursor, TransactionPage, TransactionSelection, TransactionState, Undecided},

@@ -1,4 +1,4 @@
-//! Ends the transactions of producers. A transaction begins with the send of a half message ([`crate::produce`]).
+//! Ends the transactions of producers. A transaction begins with the send of a half message ([`crate::sending`]).
 //!
 //! A half message waits in queue 0 of `RMQ_SYS_TRANS_HALF_TOPIC`, and the replicated state records it as pending. A
 //! single command ends it: it removes the pending record and stores the message. So it is committed or rolled back
@@ -19,16 +19,14 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftmq_groups::clients::session::Sessions;
-use raftmq_node::{in_sync::InSync, node::Node, stats::Stats};
+use raftmq_node::{Node, in_sync::InSync, stats::Stats};
 
 pub use self::{
     decide::DecideTransaction,
-    hanging::{HangWatch, Hanging},
-    list::ListTransactions,
-};
-pub use self::{
     end::{EndTransaction, PreparedEnd, Resolution},
     for_leader::{CheckForLeader, CheckResult, TransactionPeers},
+    hanging::{HangWatch, Hanging},
+    list::ListTransactions,
     resume::ResumeCheck,
 };
 use crate::dedup::Dedup;

@@ -1,6 +1,6 @@
 //! Reads half messages, and builds what they become.
 
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error};
 use raftmq_remoting::{
     message::MessageRecord,
     properties::{PROPERTY_REAL_QUEUE_ID, PROPERTY_REAL_TOPIC, PROPERTY_TRANSACTION_CHECK_TIMES},
@@ -9,7 +9,7 @@ use raftmq_state::{Command, EncodedCommand, HalfMessage, Waiting};
 use raftmq_store::StoreError;
 
 use super::undecided::read_record;
-use crate::produce::checks::illegal;
+use crate::sending::checks::illegal;
 
 /// Reads the record of one half message; `None` if the log no longer has it. May wait for the disk.
 pub(super) fn read_half(

@@ -14,7 +14,7 @@ use raftmq_remoting::{
 use raftmq_state::{EncodedCommand, Reject, Reply};
 
 use super::{TransactionService, records::real_topic};
-use crate::produce::{
+use crate::sending::{
     checks::{check_disk, illegal},
     half::{check_is_enabled, immunity_ms},
 };

@@ -3,7 +3,7 @@
 //! The state has the place of each open transaction. Of a given-up one it has only the address of its half message, which
 //! may be purged. So given-up transactions are read from their copies in `TRANS_CHECK_MAX_TIME_TOPIC`, which name that address.
 
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_remoting::{message::MessageRecord, name::TRANSACTION_CHECK_MAX_TOPIC};
 use raftmq_replica::lag;
 use raftmq_state::State;

@@ -199,11 +199,13 @@ impl MessageService {
         }
         let sightings = self.sight(subject, &lives, &mut traces.notes).await;
         let (asked, filters) = (Arc::clone(subject), Arc::clone(&self.filters));
+        let sessions = Arc::clone(&self.sessions);
         let judge = move || {
             finder.allow(READ_TIMEOUT);
             let judge = Judge {
                 finder: &finder,
                 filters: &filters,
+                skips: &sessions.skips,
                 sightings: &sightings,
                 topic: &asked.topic,
             };

@@ -1,10 +1,10 @@
 //! Says where a message is now, by the replicated state. History and sightings add who and when.
 
-use raftmq_groups::clients::subscriptions;
-use raftmq_node::{
+use raftmq_groups::{
+    clients::subscriptions,
     filter::{FilterParser, Selection, Subscription, TagCheck, Verdict},
-    lookup::{find, queue_number},
 };
+use raftmq_node::lookup::{find, queue_number};
 use raftmq_remoting::{
     body::{SubscriptionData, TraceEvent, TraceOutcome, TraceState},
     message::MessageRecord,
@@ -34,6 +34,7 @@ const COPIES_MAX: usize = 40;
 pub(super) struct Judge<'a> {
     pub finder: &'a Finder,
     pub filters: &'a FilterParser,
+    pub skips: &'a raftmq_groups::skips::Skips,
     pub sightings: &'a Sightings,
     pub topic: &'a str,
 }
@@ -426,9 +427,13 @@ impl Judge<'_> {
             return None;
         }
         let queue = queue_number(node, self.topic, copy.queue_id.cast_signed())?;
-        let skip = node.skips(group, self.topic).into_iter().find(|skip| {
-            skip.spans(queue, copy.queue_offset) && self.leaves_out(&skip.filter(), copy)
-        })?;
+        let skip = self
+            .skips
+            .of(node, group, self.topic)
+            .into_iter()
+            .find(|skip| {
+                skip.spans(queue, copy.queue_offset) && self.leaves_out(&skip.filter(), copy)
+            })?;
         Some(format!(
             "A member with the filter \"{}\" has skipped it, although another subscribed to it. `raftmq group reset {} {} \
              --to skipped` replays it.",

@@ -3,11 +3,10 @@
 use std::{collections::BTreeMap, fmt::Debug, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use raftmq_groups::clients::activity::Way;
+use raftmq_groups::{clients::activity::Way, filter::Verdict};
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
-    filter::Verdict,
-    node::members::ask_each,
+    local::members::ask_each,
 };
 use raftmq_remoting::{body::SubscriptionData, message::MessageRecord, name};
 use raftmq_state::level::LEVEL_TRACE;

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_state::lite::SubscriberId;
 
 #[derive(Clone, Debug, Default)]

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftmq_node::{error::Error, node::Node};
+use raftmq_node::{Node, error::Error};
 use raftmq_state::{
     Command, State,
     lite::{self, Lite},

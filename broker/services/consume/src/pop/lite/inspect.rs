@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftmq_node::{
+    Node,
     access::{Action, Authorized, Operation, Permission},
     autocreate::lite_topics_max,
     error::{Cause, Error},
     lookup::bounds_of,
-    node::Node,
 };
 use raftmq_replica::lag::{self, QueueLag};
 use raftmq_state::{

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use raftmq_node::node::Node;
+use raftmq_node::Node;
 use raftmq_remoting::pop::PopSource;
 use raftmq_state::lite::SubscriberId;
 

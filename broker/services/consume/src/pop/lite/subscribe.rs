@@ -3,12 +3,13 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftmq_node::{
+    Node,
     access::{Authorized, Operation, Permission},
     autocreate::check_lite_name,
     channel::Notification,
     error::{Cause, Error},
+    leadership::purged,
     lookup,
-    node::{Node, purged},
 };
 use raftmq_state::{
     Command, Reject, Reply, State,

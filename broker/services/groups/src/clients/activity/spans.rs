@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, net::SocketAddr, ops::Range};
 
-use raftmq_node::filter::Selection;
+use crate::filter::Selection;
 
 /// Spans kept for a group in a queue. Beyond that, old ones are joined and lose their exact time.
 const SPANS_MAX: usize = 16;

@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use raftmq_node::filter::Subscription;
 use raftmq_remoting::{
     body::{MemberFilters, SubscriptionData, TopicFilter},
     name,
@@ -17,11 +16,14 @@ use raftmq_remoting::{
 use tokio::time::Instant;
 
 use super::{CLIENT_EXPIRY, Inner, Sessions, of_id};
-use crate::clients::{
-    activity::Way,
-    differences::Difference,
-    elsewhere::FiltersByReader,
-    filters::{Asker, Seat, Subscribers},
+use crate::{
+    clients::{
+        activity::Way,
+        differences::Difference,
+        elsewhere::FiltersByReader,
+        filters::{Asker, Seat, Subscribers},
+    },
+    filter::Subscription,
 };
 
 /// A group counts as popping a topic for this long after a pop.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use raftmq_node::{
     error::Error,
-    registry::{StartList, start_list::has_shared_start},
+    names::registry::{StartList, start_list::has_shared_start},
 };
 use raftmq_state::{MoveKind, level::LEVEL_LATE_STARTS};
 

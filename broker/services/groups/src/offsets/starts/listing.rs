@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_node::registry::{ListStarts, StartList, start_list::has_shared_start};
+use raftmq_node::names::registry::{ListStarts, StartList, start_list::has_shared_start};
 use raftmq_state::{Drain, State, level::LEVEL_DELIVERY};
 
 /// Most starts in one answer.

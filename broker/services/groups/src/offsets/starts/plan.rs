@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_node::registry::{StartList, Untold};
+use raftmq_node::names::registry::{StartList, Untold};
 use raftmq_remoting::name::is_system_group;
 use raftmq_replica::raft::{has_ancestor, is_restored};
 use raftmq_state::{AdoptedStart, Start, State};

@@ -1,6 +1,6 @@
 //! Tests of the rules for starts: `plan.rs`, `listing.rs` and `beginning.rs`.
 
-use raftmq_node::{registry::ListStarts, testing::state_with};
+use raftmq_node::{names::registry::ListStarts, testing::state_with};
 use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_replica::raft::restored_formation;
 use raftmq_state::{ClaimChange, Command, CommitMode, OffsetCommit, level::LEVEL_LATE_STARTS};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
-    catalog_records::roster::{Met, NAMESPACE, parse, recorded},
     error::Error,
+    names::records::roster::{Met, NAMESPACE, parse, recorded},
 };
 use raftmq_state::{Command, catalog::Kind, level::LEVEL_LATE_STARTS};
 

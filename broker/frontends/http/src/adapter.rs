@@ -1,0 +1,704 @@
+//! Connects the broker to the admin service and the probes of the HTTP port.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use axum::extract::Request;
+use futures::future::BoxFuture;
+use raftmq_api::admin::{Security, User};
+use raftmq_catalog::{
+    cluster::{AskCatalog, CatalogSummary},
+    metadata::{ChangeLane, ForgetRoute, GetGroup, GetTopic, LaneView},
+    users::{DeleteUser, ListUsers, PutUser},
+};
+use raftmq_config::{AuthMode, Followed};
+use raftmq_console::SignInError;
+use raftmq_groups::offsets::ForgetName;
+use raftmq_maintenance::{
+    archive::{CreateBackup, CreatedBackup, DeleteBackup, PlanRestore, RestorePlan},
+    membership::{
+        AddLearner, ChangeVoters, DrainStatus, FormGroup, GetDrain, GetPromotion, Promote,
+        Promotion, RemoveLearner, SetDrain, TransferLeader,
+    },
+    retention::GetUsage,
+};
+use raftmq_node::{
+    access::{Action, Authorized, Caller, Identity, Listener, Operation, Permission, ViewCluster},
+    error::{Cause, Error},
+};
+use raftmq_peers::{broker::Broker, refusal::Refusal};
+use raftmq_remoting::{
+    RemotingCommand, RequestCode, ResponseCode,
+    body::{CatalogAnswer, CatalogRequest, LaneChange, SubscriptionGroupConfig, TopicConfig},
+};
+use raftmq_remoting_clients::server;
+use raftmq_replica::raft::Consensus;
+use raftmq_telemetry::{
+    health::Vitals,
+    metrics::{LogReading, NameReading},
+    problem::Problem,
+    status::{ArchiveStatus, Member, RaftStatus},
+};
+use tokio::sync::watch;
+
+use crate::{AdminError, AdminOps, LogEnd, MetadataChange, security, sign_in::Client, users};
+
+/// Time without progress after which the liveness probe fails. Far longer than a busy disk or a large
+/// snapshot takes, and than the half second after which a leader hands over by itself.
+const STUCK_AFTER: Duration = Duration::from_secs(30);
+/// Time without an answer from Raft after which a node is not ready. A healthy one answers once a second.
+const UNREADY_AFTER: Duration = Duration::from_secs(5);
+
+/// Implements the admin service of a broker for one caller.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    broker: Arc<Broker>,
+    caller: Caller,
+}
+
+impl Admin {
+    pub fn new(broker: Arc<Broker>, caller: Caller) -> Self {
+        Self { broker, caller }
+    }
+
+    /// For calls from within this process. Those of clients go through [`AdminOps::authenticate`].
+    pub fn local(broker: &Arc<Broker>) -> Self {
+        let caller = broker.caller(Identity::Anonymous, broker.node.store_host, Listener::Admin);
+        Self::new(Arc::clone(broker), caller)
+    }
+
+    /// For what the broker reads on its own behalf.
+    fn as_member(&self) -> Self {
+        let caller = self
+            .broker
+            .caller(Identity::Member, self.caller.address, Listener::Admin);
+        Self::new(Arc::clone(&self.broker), caller)
+    }
+
+    /// Passes the authorization point.
+    fn authorize<O: Operation>(&self, operation: O) -> Result<Authorized<'_, O>, AdminError> {
+        let authorized = self.caller.authorize(operation);
+        authorized.map_err(|error| AdminError::permission_denied(error.text))
+    }
+
+    fn consensus(&self) -> &Consensus {
+        self.broker.consensus()
+    }
+
+    /// Translates the failure of a change of the group.
+    fn change_error(&self, Error { cause, text }: Error) -> AdminError {
+        match cause {
+            Cause::NotLeader => AdminError::NotLeader {
+                leader: self.status().borrow().leader_id,
+            },
+            Cause::InvalidArgument => AdminError::Invalid(text),
+            Cause::Conflict => AdminError::Precondition(text),
+            Cause::ChangeInProgress => AdminError::Busy(text),
+            Cause::OutcomeUnknown => AdminError::Unknown(text),
+            Cause::Internal => AdminError::Fatal(text),
+            _ => AdminError::Unavailable(text),
+        }
+    }
+
+    /// Translates the failure of a change of a user.
+    fn user_error(&self, error: Error) -> AdminError {
+        match error.cause {
+            Cause::PermissionDenied => AdminError::permission_denied(error.text),
+            Cause::Forbidden => AdminError::Invalid(error.text),
+            _ => self.change_error(error),
+        }
+    }
+
+    /// Translates the failure of a change of a lane. `FAILED_PRECONDITION` is left to a node that does not lead.
+    fn lane_error(&self, error: Error) -> AdminError {
+        match error.cause {
+            Cause::PermissionDenied => AdminError::permission_denied(error.text),
+            Cause::Conflict | Cause::GroupNotFound | Cause::FeatureDisabled => {
+                AdminError::Invalid(error.text)
+            }
+            _ => self.change_error(error),
+        }
+    }
+
+    /// Fails unless a quorum confirms that this node leads. Its applied state then includes everything that
+    /// any client was told.
+    async fn check_leads(&self) -> Result<(), AdminError> {
+        let confirmed = self.broker.node.confirm_leader().await;
+        confirmed.map_err(|error| self.change_error(error))
+    }
+
+    /// Has the leader, whichever node that is, execute a request of RocketMQ's tools.
+    async fn dispatch(&self, request: RemotingCommand) -> Result<(), AdminError> {
+        let answer = server::call(&self.broker, self.caller.clone(), request).await;
+        judge_answer(answer.ok_or_else(unanswered)?)
+    }
+
+    /// Carries out a change here, or passes it on if another node has taken over.
+    async fn apply(self, change: MetadataChange) -> Result<(), AdminError> {
+        let applied = change
+            .clone()
+            .apply(&self.broker.services.metadata, &self.caller);
+        let Err(error) = applied.await else {
+            return Ok(());
+        };
+        match error.cause {
+            Cause::NotLeader | Cause::ShuttingDown | Cause::DiskFull
+                if !self.broker.is_serving() =>
+            {
+                self.dispatch(change.into_request()).await
+            }
+            _ => Err(judge_refusal(error.into())),
+        }
+    }
+}
+
+impl AdminOps for Admin {
+    fn for_peer(&self, address: SocketAddr) -> Option<Arc<dyn AdminOps>> {
+        let broker = Arc::clone(&self.broker);
+        let caller = broker.caller(Identity::Anonymous, address, Listener::Admin);
+        Some(Arc::new(Self::new(broker, caller)))
+    }
+
+    fn authenticate(&self, request: &Request) -> Result<Option<Arc<dyn AdminOps>>, SignInError> {
+        let caller = Client::new(&self.broker, request, Listener::Admin)?.by_header()?;
+        Ok(Some(Arc::new(Self::new(Arc::clone(&self.broker), caller))))
+    }
+
+    fn enforces_authentication(&self) -> bool {
+        self.broker.config().auth.mode() == AuthMode::Enforce
+    }
+
+    fn for_open_metrics(&self) -> Option<Arc<dyn AdminOps>> {
+        let is_exempt =
+            self.broker.services.auth.is_on() && !self.broker.config().auth.protect_metrics;
+        is_exempt.then(|| Arc::new(self.as_member()) as _)
+    }
+
+    fn require(&self, permission: Permission<'_>) -> Result<(), AdminError> {
+        // In audit mode, the operation that follows makes the report.
+        if self.caller.may(permission) {
+            return Ok(());
+        }
+        self.caller
+            .require(permission)
+            .map_err(|error| AdminError::permission_denied(error.text))
+    }
+
+    fn until_revoked(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            self.caller
+                .until_revoked(&[Permission::cluster(Action::Get)])
+                .await;
+            self.caller.is_admitted()
+        })
+    }
+
+    fn authorize_status(&self) -> Result<(), AdminError> {
+        self.authorize(ViewCluster).map(|_| ())
+    }
+
+    fn status(&self) -> watch::Receiver<Arc<RaftStatus>> {
+        self.consensus().status()
+    }
+
+    fn log(&self) -> LogReading {
+        let asked = self.authorize(ViewCluster);
+        let reading = asked.map(|asked| self.broker.services.monitoring.log(asked));
+        reading.unwrap_or_default()
+    }
+
+    fn problems(&self) -> Vec<Problem> {
+        let asked = self.authorize(ViewCluster);
+        let problems = asked.map(|asked| self.broker.services.monitoring.problems(asked));
+        problems.unwrap_or_default()
+    }
+
+    fn vitals(&self) -> Vitals {
+        let asked = self.authorize(ViewCluster);
+        let vitals = asked.map(|asked| self.broker.services.monitoring.vitals(asked));
+        vitals.unwrap_or_default()
+    }
+
+    fn log_start(&self) -> u64 {
+        self.broker.node.log_extent().min_physical
+    }
+
+    fn log_end(&self) -> LogEnd {
+        let log = self.broker.node.log_extent();
+        LogEnd {
+            term: log.term,
+            physical: log.max_physical,
+            newest_message_ms: log.newest_message_ms,
+        }
+    }
+
+    fn exports_rocketmq_names(&self) -> bool {
+        self.broker.config().exports_rocketmq_metrics()
+    }
+
+    fn rocketmq_metrics(&self) -> Option<BoxFuture<'_, String>> {
+        let asked = self.authorize(ViewCluster).ok()?;
+        Some(Box::pin(
+            self.broker.services.monitoring.rocketmq_metrics(asked),
+        ))
+    }
+
+    fn names(&self) -> BoxFuture<'_, NameReading> {
+        Box::pin(async move {
+            match self.authorize(ViewCluster) {
+                Ok(asked) => self.broker.services.monitoring.names(asked).await,
+                Err(_) => NameReading::default(),
+            }
+        })
+    }
+
+    fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(TransferLeader { to })?;
+            let done = self.broker.services.membership.transfer_leader(asked).await;
+            done.map(drop).map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn add_learner(
+        &self,
+        id: u64,
+        address: String,
+        incarnation: String,
+    ) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(AddLearner {
+                id,
+                address,
+                incarnation,
+            })?;
+            let done = self.broker.services.membership.add_learner(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn form_group(
+        &self,
+        incarnation: String,
+        members: Vec<Member>,
+    ) -> BoxFuture<'_, Result<bool, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(FormGroup {
+                incarnation: &incarnation,
+                members: &members,
+            })?;
+            let done = self.broker.services.membership.form_group(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn change_membership(
+        &self,
+        voters: BTreeSet<u64>,
+        expected: Option<BTreeSet<u64>>,
+        force: bool,
+    ) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(ChangeVoters {
+                voters,
+                expected,
+                force,
+            })?;
+            let done = self.broker.services.membership.change_voters(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn remove_learner(&self, id: u64) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(RemoveLearner { id })?;
+            let done = self.broker.services.membership.remove_learner(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn promotion(&self) -> BoxFuture<'_, Result<Promotion, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(GetPromotion)?;
+            let done = self.broker.services.membership.promotion(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn promote(&self, without_master: bool) -> BoxFuture<'_, Result<bool, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(Promote { without_master })?;
+            let done = self.broker.services.membership.promote(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn topic(&self, topic: String) -> BoxFuture<'_, Result<Option<TopicConfig>, AdminError>> {
+        Box::pin(async move {
+            let get = self.authorize(GetTopic { topic: &topic })?;
+            self.check_leads().await?;
+            Ok(self.broker.services.metadata.get_topic(get))
+        })
+    }
+
+    fn subscription_group(
+        &self,
+        group: String,
+    ) -> BoxFuture<'_, Result<Option<SubscriptionGroupConfig>, AdminError>> {
+        Box::pin(async move {
+            let get = self.authorize(GetGroup {
+                group: &group,
+                or_default: false,
+            })?;
+            self.check_leads().await?;
+            let config = self.broker.services.metadata.get_group(get);
+            Ok(config.map(Arc::unwrap_or_clone))
+        })
+    }
+
+    fn topic_to_change(
+        &self,
+        topic: String,
+    ) -> BoxFuture<'_, Result<Option<TopicConfig>, AdminError>> {
+        Box::pin(async move {
+            self.require(Permission::topic(Action::Create, &topic))?;
+            self.as_member().topic(topic).await
+        })
+    }
+
+    fn group_to_change(
+        &self,
+        group: String,
+    ) -> BoxFuture<'_, Result<Option<SubscriptionGroupConfig>, AdminError>> {
+        Box::pin(async move {
+            self.require(Permission::group(Action::Create, &group))?;
+            self.as_member().subscription_group(group).await
+        })
+    }
+
+    fn carry_out(&self, request: RemotingCommand) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            self.check_leads().await?;
+            self.dispatch(request).await
+        })
+    }
+
+    fn change_metadata(&self, change: MetadataChange) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            self.check_leads().await?;
+            // A deletion takes several log entries. In its own task it is completed even if the call is dropped.
+            let applied = tokio::spawn(self.clone().apply(change));
+            applied.await.map_err(|_| unanswered())?
+        })
+    }
+
+    fn ask_catalog(
+        &self,
+        request: CatalogRequest,
+    ) -> BoxFuture<'_, Result<Option<CatalogAnswer>, AdminError>> {
+        Box::pin(async move {
+            let services = &self.broker.services;
+            if !services.catalog.is_on() {
+                return Ok(None);
+            }
+            let asked = self.authorize(AskCatalog::new(request))?;
+            match services.metadata.ask_catalog(asked).await {
+                Err(error) if error.cause == Cause::NotLeader => Err(self.change_error(error)),
+                answer => answer
+                    .map(Some)
+                    .map_err(|error| judge_refusal(error.into())),
+            }
+        })
+    }
+
+    fn catalog(&self) -> Option<CatalogSummary> {
+        let (services, asked) = (&self.broker.services, self.authorize(ViewCluster).ok()?);
+        let met = services.offsets.names_in_service();
+        services.catalog.summary(asked, &met)
+    }
+
+    fn wanted_topic(&self, topic: &str) -> Option<TopicConfig> {
+        let get = self.authorize(GetTopic { topic }).ok()?;
+        self.broker.services.metadata.wanted_topic(get)
+    }
+
+    fn read_queues_needed<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> BoxFuture<'a, Result<Option<u32>, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(GetUsage::new(topic, BTreeMap::new()))?;
+            let needed = self.broker.services.storage.read_queues_needed(asked).await;
+            needed.map(Some).map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn view_lane<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<LaneView, AdminError>> {
+        Box::pin(async move {
+            let get = self.authorize(GetGroup {
+                group,
+                or_default: false,
+            })?;
+            self.check_leads().await?;
+            Ok(self.broker.services.metadata.view_lane(get))
+        })
+    }
+
+    fn change_lane(&self, change: LaneChange) -> BoxFuture<'_, Result<(), AdminError>> {
+        let admin = self.clone();
+        let changed = async move {
+            let asked = admin.authorize(ChangeLane(change))?;
+            admin.check_leads().await?;
+            let done = admin.broker.services.metadata.change_lane(asked).await;
+            done.map_err(|error| admin.lane_error(error))
+        };
+        // It takes several log entries. In its own task it is completed even if the call is dropped.
+        Box::pin(async move { tokio::spawn(changed).await.map_err(|_| unanswered())? })
+    }
+
+    fn forget_name<'a>(
+        &'a self,
+        name: &'a str,
+        only_if_drained: bool,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(ForgetName::new(name))?;
+            self.check_leads().await?;
+            let (services, failed) = (&self.broker.services, |error| self.change_error(error));
+            let checked = services.catalog.check_absent(&asked, only_if_drained);
+            checked.await.map_err(failed)?;
+            services.catalog.forget_name(&asked).await.map_err(failed)?;
+            services.offsets.forget_name(asked).await.map_err(failed)?;
+            let wipe = RemotingCommand::request(RequestCode::WIPE_WRITE_PERM_OF_BROKER)
+                .with_ext("brokerName", name);
+            // Addresses of name servers that do not exist are usual, so silence is no failure.
+            let answers = self.broker.routes.ask_all(&wipe).await.into_iter();
+            answers
+                .filter_map(|(_, answer)| answer)
+                .try_for_each(judge_answer)
+        })
+    }
+
+    fn forget_route<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            // A caller that is denied here could not delete the topic either.
+            let Ok(forget) = self.authorize(ForgetRoute { topic }) else {
+                return;
+            };
+            if self.broker.services.metadata.forget_route(forget).await != Some(true) {
+                tracing::info!(
+                    topic,
+                    "the route of the topic stays: other broker names have the topic, or may have it"
+                );
+            }
+        })
+    }
+
+    fn drain(&self) -> Option<DrainStatus> {
+        self.broker
+            .services
+            .membership
+            .drain(self.authorize(GetDrain).ok()?)
+    }
+
+    fn set_drain(&self, notice: Option<Duration>) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(SetDrain { notice })?;
+            let done = self.broker.services.membership.set_drain(asked).await;
+            done.map_err(|error| match error.cause {
+                Cause::NotLeader => self.change_error(error),
+                // It is safe to repeat, whatever the outcome.
+                _ => AdminError::Unavailable(error.text),
+            })
+        })
+    }
+
+    fn put_user(&self, user: User) -> BoxFuture<'_, Result<bool, AdminError>> {
+        Box::pin(async move {
+            let user = users::from_message(user).map_err(|error| AdminError::Invalid(error.0))?;
+            let asked = self.authorize(PutUser { user })?;
+            let done = self.broker.services.users.put(asked).await;
+            done.map_err(|error| self.user_error(error))
+        })
+    }
+
+    fn delete_user(&self, name: String, owner: String) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(DeleteUser {
+                name: &name,
+                owner: &owner,
+            })?;
+            let done = self.broker.services.users.delete(asked).await;
+            done.map(drop).map_err(|error| self.user_error(error))
+        })
+    }
+
+    fn users<'a>(&'a self, filter: &'a str) -> BoxFuture<'a, Result<Vec<User>, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(ListUsers { filter })?;
+            self.check_leads().await?;
+            Ok(self
+                .broker
+                .services
+                .users
+                .list(asked)
+                .into_iter()
+                .map(users::to_message)
+                .collect())
+        })
+    }
+
+    fn archive(&self) -> Option<ArchiveStatus> {
+        self.broker
+            .services
+            .archive
+            .status(self.authorize(ViewCluster).ok()?)
+    }
+
+    fn create_backup<'a>(
+        &'a self,
+        name: &'a str,
+        keep_ms: u64,
+    ) -> BoxFuture<'a, Result<CreatedBackup, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(CreateBackup { name, keep_ms })?;
+            let done = self.broker.services.archive.create_backup(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn delete_backup<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<bool, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(DeleteBackup { name })?;
+            let done = self.broker.services.archive.delete_backup(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn restorable_names(&self) -> BoxFuture<'_, Result<Vec<String>, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(PlanRestore)?;
+            let done = self.broker.services.archive.restorable_names(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn plan_restore(&self) -> BoxFuture<'_, Result<Option<RestorePlan>, AdminError>> {
+        Box::pin(async move {
+            let asked = self.authorize(PlanRestore)?;
+            let done = self.broker.services.archive.plan_restore(asked).await;
+            done.map_err(|error| self.change_error(error))
+        })
+    }
+
+    fn security(&self) -> Option<Security> {
+        Some(security::of(&self.broker))
+    }
+
+    fn config_hash(&self) -> String {
+        self.broker.config().fingerprint()
+    }
+
+    fn followed(&self) -> Followed {
+        self.broker
+            .config()
+            .source
+            .followed
+            .clone()
+            .unwrap_or_default()
+    }
+
+    fn ready(&self) -> Result<(), String> {
+        let status = self.status();
+        let status = status.borrow();
+        if status.ready {
+            // That status comes from Raft's thread.
+            return match self.consensus().silent_for() > UNREADY_AFTER {
+                true => Err("raft does not answer".to_owned()),
+                false => Ok(()),
+            };
+        }
+        Err(status
+            .not_ready_reason
+            .clone()
+            .unwrap_or_else(|| "not ready".into()))
+    }
+
+    fn live(&self) -> Result<(), String> {
+        check_liveness(
+            self.consensus().silent_for(),
+            self.broker.node.unflushed_for(),
+        )
+    }
+}
+
+/// Translates a response of RocketMQ's protocol, for requests that are safe to retry.
+fn judge_answer(answer: RemotingCommand) -> Result<(), AdminError> {
+    let remark = answer.remark.unwrap_or_default();
+    match ResponseCode(answer.code) {
+        ResponseCode::SUCCESS => Ok(()),
+        code => Err(judge_refusal(Refusal::new(code, remark))),
+    }
+}
+
+/// Gives a refused change the same error whether this node or another one has refused it.
+fn judge_refusal(Refusal { code, remark }: Refusal) -> AdminError {
+    match code {
+        ResponseCode::INVALID_PARAMETER => AdminError::Invalid(remark),
+        ResponseCode::NO_PERMISSION => AdminError::permission_denied(remark),
+        code => AdminError::Unavailable(format!("{remark} ({code})")),
+    }
+}
+
+/// The process is stopping.
+fn unanswered() -> AdminError {
+    AdminError::Unavailable("the request was not answered".to_owned())
+}
+
+/// Returns an error if something has been stuck for so long that only a restart can help. A lost quorum does
+/// not count.
+fn check_liveness(raft_silent: Duration, unflushed: Duration) -> Result<(), String> {
+    for (what, since) in [
+        ("raft has not answered", raft_silent),
+        ("the oldest write has not reached the disk", unflushed),
+    ] {
+        if since > STUCK_AFTER {
+            return Err(format!("{what} for {} s", since.as_secs()));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_value_is_not_tried_again_and_everything_else_is() {
+        let answer = |code: ResponseCode| {
+            let request = RemotingCommand::request(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST);
+            judge_answer(RemotingCommand::response_to(&request, code).with_remark("why"))
+        };
+        assert_eq!(answer(ResponseCode::SUCCESS), Ok(()));
+        let invalid = AdminError::Invalid("why".to_owned());
+        assert_eq!(answer(ResponseCode::INVALID_PARAMETER), Err(invalid));
+        let denied = answer(ResponseCode::NO_PERMISSION).unwrap_err();
+        assert!(denied.is_permission_denied());
+        let away = AdminError::Unavailable("why (14 SERVICE_NOT_AVAILABLE)".to_owned());
+        assert_eq!(answer(ResponseCode::SERVICE_NOT_AVAILABLE), Err(away));
+    }
+
+    #[test]
+    fn only_a_long_standstill_is_a_reason_to_restart() {
+        let (short, long) = (STUCK_AFTER, STUCK_AFTER + Duration::from_secs(1));
+        assert_eq!(check_liveness(short, short), Ok(()));
+        let raft = check_liveness(long, short).unwrap_err();
+        assert_eq!(raft, "raft has not answered for 31 s");
+        let disk = check_liveness(short, long).unwrap_err();
+        assert_eq!(disk, "the oldest write has not reached the disk for 31 s");
+    }
+}

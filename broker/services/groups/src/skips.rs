@@ -1,0 +1,370 @@
+//! Records the messages that one member of a consumer group has passed while another subscribed to them
+//! (`filter/selection.rs`), so that they can be reported and replayed.
+//!
+//! ```text
+//! key   := group "@" topic
+//! value := a list of Skip as JSON, one for each filter that has skipped
+//! ```
+//! A record is in the key-value table before the consumer passes its messages, so no failover hides a skip. A lost
+//! answer makes the count too high. A record that cannot be stored, for lack of room or of the feature level, stays in
+//! the memory of this node.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use raftmq_node::{Node, error::Error};
+use raftmq_state::{Command, level::LEVEL_SKIPS};
+use serde::{Deserialize, Serialize};
+
+use crate::filter::{Selection, Subscription};
+
+const NAMESPACE: &str = "skipped";
+/// Most keys and bytes in the table, which other subjects need too.
+const KEYS_MAX: usize = 2_048;
+const BYTES_MAX: usize = 1 << 20;
+/// Longest value. Unit: bytes.
+const VALUE_BYTES_MAX: usize = 32 << 10;
+/// Most keys in memory.
+const UNSTORED_MAX: usize = 16_384;
+/// Most filters of a key that have a record of their own. Further ones share one, whose type is [`SEVERAL`].
+const FILTERS_MAX: usize = 8;
+const SEVERAL: &str = "SEVERAL";
+
+/// What the members with one filter have skipped in one topic.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Skip {
+    /// Type and [label](Subscription::label) of that filter.
+    pub expression_type: String,
+    pub expression: String,
+    pub messages: u64,
+    /// When the last one was skipped. Unit: ms since 1970.
+    pub last_ms: u64,
+    /// By the internal number of a queue, the first and the last offset.
+    pub queues: BTreeMap<u32, (u64, u64)>,
+}
+
+impl Skip {
+    /// Whether a member with this subscription may want one of the messages.
+    pub fn concerns(&self, subscription: &Subscription) -> bool {
+        let is_same =
+            self.expression_type == subscription.key().0 && self.expression == subscription.label();
+        !is_same && !self.filter().covers(subscription)
+    }
+
+    /// Returns the filter that has skipped, as far as the record has it.
+    pub fn filter(&self) -> Arc<Subscription> {
+        Subscription::of_expression(Some(&self.expression_type), &self.expression)
+    }
+
+    /// Whether an offset lies between the first and the last skipped message of a queue.
+    pub fn spans(&self, queue: u32, offset: u64) -> bool {
+        let span = self.queues.get(&queue);
+        span.is_some_and(|(first, last)| (*first..=*last).contains(&offset))
+    }
+
+    fn widen(&mut self, queue: u32, (first, last): (u64, u64)) {
+        let span = self.queues.entry(queue).or_insert((first, last));
+        *span = (span.0.min(first), span.1.max(last));
+    }
+
+    fn has_filter_of(&self, other: &Self) -> bool {
+        self.expression_type == other.expression_type && self.expression == other.expression
+    }
+}
+
+/// Messages of one queue that a consumer is about to skip.
+#[derive(Debug, Clone)]
+pub struct Skipping {
+    filter: Arc<Subscription>,
+    queue: u32,
+    offsets: Vec<u64>,
+}
+
+impl Skipping {
+    /// `queue` is the internal number of the queue. `offsets` are those that the selection skips, in ascending order.
+    pub fn by(selection: &Selection, queue: u32, offsets: Vec<u64>) -> Self {
+        let filter = selection
+            .skipping()
+            .expect("a selection skips only what others subscribe to");
+        Self {
+            filter: Arc::clone(filter),
+            queue,
+            offsets,
+        }
+    }
+}
+
+/// Adds the messages that are not counted yet, and returns whether there are any.
+fn add(skips: &mut Vec<Skip>, skipping: &Skipping, now_ms: u64) -> bool {
+    let mut blank = Skip {
+        expression_type: skipping.filter.key().0.to_owned(),
+        expression: skipping.filter.label(),
+        ..Skip::default()
+    };
+    let place =
+        |skips: &[Skip], blank: &Skip| skips.iter().position(|one| one.has_filter_of(blank));
+    if skips.len() >= FILTERS_MAX && place(skips, &blank).is_none() {
+        blank.expression_type = SEVERAL.to_owned();
+        blank.expression.clear();
+    }
+    let at = place(skips, &blank).unwrap_or(skips.len());
+    let mut skip = skips.get(at).cloned().unwrap_or(blank);
+    let offsets = skipping.offsets.iter().copied();
+    let new = Vec::from_iter(offsets.filter(|offset| !skip.spans(skipping.queue, *offset)));
+    let (Some(first), Some(last)) = (new.first(), new.last()) else {
+        return false;
+    };
+    skip.widen(skipping.queue, (*first, *last));
+    skip.messages += new.len() as u64;
+    skip.last_ms = now_ms;
+    match skips.get_mut(at) {
+        Some(known) => *known = skip,
+        None => skips.push(skip),
+    }
+    true
+}
+
+/// Another leader may have stored more since this node counted.
+fn merged(mut stored: Vec<Skip>, unstored: Vec<Skip>) -> Vec<Skip> {
+    for skip in unstored {
+        let Some(known) = stored.iter_mut().find(|known| known.has_filter_of(&skip)) else {
+            stored.push(skip);
+            continue;
+        };
+        known.messages = known.messages.max(skip.messages);
+        known.last_ms = known.last_ms.max(skip.last_ms);
+        for (queue, span) in skip.queues {
+            known.widen(queue, span);
+        }
+    }
+    stored
+}
+
+/// The part of the records that only this process has.
+#[derive(Debug, Default)]
+pub struct Skips {
+    /// What callers want recorded while they wait for their turn, each with its key.
+    waiting: Mutex<Vec<(String, Skipping)>>,
+    unstored: Mutex<BTreeMap<String, Vec<Skip>>>,
+    turn: tokio::sync::Mutex<()>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn key_of(group: &str, topic: &str) -> String {
+    format!("{group}@{topic}")
+}
+
+impl Skips {
+    /// Returns the records of a group in a topic.
+    pub fn of(&self, node: &Node, group: &str, topic: &str) -> Vec<Skip> {
+        self.at(node, &key_of(group, topic))
+    }
+
+    fn at(&self, node: &Node, key: &str) -> Vec<Skip> {
+        // In this order, because a record leaves the memory once it is stored.
+        let unstored = lock(&self.unstored).get(key).cloned();
+        let state = node.machine.state();
+        let stored = state.key_values.get(NAMESPACE, key);
+        let stored = stored.and_then(|value| serde_json::from_str(value).ok());
+        merged(stored.unwrap_or_default(), unstored.unwrap_or_default())
+    }
+
+    /// Returns each group and topic that has records: all, or those of one group.
+    pub fn readers(&self, node: &Node, group: Option<&str>) -> Vec<(String, String)> {
+        let prefix = group.map(|group| key_of(group, "")).unwrap_or_default();
+        let mut keys = Vec::from_iter(lock(&self.unstored).keys().cloned());
+        keys.retain(|key| key.starts_with(&prefix));
+        let state = node.machine.state();
+        let stored = state.key_values.keys_with_prefix(NAMESPACE, &prefix);
+        keys.extend(stored.map(str::to_owned));
+        drop(state);
+        keys.sort_unstable();
+        keys.dedup();
+        let pairs = keys.iter().filter_map(|key| key.split_once('@'));
+        Vec::from_iter(pairs.map(|(group, topic)| (group.to_owned(), topic.to_owned())))
+    }
+
+    /// Records messages before their consumer passes them. After an error it must not pass them.
+    pub async fn record(
+        &self,
+        node: &Node,
+        (group, topic): (&str, &str),
+        skipping: Skipping,
+    ) -> Result<(), Error> {
+        if !node.is_serving() && !node.has_lost_master() {
+            return Err(node.why_no_leader());
+        }
+        // Whoever has the next turn stores it with all others that wait. That may fail, so it is added again here.
+        let own = (key_of(group, topic), skipping);
+        lock(&self.waiting).push(own.clone());
+        let turn = self.turn(node).await;
+        lock(&self.waiting).push(own);
+        turn.store().await
+    }
+
+    /// Waits for the sole right to change the records.
+    pub async fn turn<'a>(&'a self, node: &'a Node) -> SkipsTurn<'a> {
+        SkipsTurn {
+            node,
+            memory: self,
+            _turn: self.turn.lock().await,
+        }
+    }
+}
+
+/// While this exists, no consumer skips a message.
+#[derive(Debug)]
+pub struct SkipsTurn<'a> {
+    node: &'a Node,
+    memory: &'a Skips,
+    _turn: tokio::sync::MutexGuard<'a, ()>,
+}
+
+impl SkipsTurn<'_> {
+    /// Stores the records that are only in memory, as far as there is room.
+    pub async fn store(&self) -> Result<(), Error> {
+        let (node, memory) = (self.node, self.memory);
+        let waiting = std::mem::take(&mut *lock(&memory.waiting));
+        for (key, skipping) in waiting {
+            let mut skips = memory.at(node, &key);
+            if add(&mut skips, &skipping, node.clock.now_ms()) {
+                self.remember(key, skips);
+            }
+        }
+        if node.machine.level() < LEVEL_SKIPS || !node.is_serving() && node.has_lost_master() {
+            return Ok(());
+        }
+        let mut keys = Vec::from_iter(lock(&memory.unstored).keys().cloned());
+        let mut commands = Vec::new();
+        keys.retain(|key| {
+            let command = self.put(key, &memory.at(node, key));
+            command.map(|command| commands.push(command)).is_some()
+        });
+        let outcome = node.propose_all(commands).await;
+        // After an error the consumers stay where they are. A later leader counts what they skip then.
+        let mut unstored = lock(&memory.unstored);
+        for key in &keys {
+            unstored.remove(key);
+        }
+        outcome
+    }
+
+    /// Keeps only these records of a group in a topic.
+    pub async fn replace(
+        &self,
+        (group, topic): (&str, &str),
+        kept: Vec<Skip>,
+    ) -> Result<(), Error> {
+        let (node, key) = (self.node, key_of(group, topic));
+        let put = self.put(&key, &kept).filter(|_| !kept.is_empty());
+        let is_stored = put.is_some();
+        let had_any = (node.machine.state().key_values.get(NAMESPACE, &key)).is_some();
+        let delete = had_any.then(|| Command::DeleteKv {
+            namespace: NAMESPACE.to_owned(),
+            key: key.clone(),
+        });
+        if let Some(command) = put.or(delete) {
+            node.propose(command).await?;
+        }
+        lock(&self.memory.unstored).remove(&key);
+        if !is_stored && !kept.is_empty() {
+            self.remember(key, kept);
+        }
+        Ok(())
+    }
+
+    fn remember(&self, key: String, skips: Vec<Skip>) {
+        let mut unstored = lock(&self.memory.unstored);
+        if unstored.len() < UNSTORED_MAX || unstored.contains_key(&key) {
+            unstored.insert(key, skips);
+        } else {
+            self.node.metrics.limit_reached("metadata");
+        }
+    }
+
+    /// Returns the command that stores the records of a key; `None` without room or the feature level.
+    fn put(&self, key: &str, skips: &[Skip]) -> Option<Command> {
+        let value = serde_json::to_string(skips).expect("skips are plain data");
+        if value.len() > VALUE_BYTES_MAX || !self.node.accepts_metadata() {
+            return None;
+        }
+        let state = self.node.machine.state();
+        let (table, level) = (&state.key_values, state.level());
+        let others = || table.iter(NAMESPACE).filter(|(other, _)| *other != key);
+        let has_room = level >= LEVEL_SKIPS
+            && others().count() < KEYS_MAX
+            && others().map(|(_, value)| value.len()).sum::<usize>() + value.len() <= BYTES_MAX
+            && table.has_room(level, NAMESPACE, key, &value);
+        has_room.then(|| Command::PutKv {
+            namespace: NAMESPACE.to_owned(),
+            key: key.to_owned(),
+            value,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn skipping(tags: &str, queue: u32, offsets: &[u64]) -> Skipping {
+        Skipping {
+            filter: Subscription::of_expression(None, tags),
+            queue,
+            offsets: offsets.to_vec(),
+        }
+    }
+
+    #[test]
+    fn a_message_is_counted_once_however_often_it_is_pulled() {
+        let mut skips = Vec::new();
+        assert!(add(&mut skips, &skipping("C||A", 7, &[3, 5]), 1));
+        assert!(!add(&mut skips, &skipping("A || C", 7, &[3, 5]), 2));
+        assert!(add(&mut skips, &skipping("A||C", 7, &[1, 3, 5, 9]), 3));
+        assert!(add(&mut skips, &skipping("A||C", 8, &[0]), 4));
+        let stored = r#"[{"expressionType":"TAG","expression":"A || C","messages":5,"lastMs":4,"queues":{"7":[1,9],"8":[0,0]}}]"#;
+        assert_eq!(serde_json::to_string(&skips).unwrap(), stored);
+    }
+
+    #[test]
+    fn further_filters_share_a_record_that_concerns_everybody() {
+        let mut skips = Vec::new();
+        for offset in 0..100 {
+            add(
+                &mut skips,
+                &skipping(&format!("t{offset}"), 0, &[offset]),
+                0,
+            );
+        }
+        assert_eq!(skips.len(), FILTERS_MAX + 1);
+        assert_eq!(skips.iter().map(|skip| skip.messages).sum::<u64>(), 100);
+        assert!(skips[FILTERS_MAX].concerns(&Subscription::of_expression(None, "t99")));
+    }
+
+    #[test]
+    fn a_record_concerns_only_filters_that_select_more() {
+        let long = "t".repeat(5_000);
+        let mut skips = Vec::new();
+        add(&mut skips, &skipping("A || B", 0, &[0]), 0);
+        add(&mut skips, &skipping(&long, 0, &[1]), 0);
+        let concerns =
+            |at: usize, tags| skips[at].concerns(&Subscription::of_expression(None, tags));
+        assert!(concerns(0, "A || C") && concerns(0, "*") && concerns(1, "A"));
+        assert!(!concerns(0, "B||A") && !concerns(0, "B") && !concerns(1, &long));
+    }
+
+    #[test]
+    fn records_of_two_leaders_keep_the_first_offset() {
+        let (mut stored, mut unstored) = (Vec::new(), Vec::new());
+        add(&mut unstored, &skipping("A", 0, &[2]), 1);
+        add(&mut stored, &skipping("A", 0, &[8, 9]), 2);
+        let all = merged(stored, unstored);
+        assert_eq!((all[0].messages, all[0].queues[&0]), (2, (2, 9)));
+    }
+}

@@ -1,0 +1,5 @@
+//! Who should lead, and how a request reaches the leader.
+
+pub mod purged;
+pub mod ranking;
+pub mod router;
