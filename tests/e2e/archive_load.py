@@ -203,8 +203,6 @@ def live(checks, group, bucket, options, chance):
     """Returns the history and the ledger of the original."""
     group.start()
     leader = group.await_leader()
-    # Users need 5.
-    e2e.await_that("the feature level", TIMEOUT, lambda: group.metric(leader, "raftmq_raft_feature_level") >= 5)
     traffic.prepare(group.all_nodes[leader]["address"])
     with traffic.Traffic(group.addresses(), options.seed) as clients:
         life = Life(checks, group, bucket, clients, chance)

@@ -243,9 +243,9 @@ def fill(group):
     send(client, TOPIC, 1, properties(KEYS="late", DELAY="18"), b"in two hours")
     send(client, TOPIC, 1, properties(TRAN_MSG="true", PGROUP="payments", UNIQ_KEY="HALF"), b"half")
     timed = remoting.send_fields(TOPIC, properties(KEYS="timed", TIMER_DELAY_SEC="7000"))
-    # The group raises its feature level shortly after startup; before that it refuses timer messages.
-    is_taken = lambda: client.call(remoting.SEND_MESSAGE, timed, b"later")[0]["code"] == remoting.SUCCESS
-    e2e.await_that("a timer message to be taken", e2e.START_TIMEOUT, is_taken)
+    header, _ = client.call(remoting.SEND_MESSAGE, timed, b"later")
+    if header["code"] != remoting.SUCCESS:
+        raise e2e.Broken(f"a timer message was refused: {header}")
     tell(client)
     for name in (LAGGING, DIVIDED):
         remoting.create_group(address, name)

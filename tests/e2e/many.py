@@ -147,7 +147,6 @@ def popped(checks, group, count):
     """Tests messages that are all popped at the same time and delivered again."""
     leader = group.await_leader()
     address = group.nodes()[leader]["address"]
-    e2e.await_that("the feature level", 10, lambda: pops.level(group) >= 3)
     remoting.create_topic(address, "popped", QUEUES)
     produce(group, "popped", count, "-c", 16, "-i", 16)
     before = memory(group)

@@ -5,7 +5,6 @@ import contextlib
 import http.client
 import json
 import os
-import shutil
 import signal
 import sys
 import time
@@ -19,7 +18,6 @@ import remoting
 
 SEND, UPDATE_CONFIG, CLUSTER_INFO, POP = 10, 25, 106, 200050
 DELETE_EXPIRED = 329
-LEVEL_RETENTION = 12
 SMALL = {"commitLogPreallocateBytes": 4 << 20}
 
 
@@ -27,9 +25,8 @@ def address(group, name=None):
     return group.all_nodes[name or group.await_leader()]["address"]
 
 
-def send(at, topic, body=b"x", **properties):
-    text = "".join(f"{key}\1{value}\2" for key, value in properties.items())
-    return remoting.ask(at, SEND, remoting.send_fields(topic, text), body)[0]
+def send(at, topic, body=b"x"):
+    return remoting.ask(at, SEND, remoting.send_fields(topic, ""), body)[0]
 
 
 def end_of(group, topic):
@@ -46,17 +43,13 @@ def lead(group, name):
 
 
 @contextlib.contextmanager
-def short_leader(checks, prepare=None, **other):
-    """Yields a group whose leader has purged what `prepare` sent, and the beginning of topic T."""
-    settings = {"mappedFileSizeCommitLog": 1 << 20, "maxMessageSize": 200_000, "messageDelayLevel": "15s"}
-    with configured.running_brokers(settings | other, volumes(64)) as group:
+def short_leader(checks):
+    """Yields a group whose leader has purged the beginning of topic T."""
+    settings = {"mappedFileSizeCommitLog": 1 << 20, "maxMessageSize": 200_000}
+    with configured.running_brokers(settings, volumes(64)) as group:
         leader = group.await_leader()
         at, short = address(group, leader), next(name for name in group.all_nodes if name != leader)
-        e2e.await_that("all features", 30, lambda: group.status(leader)["featureLevel"] >= 3)
-        for topic in ("T", "Later"):
-            remoting.create_topic(at, topic, 1)
-        if prepare:
-            prepare(at)
+        remoting.create_topic(at, "T", 1)
         for _ in range(30):
             send(at, "T", b"x" * 100_000)
         purge_and_lead(group, short)
@@ -72,18 +65,9 @@ def purge_and_lead(group, short):
     def has_purged():
         return remoting.queue_bounds(at, "T", 0)[0] > 0
 
-    if group.status(short)["featureLevel"] < LEVEL_RETENTION:
-        # A full disk then takes waiting messages too, which do not expire.
-        volume = str(group.data / short)
-        size, used, _ = shutil.disk_usage(volume)
-        remoting.ask(at, UPDATE_CONFIG, {}, b"diskMaxUsedSpaceRatio=40\ndiskSpaceCleanForciblyRatio=40\n")
-        disks.mount("-o", f"remount,size={used * 3 // 2}", volume)
-        e2e.await_that("a purge", 30, has_purged)
-        disks.mount("-o", f"remount,size={size}", volume)
-    else:
-        remoting.ask(at, UPDATE_CONFIG, {}, b"fileReservedTime=0\n")
-        e2e.await_that("a purge", 30, lambda: remoting.ask(at, DELETE_EXPIRED, {}) and has_purged())
-        remoting.ask(at, UPDATE_CONFIG, {}, b"fileReservedTime=72\n")
+    remoting.ask(at, UPDATE_CONFIG, {}, b"fileReservedTime=0\n")
+    e2e.await_that("a purge", 30, lambda: remoting.ask(at, DELETE_EXPIRED, {}) and has_purged())
+    remoting.ask(at, UPDATE_CONFIG, {}, b"fileReservedTime=72\n")
     lead(group, short)
 
 
@@ -134,15 +118,6 @@ def restarting_voter(checks):
         group.restart(whole)
         e2e.await_that("a pull", 30, lambda: pulled() == 0)
         checks.check(group.await_leader() == whole, "that voter delivers them when it is back")
-
-
-def short_log_delays(checks):
-    """From feature level 12 on, a broker would keep them."""
-    for properties in ({"DELAY": 1}, {"TIMER_DELAY_SEC": 15}):
-        prepare = lambda at, properties=properties: send(at, "Later", **properties)  # noqa: E731
-        with short_leader(checks, prepare, raftFeatureLevelMax=11) as group:
-            count = e2e.await_that("the delivery", 40, lambda group=group: end_of(group, "Later"))
-            checks.check(count == 1, f"a message with {properties} that the leader had purged is delivered once")
 
 
 def volumes(mebibytes):
@@ -239,7 +214,6 @@ CASES = [
     short_log_pull,
     short_log_pop,
     restarting_voter,
-    short_log_delays,
     small_volume,
     stuck_volume,
     three_names,

@@ -185,7 +185,6 @@ def run(checks):
     kills = int(sys.argv[1]) if len(sys.argv) > 1 else 4
     with own.running_brokers(SETTINGS) as group:
         leader = group.nodes()[group.await_leader()]["address"]
-        e2e.await_that("the feature level", 10, lambda: level(group) >= 3)
         body = json.dumps({"groupName": GROUP, "retryMaxTimes": 2, "consumeEnable": True}).encode()
         remoting.ask(leader, remoting.CREATE_GROUP, body=body)
         topics = ("again", "again2", "longer", "chosen", "ordered", "turns", "waited", "killed", "x_y", "y", "fewer")
@@ -207,11 +206,6 @@ def run(checks):
         remoting.create_group(leader, GROUP)
         keeps_its_share(checks, group)
         under_kills(checks, group, kills)
-
-
-def level(group):
-    """Returns the feature level of the group."""
-    return int(group.metric(group.await_leader(), "raftmq_raft_feature_level"))
 
 
 def keeps_its_share(checks, group):

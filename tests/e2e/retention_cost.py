@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """retention_cost.py: what it costs to keep a topic with a thousandth of the traffic for ever, on a single broker.
 
-Its bytes on disk; its replay against that of the same messages in the log; sends against a broker below the feature
-level; and memory and restart time after ten times the history.
+Its bytes on disk; its replay against that of the same messages in the log; and memory and restart time after ten times
+the history.
 """
 
 import functools
@@ -75,10 +75,6 @@ def run(checks):
         replay = functools.partial(bench, brokers, "consume", "--until-empty", "-t")
         speed = ratio(lambda: replay("Kept"), lambda: replay("Fresh"))
         checks.speed(speed >= 0.5, "a replay from packs is at least half as fast as from the log", f"{speed:.2f}")
-    with configured.running_brokers({}) as new, configured.running_brokers({"raftFeatureLevelMax": 11}) as old:
-        sends = [lambda group=group: bench(group, "produce", "-c", 8, "-i", 64, "-s", 2) for group in (new, old)]
-        speed = ratio(*sends)
-        checks.speed(speed >= 0.95, "sends keep their rate when nothing needs keeping", f"{speed:.2f}")
 
 
 if __name__ == "__main__":

@@ -162,7 +162,6 @@ def run(checks):
     kills = int(sys.argv[1]) if len(sys.argv) > 1 else 4
     with own.running_brokers({"enablePropertyFilter": "true"}) as group:
         leader = group.nodes()[group.await_leader()]["address"]
-        e2e.await_that("the feature level", 10, lambda: pops.level(group) >= 3)
         remoting.create_topic(leader, TOPIC, QUEUES)
         remoting.create_group(leader, "e2e_selecting")
         remoting.create_group(leader, pops.GROUP)

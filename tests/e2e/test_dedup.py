@@ -343,12 +343,6 @@ def test_keys_outlast_a_restart_and_their_number_is_capped():
         assert shown()["raftmq_dedup_window_seconds"] < 600
 
 
-def test_the_attribute_waits_for_its_feature_level():
-    refused = pytest.raises(remoting.Failed, match=r"dedup\.window needs feature level 8")
-    with configured.running_brokers({"raftFeatureLevelMax": 7}, count=1) as group, refused:
-        Topic(group)
-
-
 @pytest.mark.release
 def test_a_message_of_a_lite_topic_that_has_expired_is_no_original():
     with configured.running_brokers({"minLiteTTl": 0, "liteTtlCheckInterval": 500}, count=1) as brokers:

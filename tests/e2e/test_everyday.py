@@ -184,12 +184,3 @@ def test_a_name_that_lacks_a_topic_asks_for_consent_to_a_shorter_retention(clust
     with Client(cluster["a"]) as client, pytest.raises(remoting.Failed, match=r"accept\.loss"):
         client.topic("OnlyThere", attributes="+retention.time=1h")
     assert "retention.time" not in cluster.config("b", "OnlyThere")["attributes"]
-
-
-def test_a_unit_waits_for_the_broker_name_that_would_ignore_it():
-    with names.running("a") as cluster:
-        cluster.add("old", raftFeatureLevelMax=15)
-        cluster.await_current()
-        assert "a unit needs" in cluster.run("topic create T --attribute dedup.window=2m", 1).stderr
-        cluster.run("topic create T --attribute dedup.window=120")
-        assert cluster.config("old", "T")["attributes"] == {"dedup.window": "120"}

@@ -256,9 +256,9 @@ class TestLiteTopics:
         ok(client.put("later:1"))
         assert sorted(client.finish()) == ["a:2", "later:1"]
 
-    def test_the_commands_of_the_manual_need_level_6(self):
+    def test_the_commands_of_the_manual(self):
         page = (e2e.REPOSITORY / "broker/docs/lite-topics.md").read_text()
-        with configured.running_brokers({"raftFeatureLevelMax": 5}, count=1) as alone:
+        with configured.running_brokers({}, count=1) as alone:
             node, environment = alone.all_nodes["n1"], {**os.environ, "NAMESRV_ADDR": alone.name_server()}
 
             def run(line):
@@ -266,9 +266,7 @@ class TestLiteTopics:
                 return subprocess.run(words, env=environment, capture_output=True, timeout=TIMEOUT, check=False)
 
             lines = re.findall("(?m)^raftmq (.*)", page)
-            e2e.await_that("a refusal", TIMEOUT, lambda: b"feature level 6" in run(lines[0]).stderr)
-            remoting.ask(node["address"], UPDATE_CONFIG, body=b"raftFeatureLevelMax=6")
-            e2e.await_that("level 6", TIMEOUT, lambda: alone.status("n1")["featureLevel"] == 6)
+            e2e.await_that("the route", TIMEOUT, lambda: remoting.master(alone.name_server(), "E2eBroker"))
             assert [run(line).returncode for line in lines] == [0, 0]
             info = json.loads(remoting.ask(node["address"], PARENT_INFO, {"topic": "chat"})[1])
             assert (info["ttl"], info["groups"]) == (60, ["agents"])

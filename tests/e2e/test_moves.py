@@ -3,7 +3,6 @@
 import contextlib
 import itertools
 import json
-import signal
 import time
 from urllib.request import Request, urlopen
 
@@ -31,9 +30,9 @@ def broker_name(name, first=None, **settings):
         yield brokers
 
 
-@pytest.fixture(scope="module", params=[14, 15], ids=["in memory", "in the log"])
-def single(request):
-    with broker_name("a", raftFeatureLevelMax=request.param) as brokers:
+@pytest.fixture(scope="module")
+def single():
+    with broker_name("a") as brokers:
         yield brokers
 
 
@@ -202,28 +201,6 @@ def test_of_two_starts_that_are_seconds_apart_the_earlier_counts():
             late.commit("close", "close", 0)
             age(here)
             here.await_lag("close", 1)
-
-
-def test_a_reset_from_before_level_15_reaches_a_follower_and_then_the_log():
-    with configured.running_brokers({"raftFeatureLevelMax": 14}, configured.share_name_server) as brokers:
-        with Client(brokers) as client:
-            followed, pending = fill(client), fill(client)
-            for name in (followed, pending):
-                client.heartbeat(name, [name])
-                reset(client, name, 10)
-            other = next(node for node in brokers.all_nodes.values() if node != client.node)
-            brokers.await_all_equal()
-            with remoting.Connection(other["address"]) as follower:
-                assert [pull(follower, followed, offset) for offset in (30, 30, 10, 20)] == [10, 10, b"10", b"20"]
-            assert commit_as_consumer(client, followed, 20) == 20
-            remoting.ask(client.node["address"], 25, body=b"raftFeatureLevelMax=15")
-            log = brokers.log_of(client.node["name"])
-            e2e.await_that("the moves to be logged", SOON, lambda: "pending moves" in log.read_text())
-        brokers.end(list(brokers.all_nodes), signal.SIGKILL)
-        brokers.start()
-        with Client(brokers) as client:
-            assert (commit_as_consumer(client, pending, 30), pull(client, pending, 30)) == (10, 10)
-            assert pull(client, followed, 20) == b"20"
 
 
 def test_an_earlier_start_counts_although_a_later_one_was_known():

@@ -295,6 +295,3 @@ def test_the_topic_says_how_long_producers_get_for_the_new_route():
         cluster.run("topic update T --attribute resize.wait=1")
         await_status(cluster, "done")
         client.send("T", b"by the new route", queueId=1)
-        cluster.add("b", raftFeatureLevelMax=15)
-        cluster.await_current()
-        assert "and b has a lower one" in cluster.run("topic update T --attribute resize.wait=2", 1).stderr

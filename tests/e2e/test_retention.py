@@ -232,15 +232,6 @@ def test_a_retention_that_deletes_says_how_many_first_and_contradictions_are_ref
     assert result(broker, "topic show Orders")["brokers"][0]["attributes"] == {"retention.time": "1s"}
 
 
-def test_below_the_feature_level_nothing_is_promised():
-    with configured.running_brokers({"raftFeatureLevelMax": 11}, count=1) as brokers, Client(brokers) as client:
-        with pytest.raises(remoting.Failed, match="feature level 12"):
-            client.topic("Orders", attributes=FOREVER)
-        client.topic("Orders")
-        client.await_route("Orders")
-        assert "feature level 12" in run(brokers, "topic purge Orders --yes", 1).stderr
-
-
 def test_a_member_that_was_wiped_gets_the_kept_messages_and_leads_with_them():
     with configured.running_brokers(SETTINGS) as brokers:
         with Client(brokers) as client:

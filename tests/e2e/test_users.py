@@ -219,13 +219,6 @@ def test_audit_mode_counts_what_it_serves_and_nothing_shows_a_secret():
         assert [text for text in [*shown, log] if SECRET in text or ROOT[1] in text] == []
 
 
-def test_below_their_feature_level_users_are_refused():
-    with configured.running_brokers({**SECURED, "raftFeatureLevelMax": 4}, count=1) as one:
-        with pytest.raises(remoting.Failed, match="feature level 5"):
-            remoting.create_user(address(one), "early", SECRET, credentials=ROOT)
-        assert [send(address(one), user, "BenchmarkTest") for user in (None, ROOT)] == [NO_PERMISSION, 0]
-
-
 def test_plain_acl_is_reloaded_survives_a_mistake_and_migrates(tmp_path):
     file, shop = tmp_path / "plain_acl.yml", ("shop", SECRET)
     accounts = f"accounts:\n- accessKey: shop\n  secretKey: {SECRET}\n  topicPerms: [BenchmarkTest=PUB]\n"
