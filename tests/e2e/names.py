@@ -9,6 +9,7 @@ import archived
 import cluster as e2e
 import configured
 import delivery
+import imported
 import remoting
 from delivery import SOON, Client
 
@@ -116,8 +117,8 @@ def is_listening(address):
 
 
 @contextlib.contextmanager
-def running(*names, members=1, **settings):
-    """Yields a cluster whose names all have the catalog, unless their settings rule that out."""
+def running(*names, members=1, has_catalog=True, **settings):
+    """Yields a cluster whose names all have the catalog, or else began with an import and have none."""
     with e2e.temporary_folder() as folder:
         (port,) = configured.free_ports(1)
         conf = folder / "namesrv.conf"
@@ -127,8 +128,11 @@ def running(*names, members=1, **settings):
             try:
                 e2e.await_that("the name server", SOON, lambda: is_listening(cluster.name_server))
                 for name in names:
-                    cluster.add(name, members)
-                if names and "raftFeatureLevelMax" not in settings:
+                    brokers = cluster.define(name, members)
+                    if not has_catalog:
+                        imported.take_over(brokers)
+                    cluster.start(name)
+                if names and has_catalog:
                     cluster.await_current()
                 yield cluster
             finally:

@@ -11,6 +11,7 @@ import pytest
 import cluster as e2e
 import configured
 import delivery
+import imported
 import messaging
 import remoting
 from configured import ROOT
@@ -25,8 +26,7 @@ FIFO = {"attributes": "+message.type=FIFO"}
 @contextlib.contextmanager
 def two_names(members=1, **settings):
     """Yields name "a", which has the name server, and "b", once they have met."""
-    settings |= {"raftFeatureLevelMax": 10}
-    with configured.running_brokers(settings | {"brokerName": "a"}, count=1) as first:
+    with configured.running_brokers(settings | {"brokerName": "a"}, imported.without_catalog, count=1) as first:
         settings |= {"brokerName": "b", "namesrvAddr": first.name_server()}
         with configured.running_brokers(settings, count=members) as second:
             with Client(first) as client:

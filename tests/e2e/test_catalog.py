@@ -375,7 +375,7 @@ def test_a_name_that_missed_a_push_gets_the_change_by_itself():
 
 
 def test_an_existing_cluster_gets_the_catalog_after_a_report():
-    with names.running("a", "b", **SECURED, raftFeatureLevelMax=10) as cluster:
+    with names.running("a", "b", has_catalog=False, **SECURED) as cluster:
         for line in ("topic create T", "topic create ordered --type fifo -q 2", "topic create own --broker b"):
             cluster.run(line)
         cluster.run("group create g --broker b")
@@ -383,16 +383,13 @@ def test_an_existing_cluster_gets_the_catalog_after_a_report():
         cluster.user("leaver", "T")
         cluster.run("user delete leaver --yes --broker a")
         cluster.run("user rotate shop --now --broker b")
-        assert "below feature level 11" in cluster.run("cluster catalog enable --yes", 1).stderr
-        for name in "ab":
-            cluster.run(f"cluster config {name} --set raftFeatureLevelMax=11")
-        cluster.add("c", raftFeatureLevelMax=11)
+        cluster.add("c")
 
         def conflicts():
             rows = json.loads(cluster.command("cluster catalog enable -o json").stdout or "[]")
             return {(row["kind"], row["name"]) for row in rows if row["isConflict"]}
 
-        e2e.await_that("the level", SOON, lambda: conflicts() == {("user", "leaver"), ("user", "shop")})
+        e2e.await_that("the report", SOON, lambda: conflicts() == {("user", "leaver"), ("user", "shop")})
         assert "2 conflicts" in cluster.run("cluster catalog enable --yes", 1).stderr
         assert cluster.catalog()["owner"] is None
         cluster.run("user delete leaver --yes")

@@ -16,6 +16,7 @@ import pytest
 
 import cluster as e2e
 import configured
+import imported
 import messaging
 import remoting
 from configured import ROOT
@@ -31,8 +32,8 @@ NUMBERS = itertools.count()
 @pytest.fixture(scope="module")
 def groups():
     """Broker name "a" has three members. "b" has one, with the name server of both, and users of its own."""
-    without_catalog = {"brokerName": "b", "raftFeatureLevelMax": 10}
-    with configured.running_brokers(configured.SECURED | without_catalog, count=1) as other:
+    own_users = configured.SECURED | {"brokerName": "b"}
+    with configured.running_brokers(own_users, imported.without_catalog, count=1) as other:
         settings = {"brokerName": "a", "namesrvAddr": other.name_server(), "recallMessageEnable": "true"}
         with configured.running_brokers(configured.SECURED | settings) as owner:
             yield owner, other

@@ -9,6 +9,7 @@ import pytest
 
 import cluster as e2e
 import configured
+import imported
 import pages
 from certificates import Authority
 
@@ -73,7 +74,7 @@ def group(ca, tls_keys):
     """The broker name `a`, whose name server also knows `b`. They have no catalog, so their users can differ."""
     client = {"tls.client.trustCertPath": ca.cert, "tls.client.serverName": "localhost"}
     settings = {**configured.SECURED, **tls_keys, **client}
-    with configured.running_brokers({**settings, "brokerName": "a", "raftFeatureLevelMax": 10}, count=1) as first:
+    with configured.running_brokers({**settings, "brokerName": "a"}, imported.without_catalog, count=1) as first:
         second = {**settings, "brokerName": "b", "namesrvAddr": first.name_server()}
         with configured.running_brokers(second, count=1):
             yield first

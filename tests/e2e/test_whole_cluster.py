@@ -18,9 +18,6 @@ pytestmark = pytest.mark.e2e
 
 DELETE_GROUP, DELETE_ROUTE = 207, 216
 WRITABLE = {"consoleWriteEnable": "true", "autoCreateSubscriptionGroup": "false"}
-# The last level without a catalog.
-NO_CATALOG = {"raftFeatureLevelMax": 10}
-with_and_without_catalog = pytest.mark.parametrize("settings", [{}, NO_CATALOG], ids=["catalog", "none"])
 
 
 def http_address(cluster, name):
@@ -150,9 +147,9 @@ def test_a_retention_of_dead_letters_under_one_name_counts_only_those():
         assert re.search(r"would delete about [34] messages;", said), said
 
 
-@with_and_without_catalog
-def test_the_console_changes_topics_and_groups_under_all_names(settings):
-    with names.running("a", "b", **WRITABLE, **settings) as cluster:
+@pytest.mark.parametrize("has_catalog", [True, False], ids=["catalog", "none"])
+def test_the_console_changes_topics_and_groups_under_all_names(has_catalog):
+    with names.running("a", "b", has_catalog=has_catalog, **WRITABLE) as cluster:
         visitor, form = visit(cluster), {"name": "T", "read_queues": 4, "write_queues": 4, "perm": 6}
         assert visitor.send("/topic/put", form | {"is_new": "true", "message_type": "DELAY"})[0] == 303
         kind = {"message.type": "DELAY"}

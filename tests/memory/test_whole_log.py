@@ -2,20 +2,18 @@
 
 import concurrent.futures
 import contextlib
-import json
 import shutil
 import signal
-import struct
 import subprocess
 import sys
 import time
-import zlib
 
 import pytest
 
 import cluster as e2e
 import configured
 import remoting
+from imported import write_rocketmq_folder
 
 pytestmark = pytest.mark.e2e
 
@@ -57,24 +55,6 @@ def peak_of_command(*arguments):
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT, check=False)
     assert done.returncode == 0, done.stderr.decode()
     return int(done.stdout)
-
-
-def write_rocketmq_folder(root, count):
-    """Writes the data folder of a RocketMQ master with messages that have keys."""
-    (root / "config").mkdir(parents=True)
-    (root / "commitlog").mkdir()
-    topic = {"topicName": TOPIC, "readQueueNums": 1, "writeQueueNums": 1, "perm": 6}
-    (root / "config/topics.json").write_text(json.dumps({"topicConfigTable": {TOPIC: topic}}))
-    stamp = struct.pack(">Q4BI", int(time.time() * 1000) - 60_000, 127, 0, 0, 1, 10911)
-    crc = zlib.crc32(BODY) & 0x7FFFFFFF
-    with open(root / "commitlog" / f"{0:020}", "wb") as log:
-        for number in range(count):
-            properties = f"UNIQ_KEY\1{number:032X}\2KEYS\1key{number}\2".encode()
-            record = struct.pack(">4I2QI", 0xDAA320A7, crc, 0, 0, number, log.tell(), 0) + 2 * stamp
-            record += struct.pack(">IQI", 0, 0, len(BODY)) + BODY + bytes([len(TOPIC)]) + TOPIC.encode()
-            record += struct.pack(">H", len(properties)) + properties
-            log.write(struct.pack(">I", 4 + len(record)) + record)
-        log.write(bytes(4096))
 
 
 class Group(configured.Brokers):
@@ -134,7 +114,7 @@ class Group(configured.Brokers):
 
 
 def measure_import_and_copies(group, size):
-    write_rocketmq_folder(group.folder / "old", size // len(BODY))
+    write_rocketmq_folder(group.folder / "old", {TOPIC: [BODY] * (size // len(BODY))})
     yield "import", peak_of_command("import", "-c", group.conf("n1"), group.folder / "old")
     shutil.rmtree(group.folder / "old")
     group.start_without("n1")

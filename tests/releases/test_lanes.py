@@ -231,11 +231,10 @@ def test_a_broker_name_that_joins_follows_an_open_lane_and_gives_a_closed_one_no
 
 
 def test_lanes_need_no_catalog():
-    with names.running("a", "b", raftFeatureLevelMax=10) as cluster:
+    with names.running("a", "b", has_catalog=False) as cluster:
         cluster.run("topic create T --queues 1")
         cluster.run("group create g")
-        cluster.run("cluster config * --set raftFeatureLevelMax=20")
-        e2e.await_that("the level", SOON, lambda: cluster.command(OPEN).returncode == 0)
+        cluster.run(OPEN)
         assert not cluster.catalog().get("owner")
         with Client(cluster["b"]) as client:
             client.commit("g", "T", 0)
