@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Compares the archive with that of a release which does not compress, with a real S3 server on this machine.
+"""Compares the archive with and without compression, with a real S3 server on this machine.
 
-Each round gives both programs three new brokers and a new bucket for each load, in alternating order. Each program
-restores its own archive. The figures are medians of the ratios within a round.
+Each round gives both settings three new brokers and a new bucket for each load, in alternating order, and restores
+each archive. The figures are medians of the ratios within a round.
 """
 
 import argparse
@@ -55,21 +55,21 @@ class Run:
     memory: float
 
 
-def restore_seconds(server: s3.Server, program: str, folder: Path) -> float:
+def restore_seconds(server: s3.Server, folder: Path) -> float:
     group = Group(folder, server, 1)
-    group.binary_of = lambda _name: program
     config = folder / "n1.conf"
     config.write_text(group.properties("n1"))
     begin = time.monotonic()
-    subprocess.run([program, "restore", "-c", config], capture_output=True, check=True)
+    subprocess.run([e2e.binary(), "restore", "-c", config], capture_output=True, check=True)
     return time.monotonic() - begin
 
 
-def run_case(case: str, program: str, seconds: int) -> Run:
+def run_case(case: str, compresses: bool, seconds: int) -> Run:
     write, load = CASES[case]
     with e2e.temporary_folder() as folder, s3.seaweedfs(folder, tls=True) as server:
         group = Group(folder, server)
-        group.binary_of, group.bodies = lambda _name: program, write(folder / "bodies")
+        group.settings["archiveCompressionEnable"] = str(compresses).lower()
+        group.bodies = write(folder / "bodies")
         with group.running():
             earlier = group.produce(*LOADS[load], "-s", 1)["messages"]
             pids = group.pids()
@@ -86,7 +86,7 @@ def run_case(case: str, program: str, seconds: int) -> Run:
             raise e2e.Broken(f"{case}: {report['failures']}")
         messages = earlier + report["messages"]
         with scratch(folder / "restored") as restored:
-            restore = restore_seconds(server, program, restored)
+            restore = restore_seconds(server, restored)
         stored = sum(server.objects().values())
     return Run(
         rate=report["messagesPerSecond"],
@@ -100,28 +100,27 @@ def run_case(case: str, program: str, seconds: int) -> Run:
 
 def run(checks: e2e.Checks) -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--beside", required=True, help="the earlier program, of the same profile")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=6, help="measured time of each run")
     options = parser.parse_args()
-    programs = [("now", e2e.binary()), ("earlier", options.beside)]
+    settings = [("compressed", True), ("plain", False)]
     runs: dict[tuple[str, str], list[Run]] = {}
     for number in range(options.rounds):
         for case in CASES:
-            for label, program in reversed(programs) if number % 2 else programs:
-                done = run_case(case, program, options.seconds)
+            for label, compresses in reversed(settings) if number % 2 else settings:
+                done = run_case(case, compresses, options.seconds)
                 runs.setdefault((case, label), []).append(done)
                 print(f"{case}, {label}:", ", ".join(f"{name} {value:.1f}" for name, value in vars(done).items()))
     for case, figure, subject, goal, limit in BOUNDS:
-        pairs = zip(runs[case, "now"], runs[case, "earlier"], strict=True)
-        ratios = [getattr(now, figure) / getattr(earlier, figure) for now, earlier in pairs]
+        pairs = zip(runs[case, "compressed"], runs[case, "plain"], strict=True)
+        ratios = [getattr(compressed, figure) / getattr(plain, figure) for compressed, plain in pairs]
         ratio, is_minimum = statistics.median(ratios), figure == "rate"
         text = f"{ratio:.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
         for record, bound in ((checks.goal, goal), (checks.speed, limit)):
-            demand = f"{case}: {subject} at {'least' if is_minimum else 'most'} {bound} times the earlier"
+            demand = f"{case}: {subject} at {'least' if is_minimum else 'most'} {bound} times that without compression"
             record(ratio >= bound if is_minimum else ratio <= bound, demand, text)
     for case in CASES:
-        late = statistics.median(one.late for one in runs[case, "now"])
+        late = statistics.median(one.late for one in runs[case, "compressed"])
         checks.speed(late <= LATE_MAX, f"{case}: the archive has the last message within {LATE_MAX} s", f"{late:.1f} s")
 
 

@@ -196,7 +196,7 @@ def test_release(script):
 @pytest.mark.parametrize("script", BENCH)
 def test_bench(script, monkeypatch):
     monkeypatch.setenv("RAFTMQ_CHECK_SPEED", "1")
-    if ",earlier" in script or script == "archive_compression.py":
+    if ",earlier" in script:
         beside = os.environ.get("RAFTMQ_BESIDE_BINARY")
         assert beside, "RAFTMQ_BESIDE_BINARY must name an optimised build of the last release: see tests/docs/speed.md"
         script += f" --beside {shlex.quote(beside)}"
