@@ -40,8 +40,6 @@ class Brokers(e2e.Cluster):
             self.credentials = (inner["accessKey"], inner["secretKey"])
         if settings.get("tls.server.mode") == "enforcing":
             self.tls = tls_context()
-        # Also those that run an earlier release.
-        self.all_serve_grpc = False
         self.processes = {}
         # Processes that ended without being killed, as (name, exit code).
         self.deaths = []
@@ -129,9 +127,7 @@ class Brokers(e2e.Cluster):
             "diskSpaceCleanForciblyRatio": 99,
             "diskSpaceWarningLevelRatio": 99,
         }
-        # Earlier releases refuse the key.
-        if self.all_serve_grpc or self.binary_of(name) == e2e.binary():
-            own["grpcServerPort"] = node.get("grpcAddress", ":0").rsplit(":", 1)[1]
+        own["grpcServerPort"] = node.get("grpcAddress", ":0").rsplit(":", 1)[1]
         return "".join(f"{key}={value}\n" for key, value in {**own, **self.settings}.items())
 
     def nodes(self):

@@ -11,6 +11,7 @@ import bodies
 import cluster as e2e
 import remoting
 from archived import TIMEOUT, TOPIC, addresses, must, refusal, run
+from support.rolls import LEVEL_FLOOR, earlier_broker
 
 pytestmark = pytest.mark.e2e
 
@@ -148,10 +149,9 @@ def test_an_object_that_would_unpack_to_gigabytes_is_damaged_and_repaired(site, 
 
 
 def test_the_last_release_restores_what_is_from_before_the_upgrade_after_merges_and_repairs(site):
-    released = os.environ.get("RAFTMQ_RELEASED_BINARY")
-    assert released, "RAFTMQ_RELEASED_BINARY must name an earlier broker: see tests/README.md"
-    # The release must not come to its first merge.
-    original = site.broker("original", archiveIntervalMillis=60_000)
+    released = earlier_broker()
+    # The release must not compress, nor come to its first merge.
+    original = site.broker("original", archiveIntervalMillis=60_000, raftFeatureLevelMax=LEVEL_FLOOR)
     original.binary_of = lambda _name: released
     original.start()
     remoting.create_topic(original.address, TOPIC, archived.QUEUES)
@@ -165,7 +165,7 @@ def test_the_last_release_restores_what_is_from_before_the_upgrade_after_merges_
     small[2].unlink()
     small[4].write_bytes(small[4].read_bytes()[:-1])
 
-    del original.binary_of
+    del original.binary_of, original.settings["raftFeatureLevelMax"]
     original.settings |= archived.SETTINGS
     original.start()
     e2e.await_that("the new level", TIMEOUT, lambda: original.status("n1")["featureLevel"] >= 21)
@@ -180,5 +180,4 @@ def test_the_last_release_restores_what_is_from_before_the_upgrade_after_merges_
     assert min(addresses(path).start for path in compressed) > end
     assert restored_messages(site, "old", "--backup", "old-23", program=released) == before
     assert restored_messages(site, "new", "--backup", "new") == after
-    done = run("restore", "-c", site.broker("refused").conf, "--backup", "new", executable=released)
-    assert done.returncode == 1
+    assert restored_messages(site, "back", "--backup", "new", program=released) == after

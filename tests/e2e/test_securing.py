@@ -1,10 +1,9 @@
-"""Under traffic, an open cluster of the first release becomes fully secured, and then rotates everything.
+"""Under traffic, an open cluster of the last release becomes fully secured, and then rotates everything.
 
 Applications that get new settings are rolled as in production: the new ones start before the old ones stop.
 """
 
 import json
-import os
 import ssl
 import subprocess
 
@@ -14,6 +13,7 @@ import cluster as e2e
 import configured
 import remoting
 from peer_tls import CALM, TIMEOUT, CertifiedBrokers, replace
+from support.rolls import earlier_broker
 
 pytestmark = pytest.mark.upgrade
 
@@ -35,7 +35,7 @@ class Cluster(CertifiedBrokers):
         self.auth = {}
 
     def binary_of(self, _name):
-        return os.environ["RAFTMQ_FIRST_RELEASE_BINARY"] if self.is_old else e2e.binary()
+        return earlier_broker() if self.is_old else e2e.binary()
 
     def renew(self, ca):
         super().renew(ca)
@@ -185,10 +185,6 @@ def add_user(cluster, applications):
     def refusals():
         return sum(cluster.metric(name, "raftmq_auth_refusals_total") for name in cluster.all_nodes)
 
-    def has_users():
-        return all(cluster.status(name)["featureLevel"] >= 5 for name in cluster.all_nodes)
-
-    e2e.await_that("the feature level of users", TIMEOUT, has_users)
     cluster.tls = remoting.tls_context(cluster.trust_file)
     rights = {f"Topic:{TOPIC}": "Pub"}
     shop = remoting.create_user(cluster.addresses()[0], "shop", "shop-secret-1", rights, **cluster.admin())

@@ -2,12 +2,11 @@
 """upgrade.py OLD [ROUNDS]: rolls a group from the program OLD, of an earlier release, to this one.
 
 Under load, one broker at a time: to the new release with the feature level held, back to the old one, and to the new
-one again, which raises the level. Nothing acknowledged may be lost, and each sender's order must be kept. Requests that
-need the new level must be refused with a reason before it is raised, and succeed afterwards. At the end a broker of the
-old release returns to a group that has raised its level: it must stop with an explanation, and the others must
-continue.
+one again, which raises the level. Nothing acknowledged may be lost, and each sender's order must be kept. At the end a
+broker of the old release returns to a group that has raised its level: it must stop with an explanation, and the others
+must continue.
 
-If OLD has the newest feature level already, nothing is held or refused, and every roll back must work. OLD may have the
+If OLD has the newest feature level already, nothing is held, and every roll back must work. OLD may have the
 same version number, too.
 """
 
@@ -23,8 +22,8 @@ import pops
 import remoting
 import transactions
 
-# The feature level of the old release, and the one to which this release raises a group.
-OLD_LEVEL, NEW_LEVEL = 1, 21
+# The feature level to which this release raises a group.
+NEW_LEVEL = 21
 LOAD = {"rate": 400, "connections": 4, "in_flight": 1, "queues": 4}
 # Number of messages between two steps.
 MESSAGES = 200
@@ -41,22 +40,14 @@ class Mixed(own.Brokers):
         self.old = old
         # Nodes that run the old release. `is_held` keeps the new one from raising the level.
         self.are_old = set(self.all_nodes)
-        self.old_level = OLD_LEVEL
+        self.old_level = None
         self.is_held = True
-        # Releases without gRPC refuse the key.
-        command = [old, "broker", "-c", "/dev/stdin", "-p"]
-        printed = subprocess.run(command, input="grpcServerPort=0", capture_output=True, text=True, check=False)
-        self.old_has_grpc = printed.returncode == 0 and "grpcServerPort=0" in printed.stdout
 
     def binary_of(self, name):
         return self.old if name in self.are_old else e2e.binary()
 
     def properties(self, name):
         text = super().properties(name)
-        # Otherwise it would take the default port, which belongs to no test.
-        if self.old_has_grpc and "grpcServerPort" not in text:
-            text += f"grpcServerPort={remoting.split(self.all_nodes[name]['grpcAddress'])[1]}\n"
-        # The old release does not know this setting.
         return text + ("" if name in self.are_old or not self.is_held else f"raftFeatureLevelMax={self.old_level}\n")
 
     def levels(self):
@@ -72,8 +63,7 @@ def run(checks):
         group = Mixed(folder, str(old))
         try:
             group.start()
-            # Programs of the first level do not report it.
-            group.old_level = group.status(group.await_leader()).get("featureLevelMax") or OLD_LEVEL
+            group.old_level = group.status(group.await_leader())["featureLevelMax"]
             if group.old_level == NEW_LEVEL:
                 under_load(checks, group, rolls_at_one_level, rounds)
             else:
@@ -110,8 +100,6 @@ def rolls(checks, group, load, rounds):
     for number in range(rounds):
         roll(group, load, set())
         checks.check(group.levels() == {group.old_level}, f"roll {number + 1}: all are new, the level is held", group.levels())
-        if group.old_level == OLD_LEVEL:
-            check_refused(checks, group)
         roll(group, load, set(group.all_nodes))
         checks.check(True, f"roll {number + 1}: all are of the old release again")
     group.is_held = False
@@ -155,22 +143,6 @@ def roll(group, load, are_old):
         group.await_caught_up(name)
         seen = load.acknowledged()
         e2e.await_that("messages", 60, lambda: load.acknowledged() > seen + MESSAGES)
-
-
-def check_refused(checks, group):
-    """Checks that a transaction and a pop are refused before the level is raised."""
-    address = group.nodes()[group.await_leader()]["address"]
-    header, _ = remoting.Client([address]).call(pops.POP_MESSAGE, pops.pop_fields(TRANSACTIONS))
-    answer = header.get("remark") or ""
-    checks.check("feature level 3" in answer, f"a pop is refused: {answer}", header)
-    producer = transactions.Producer(address)
-    try:
-        producer.send_half(1, TRANSACTIONS)
-        answer = "it was taken"
-    except remoting.Failed as failed:
-        answer = str(failed)
-    producer.close()
-    checks.check("feature level 2" in answer, f"a half message is refused: {answer}", answer)
 
 
 def check_transaction(checks, group):

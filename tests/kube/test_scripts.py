@@ -102,11 +102,7 @@ def test_node(script, node_with_chart):
 
 
 @pytest.mark.upgrade
-@pytest.mark.parametrize(
-    "variable", [f"RAFTMQ_{name}_BINARY" for name in ("RELEASED", "LEVEL_14", "LEVEL_6", "FIRST_RELEASE", "EARLIER")]
-)
-def test_upgrade(variable, kube_bed, monkeypatch):
-    monkeypatch.setenv("RAFTMQ_EARLIER_BINARY", os.environ[variable])
+def test_upgrade(kube_bed):
     run_script(HERE, "upgrade.py", TIMEOUT, kube_bed)
 
 
@@ -116,7 +112,11 @@ def test_a_cluster_of_the_released_operator_is_taken_over(kube_bed):
 
 
 @pytest.mark.upgrade
-@pytest.mark.parametrize("variable", ["RAFTMQ_RELEASED_BINARY", "RAFTMQ_LEVEL_14_BINARY"])
-def test_a_released_cluster_is_secured(variable, kube_bed, monkeypatch):
-    monkeypatch.setenv("RAFTMQ_RELEASED_BINARY", os.environ[variable])
+def test_a_roll_from_a_release_that_is_too_old_stops_and_says_why(kube_bed):
+    run_script(HERE, "too_old.py", TIMEOUT, kube_bed)
+
+
+@pytest.mark.upgrade
+def test_a_released_cluster_is_secured(kube_bed):
+    assert os.environ.get("RAFTMQ_RELEASED_BINARY"), "the script would begin with this release"
     run_script(HERE, "secure.py --java", TIMEOUT, kube_bed)

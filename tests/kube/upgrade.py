@@ -6,14 +6,12 @@ and the group is raised to the new feature level. After that the earlier release
 to it must stop at its first broker while the others keep serving, and setting the image again must repair it. No
 acknowledged message may be lost. `--small` uses a small client instead of the Java ones.
 
-RAFTMQ_EARLIER_BINARY names the broker of the earlier release. If that has the newest feature level already, the last
+RAFTMQ_RELEASED_BINARY names the broker of the earlier release. If that has the newest feature level already, the last
 roll back must succeed instead. Runs only in the bed.
 """
 
-import functools
 import os
 import re
-import subprocess
 import sys
 import time
 
@@ -33,9 +31,9 @@ ROLL_TIMEOUT = 240
 
 
 def run(checks):
-    earlier = os.environ.get("RAFTMQ_EARLIER_BINARY")
+    earlier = os.environ.get("RAFTMQ_RELEASED_BINARY")
     if not mq.IS_BED or not earlier:
-        raise e2e.Broken("this case needs the bed and RAFTMQ_EARLIER_BINARY")
+        raise e2e.Broken("this case needs the bed and RAFTMQ_RELEASED_BINARY")
     with operators.running():
         operators.install_image(EARLIER, earlier)
         mq.delete_namespace(mq.api.Api(), NAMESPACE)
@@ -80,13 +78,7 @@ def rolls(checks, cluster, traffic):
 
 def with_image(name):
     """Returns the fields for an image. None selects the operator's default, which is this release."""
-    return {"image": {"name": name}, "portKeeper": name != EARLIER or earlier_has_port_keeper()}
-
-
-@functools.cache
-def earlier_has_port_keeper() -> bool:
-    command = [os.environ["RAFTMQ_EARLIER_BINARY"], "port-keeper", "--help"]
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+    return {"image": {"name": name}, "portKeeper": True}
 
 
 def set_image(cluster, name):

@@ -1,6 +1,5 @@
 """What a broker has taken and not sent costs no attempt, and a failed FIFO message costs only its own."""
 
-import os
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
@@ -12,6 +11,7 @@ import messaging
 import names
 from delivery import ACK, POP, SOON, Client, bodies, command, gather, queue
 from messaging import ok, seconds
+from support import rolls
 
 pytestmark = pytest.mark.e2e
 
@@ -82,31 +82,8 @@ def test_a_quota_delays_a_simple_consumer_that_rotates_among_broker_names():
                 assert len(ok(consumer.receive("g", "T", "a", long_polling_timeout=seconds(20))).messages) == 1
 
 
-class Rolling(configured.Brokers):
-    """Its members run an earlier release until they are `upgraded`."""
-
-    def __init__(self, folder, earlier):
-        super().__init__(folder, {})
-        self.all_serve_grpc, self.upgraded, self.earlier = True, set(), earlier
-
-    def binary_of(self, name):
-        return e2e.binary() if name in self.upgraded else self.earlier
-
-    def upgrade(self, name):
-        self.end([name], signal.SIGTERM)
-        self.upgraded.add(name)
-        self.restart(name)
-        self.await_ready()
-
-
-def test_an_ordered_batch_stays_in_flight_through_a_roll_from_the_last_release(tmp_path):
-    roll_with_an_ordered_batch(tmp_path, os.environ["RAFTMQ_RELEASED_BINARY"])
-
-
-def roll_with_an_ordered_batch(folder, earlier):
-    brokers = Rolling(folder, earlier)
-    try:
-        brokers.start()
+def test_an_ordered_batch_stays_in_flight_through_a_roll_from_the_last_release():
+    with rolls.running(rolls.earlier_broker()) as brokers:
         with Client(brokers) as client, messaging.Client(client.node["grpcAddress"]) as consumer:
             client.topic("T")
             client.group("g", consumeMessageOrderly=True, retryMaxTimes=1)
@@ -116,9 +93,8 @@ def roll_with_an_ordered_batch(folder, earlier):
             failed, *others = consumer.receive("g", "T", "E2eBroker", invisible_duration=seconds(600)).messages
             ok(consumer.ack("g", *others[:2]))
         for name in brokers.all_nodes:
-            brokers.upgrade(name)
+            brokers.roll(name)
         leader = brokers.await_leader()
-        e2e.await_that("level 18", SOON, lambda: brokers.status(leader)["featureLevel"] >= 18)
         with messaging.Client(brokers.all_nodes[leader]["grpcAddress"]) as consumer:
             ok(consumer.ack("g", others[2]))
             ok(consumer.change_invisible("g", failed, 0))
@@ -127,8 +103,6 @@ def roll_with_an_ordered_batch(folder, earlier):
                 assert attempts(received) == [expected]
                 ok(consumer.ack("g", *received))
             assert consumer.receive("g", "T", "E2eBroker", **SHORT_POLL).messages == []
-    finally:
-        brokers.stop()
 
 
 def test_a_waiting_pull_gets_nothing_after_a_pause():

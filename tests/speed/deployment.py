@@ -44,7 +44,6 @@ class Deployment(Group):
         ports = [node["nameServerPort"] for node in brokers.all_nodes.values()]
         self.name_servers = [f"127.0.0.1:{port}" for port in ports]
         brokers.settings["namesrvAddr"] = ";".join(self.name_servers)
-        brokers.all_serve_grpc = True
 
     def await_route(self) -> None:
         last, tls = f"{TOPIC}-{TOPICS - 1}", self.brokers.tls

@@ -47,7 +47,6 @@ class Group:
     def prepare(self, brokers: configured.Brokers) -> None:
         """Completes the settings before the start."""
         configured.share_name_server(brokers)
-        brokers.all_serve_grpc = True
 
     def measure(self, case: Case, seconds: int) -> Figures:
         """Runs a case after a warm-up."""

@@ -1,13 +1,11 @@
-"""`topic update --queues` goes by offsets at brokers that do not tell what their consumer groups are owed."""
+"""`topic update --queues` goes by offsets at RocketMQ's brokers, which do not tell what consumer groups are owed."""
 
 import json
-import os
 import subprocess
 
 import pytest
 
 import cluster as e2e
-import configured
 import java
 import remoting
 from delivery import SOON
@@ -39,18 +37,6 @@ def shrinks_once_nothing_is_owed(name_server, broker):
     assert (readable, "1 for group billing" in said) == (3, True), said
     commit(2, 1)
     assert shrink(1)[0] == 1
-
-
-@pytest.mark.upgrade
-def test_at_release_0_4_0():
-    with e2e.temporary_folder() as folder:
-        brokers = configured.Brokers(folder, {}, 1)
-        brokers.binary_of = lambda _: os.environ["RAFTMQ_LEVEL_17_BINARY"]
-        try:
-            brokers.start()
-            shrinks_once_nothing_is_owed(brokers.name_server(), brokers.all_nodes["n1"]["address"])
-        finally:
-            brokers.stop()
 
 
 @pytest.mark.release
