@@ -5,6 +5,7 @@ import subprocess
 
 import pytest
 
+import archived
 import cluster as e2e
 import configured
 from certificates import Authority
@@ -13,11 +14,14 @@ from test_secured_commands import Shell
 
 pytestmark = pytest.mark.e2e
 
-ENCODINGS = ["utf-8-sig", "utf-16", "utf-16-be", "utf-32"]
+UPDATE_CONFIG = 25
+MARK = "\ufeff"
+ENCODINGS = ["utf-8-sig", "utf-16-le", "utf-16-be"]
 
 
-def save(path, text, encoding="utf-16"):
-    path.write_text(text, encoding=encoding, newline="\r\n")
+def save(path, text, encoding="utf-16-le"):
+    """Saves as Windows does, where UTF-16 has a byte order mark."""
+    path.write_text(MARK + text if encoding.startswith("utf-16") else text, encoding=encoding, newline="\r\n")
     return path
 
 
@@ -47,7 +51,19 @@ def test_settings_are_the_same_in_every_encoding(tmp_path, encoding):
 def test_a_key_that_was_appended_in_another_encoding_stops_the_start(tmp_path, encodings):
     path = tmp_path / "broker.conf"
     path.write_bytes("brokerName=a\n".encode(encodings[0]) + "authenticationEnabled=true\r\n".encode(encodings[1]))
-    assert "UTF-16" in Shell(HOME=tmp_path).error(f"broker -c {path} -p")
+    assert "zero bytes" in Shell(HOME=tmp_path).error(f"broker -c {path} -p")
+
+
+@pytest.mark.parametrize("server", ["broker", "namesrv"])
+@pytest.mark.parametrize(
+    ("mark", "encoding"),
+    [("", "utf-16-le"), ("", "utf-16-be"), *((mark, f"utf-32-{end}") for mark in ("", MARK) for end in ("le", "be"))],
+)
+def test_utf32_and_utf16_without_a_mark_are_refused(tmp_path, server, mark, encoding):
+    path = tmp_path / "server.conf"
+    path.write_bytes(f"{mark}listenPort=9999\r\n".encode(encoding))
+    said = Shell(HOME=tmp_path).error(f"{server} -c {path} -p")
+    assert "zero bytes" in said and path.name in said, said
 
 
 def test_accounts_certificates_secrets_and_contexts_may_be_in_utf16(tmp_path):
@@ -80,13 +96,24 @@ def test_a_command_warns_if_the_context_in_use_was_edited_away(tmp_path):
     assert 'the context in use, "One", does not exist' in said
 
 
-def test_a_broker_saves_a_key_in_the_encoding_of_its_file():
+def test_a_broker_saves_a_file_in_utf16_as_utf8():
     with configured.running_brokers({"traceOn": "true"}, count=1) as brokers, Client(brokers) as client:
         path = brokers.folder / "n1.conf"
         before = "# 注释\n" + path.read_text()
         save(path, before)
-        client.ok(25, {}, b"traceOn=false")
-        assert path.read_text("utf-16") == before.replace("traceOn=true", "traceOn=false")
+        client.ok(UPDATE_CONFIG, {}, b"traceOn=false")
+        assert path.read_text("utf-8-sig") == before.replace("traceOn=true", "traceOn=false")
+
+
+def test_a_broker_starts_with_a_comment_in_gbk_and_keeps_its_bytes(tmp_path):
+    brokers, path = configured.Brokers(tmp_path, {"traceOn": "true"}, count=1), tmp_path / "n1.conf"
+    before = f"# 注释\n{brokers.properties('n1')}# 结束\n".encode("gbk")
+    path.write_bytes(before)
+    with archived.background(brokers.log_of("n1"), "broker", "-c", path):
+        brokers.await_ready()
+        with Client(brokers) as client:
+            client.ok(UPDATE_CONFIG, {}, b"traceOn=false")
+    assert path.read_bytes() == before.replace(b"traceOn=true", b"traceOn=false")
 
 
 def test_init_extends_a_cluster_whose_files_were_saved_on_windows(tmp_path):
