@@ -61,5 +61,5 @@ def test_rocketmq_gets_the_messages_in_order_and_a_repetition_adds_only_the_new_
         e2e.await_that("the new copies", TIMEOUT, lambda: has(broker.messages()))
 
     e2e.await_that("the route", TIMEOUT, lambda: remoting.master(rocketmq.name_server(), TOPIC))
-    assert "was compressed" in must("consume", TOPIC, "--from", "earliest", "--count", 511, *names).stdout
+    assert "was compressed" in must("consume", TOPIC, "--from", "earliest", "--max", 511, *names).stdout
     assert "billing" not in must("group", "list", *names).stdout

@@ -57,7 +57,7 @@ def test_a_deleted_topic_gets_its_messages_back_in_order(broker):
     assert len(broker.messages("Other")) == 4
     assert (
         "was compressed"
-        in must("consume", TOPIC, "--from", "earliest", "--count", 55, "-n", broker.name_server()).stdout
+        in must("consume", TOPIC, "--from", "earliest", "--max", 55, "-n", broker.name_server()).stdout
     )
     assert not list(broker.folder.parent.glob("raftmq-restore*"))
 

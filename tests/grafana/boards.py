@@ -62,9 +62,7 @@ def is_it_up() -> list[Panel]:
         f"sum by ({BROKER}) ({in_cluster('broker_peer:raftmq_raft_peer_answers:min')} == bool 0)"
         f" or clamp_min({members} - sum by ({BROKER}) ({up}), 0) or sum by ({BROKER}) ({up} == bool 0)"
     )
-    # Brokers of earlier releases report only a full disk.
-    full = f'label_replace({in_cluster("raftmq_disk_full")}, "reason", "DiskFull", "", "")'
-    problems = f"max by ({INSTANCE}, reason) ({in_cluster('raftmq_problem')} or {full}) == 1"
+    problems = f"max by ({INSTANCE}, reason) ({in_cluster('raftmq_problem')}) == 1"
     firing = 'alertstate="firing"'
     of_clusters = in_cluster("ALERTS", firing, 'alertname=~"Raftmq.+"')
     # These two name no cluster. A watch of all namespaces has no namespace either.

@@ -33,15 +33,11 @@ def test_nothing_relies_on_the_label_that_names_kubernetes_clusters():
             "cluster",
             "Problems",
             [
-                'raftmq_disk_full{namespace="prod", instance="old"}',
-                'raftmq_disk_full{namespace="prod", instance="new"}',
-                'raftmq_problem{namespace="prod", instance="new", reason="DiskFull"}',
-                'raftmq_problem{namespace="staging", instance="new", reason="ClockSkew"}',
+                'raftmq_disk_full{namespace="prod", instance="1"}',
+                'raftmq_problem{namespace="prod", instance="1", reason="DiskFull"}',
+                'raftmq_problem{namespace="staging", instance="1", reason="ClockSkew"}',
             ],
-            [
-                '{namespace="prod", instance="old", reason="DiskFull"}',
-                '{namespace="prod", instance="new", reason="DiskFull"}',
-            ],
+            ['{namespace="prod", instance="1", reason="DiskFull"}'],
         ),
         (
             "operator",

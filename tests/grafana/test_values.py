@@ -229,7 +229,6 @@ def of_cluster(platform, failed_over):
     return {
         "Leaders": platform.a.leads() | platform.b.leads() | platform.staging.leads(),
         "Members that do not answer": {"": 1},
-        # Earlier releases report none.
         "Problems": problems or {"none": 0},
         "Alerts": firing | {"prod orders RaftmqDeadLetters": 1},
         "Longest consumer lag": {"": platform.age()},

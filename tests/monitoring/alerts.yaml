@@ -222,7 +222,7 @@ tests:
       - {series: 'raftmq_disk_free_bytes{instance="2", folder="commitlog"}', values: '900-4.2x36'}
       - {series: 'raftmq_disk_size_bytes{instance="3", folder="commitlog"}', values: '1000x36'}
       - {series: 'raftmq_disk_free_bytes{instance="3", folder="commitlog"}', values: '330 325 320 315 310 330 325 320 315 310 330 325 320 315 310 330 325 320 315 310 330 325 320 315 310 330 325 320 315 310 330 325 320 315 310 330 325'}
-      - {series: 'raftmq_disk_full{instance="1"}', values: '0x30 1x6'}
+      - {series: 'raftmq_problem{instance="1", reason="DiskFull"}', values: '0x30 1x6'}
     alert_rule_test:
       - {eval_time: 50m, alertname: RaftmqDiskFilling, exp_alerts: []}
       - eval_time: 2h30m

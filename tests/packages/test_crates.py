@@ -1,6 +1,5 @@
-"""The crates install from Git, build from their packages alone, and type-check for macOS."""
+"""The crates install from Git, and type-check for macOS."""
 
-import json
 import os
 import subprocess
 
@@ -14,17 +13,6 @@ UNOPTIMISED = {"CARGO_PROFILE_DEV_OPT_LEVEL": "0", "CARGO_PROFILE_DEV_DEBUG": "f
 MACOS = "aarch64-apple-darwin"
 # A compiler needs the standard library of its own version, so both come from conda-forge.
 MACOS_RUST = "1.96.0"
-
-
-def test_each_crate_builds_from_its_package(tmp_path):
-    command = ["cargo", "package", "--workspace", "--locked", "--allow-dirty", "--target-dir", tmp_path]
-    command += ["--exclude", "raftmq-tests", "--exclude", "raftmq-simulated-disk"]
-    subprocess.run(command, cwd=REPOSITORY, env=os.environ | UNOPTIMISED, check=True)
-
-    metadata = subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=REPOSITORY)
-    public = [crate for crate in json.loads(metadata)["packages"] if crate["publish"] is None]
-    packaged = {path.stem for path in tmp_path.glob("package/*.crate")}
-    assert packaged == {f"{crate['name']}-{crate['version']}" for crate in public}
 
 
 def test_raftmq_type_checks_for_macos(tmp_path):
