@@ -20,7 +20,7 @@ spec:
   #   - name: broker-a
   #   - name: broker-b
   # image:
-  #   name: registry.example/raftmq:0.1.0
+  #   name: registry.example/raftmq:0.7.0
   # tls: {}                    # clients must use TLS; see production.yaml
   # auth: {}                   # clients must sign in
   # deletionProtection: true   # it cannot be deleted
