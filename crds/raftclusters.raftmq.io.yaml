@@ -281,7 +281,7 @@ spec:
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: image.name must be an image name without spaces, such as registry.example/raftmq:0.1.0
+                    - message: image.name must be an image name without spaces, such as registry.example/raftmq:0.7.0
                       rule: self.matches('^[^ \t\n]+$')
                   pullPolicy:
                     description: When a node pulls an image.

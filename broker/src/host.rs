@@ -6,7 +6,7 @@ use raftmq_host::{
     clock::{Clock, SystemClock},
     net::{Net, TcpNet},
 };
-use raftmq_http::AdminOps;
+use raftmq_http::Admin;
 use raftmq_store::{Disk, RealDisk};
 use tokio::sync::watch;
 
@@ -20,7 +20,7 @@ pub struct Host {
     /// Disk that holds the data folder.
     pub disk: Arc<dyn Disk>,
     /// Receives the broker's admin operations once it serves.
-    pub admin: watch::Sender<Option<Arc<dyn AdminOps>>>,
+    pub admin: watch::Sender<Option<Arc<Admin>>>,
 }
 
 impl Debug for Host {

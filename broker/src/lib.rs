@@ -8,6 +8,4 @@ mod run;
 #[cfg(test)]
 mod tests;
 
-pub use run::{
-    RunError, open_other_survivor, open_survivor, run_broker, run_broker_on, run_namesrv,
-};
+pub use run::{RunError, open_other_survivor, open_survivor, run_broker, run_namesrv};

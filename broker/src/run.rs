@@ -5,6 +5,7 @@ mod disk_threads;
 mod error;
 #[cfg(test)]
 mod errors_test;
+mod floor;
 mod folders;
 mod grpc_port;
 mod import;
@@ -32,7 +33,7 @@ use raftmq_host::{
     net::{Listener, Net, TcpNet},
     process::blocking,
 };
-use raftmq_http::{AdminOps, StartupServer, console};
+use raftmq_http::{Admin, StartupServer};
 use raftmq_maintenance::retention::disk_space;
 use raftmq_namesrv::Routes;
 use raftmq_node::{Node, access::Authorizer};
@@ -98,22 +99,11 @@ pub async fn run_namesrv(
     Ok(raftmq_namesrv::serve(config, Arc::new(TcpNet), shutdown).await?)
 }
 
-/// Runs a broker until `shutdown` turns true.
+/// Runs a broker on `host` until `shutdown` turns true.
 ///
 /// # Errors
 /// When the data folder or a port cannot be used, or a server breaks.
 pub async fn run_broker(
-    config: BrokerConfig,
-    shutdown: watch::Receiver<bool>,
-) -> Result<(), RunError> {
-    run_broker_on(Host::of_this_machine(), config, shutdown).await
-}
-
-/// Like [`run_broker`], on the given host.
-///
-/// # Errors
-/// When the data folder or a port cannot be used, or a server breaks.
-pub async fn run_broker_on(
     host: Host,
     config: BrokerConfig,
     shutdown: watch::Receiver<bool>,
@@ -121,7 +111,7 @@ pub async fn run_broker_on(
     Box::pin(run_authorized(host, None, config, shutdown)).await
 }
 
-/// Like [`run_broker_on`], with other access rules than those of the configuration.
+/// Like [`run_broker`], with other access rules than those of the configuration.
 pub(crate) async fn run_authorized(
     mut host: Host,
     authorizer: Option<Arc<dyn Authorizer>>,
@@ -190,6 +180,7 @@ async fn start_and_serve(
         http.iter()
             .for_each(|http| http.report(StartupServer::FIRST_STEP));
     }
+    floor::check(&config, &disk).await?;
     rival::recall(&config, &disk).await?;
     let settled = role::begin(&mut config, &disk, &net, tls.outgoing(&net), clock.now_ms());
     let settled = Box::pin(settled);
@@ -263,10 +254,10 @@ async fn start_and_serve(
         long_poll,
         part,
     };
-    let broker = Broker::with_tls(parts, Arc::clone(tls));
+    let broker = Broker::new(parts, Arc::clone(tls));
     forwards.begin(&broker);
     host.admin
-        .send_replace(Some(Arc::new(raftmq_http::Admin::local(&broker))));
+        .send_replace(Some(Arc::new(Admin::local(&broker))));
     serve_until(
         broker,
         (tls.outgoing(&net), net),
@@ -426,14 +417,14 @@ async fn serve_http(
     closing: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
     let metrics = Arc::clone(&broker.metrics);
-    let admin: Arc<dyn AdminOps> = Arc::new(raftmq_http::Admin::local(&broker));
+    let admin = Arc::new(Admin::local(&broker));
     let tls = tls::of_http_port(&broker.config(), &broker.tls);
     let pages = if broker.config().console_enable {
-        console::router(broker, closing.clone())
+        raftmq_console::router(broker, closing.clone())
     } else {
         Router::new()
     };
-    Ok(raftmq_http::serve_with_tls(listener, tls, Some(admin), pages, metrics, closing).await?)
+    Ok(raftmq_http::serve(listener, tls, admin, pages, metrics, closing).await?)
 }
 
 /// Transfers the leadership, if this node has it, and waits for the outcome of pending proposals. The new

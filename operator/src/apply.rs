@@ -2,31 +2,31 @@
 //! written. Children that are no longer wanted are garbage-collected with their owner; the few that must go earlier are
 //! deleted by steps (see `steps`) and, for NetworkPolicies, here.
 
-use std::collections::HashMap;
-use std::fmt::Debug;
-use std::future::Future;
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::{collections::HashMap, fmt::Debug, future::Future, time::Duration};
 
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::api::{DynamicObject, Patch, PatchParams};
-use kube::core::NamespaceResourceScope;
-use kube::{Api, Client, Resource, ResourceExt as _};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use kube::{
+    Api, Client, Resource, ResourceExt as _,
+    api::{DynamicObject, Patch, PatchParams},
+    core::NamespaceResourceScope,
+};
+use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use thiserror::Error;
 use tokio::time::timeout;
 
-use crate::admission::{Admission, changes_pods};
-use crate::brokers::{BrokerError, Keyring};
-use crate::build::{Desired, hash_of};
-use crate::metrics::Metrics;
-use crate::names::{GroupId, LABEL_GROUP, MANAGER_CLUSTER};
-use crate::observe::{ChildKey, World};
-use crate::plan::{Step, other_owner};
-use crate::steps;
-use crate::validate::ValidCluster;
+use crate::{
+    admission::{Admission, changes_pods},
+    brokers::{BrokerError, Keyring},
+    build::{Desired, hash_of},
+    metrics::Metrics,
+    names::{GroupId, LABEL_GROUP, MANAGER_CLUSTER},
+    observe::{ChildKey, World},
+    plan::{Step, other_owner},
+    steps,
+    validate::ValidCluster,
+};
 
 /// Longest wait for one call of the API server. It answers in milliseconds. A node that has vanished never answers, and
 /// TCP alone would keep waiting for a quarter of an hour while the lease is renewed over another connection.
@@ -302,8 +302,8 @@ impl Applier {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, Settled>> {
-        self.same.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<String, Settled>> {
+        self.same.lock()
     }
 
     /// Deletes the `NetworkPolicy` of a group if it still has this uid.
@@ -327,7 +327,7 @@ impl Applier {
     /// # Errors
     /// Fails when a broker or the API server refuses or does not answer.
     pub async fn take(&self, step: &Step, metrics: &Metrics) -> Result<(), ApplyError> {
-        steps::take_with(&self.client, &self.keyring, step, metrics).await
+        steps::take(&self.client, &self.keyring, step, metrics).await
     }
 
     /// Like [`Self::take`], but stops no broker whose successor would not be admitted.

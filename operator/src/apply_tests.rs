@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::body::to_bytes;
-use axum::extract::Request;
-use axum::http::StatusCode;
+use axum::{Router, body::to_bytes, extract::Request, http::StatusCode};
 
 use super::*;
-use crate::build;
-use crate::validate::tests::{defaults, resource};
-use crate::validate::validate;
+use crate::{
+    build,
+    validate::{
+        tests::{defaults, resource},
+        validate,
+    },
+};
 
 enum Answer {
     Refusal,
@@ -34,7 +35,7 @@ async fn apply_with(
     let noted = Arc::clone(&asked);
     let server: Router = Router::new().fallback(move |request: Request| {
         let name = request.uri().path().rsplit('/').next().unwrap();
-        noted.lock().unwrap().push(name.to_owned());
+        noted.lock().push(name.to_owned());
         let answer = answer(name);
         async move {
             match answer {
@@ -48,7 +49,7 @@ async fn apply_with(
     let metrics = Metrics::new();
     let written = applier.apply_all(cluster, objects, &world, &metrics);
     let refused = written.await.unwrap().refused;
-    let asked = asked.lock().unwrap().clone();
+    let asked = asked.lock().clone();
     (refused.iter().map(ApplyError::reason).collect(), asked)
 }
 

@@ -3,20 +3,26 @@
 //!
 //! A cache that is not listed or not followed has a [`Gap`]: what it lacks is unknown, not absent.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fmt::Debug;
-use std::mem::{discriminant, take};
-use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    fmt::Debug,
+    mem::{discriminant, take},
+    sync::Arc,
+    time::Duration,
+};
 
-use kube::Resource;
-use kube::core::error_boundary::InvalidObject;
-use kube::runtime::reflector::{ObjectRef, Store};
-use tokio::sync::watch;
-use tokio::time::Instant;
+use kube::{
+    Resource,
+    core::error_boundary::InvalidObject,
+    runtime::reflector::{ObjectRef, Store},
+};
+use parking_lot::RwLock;
+use tokio::{sync::watch, time::Instant};
 
-use crate::names::LABEL_CLUSTER;
-use crate::streams::{RETRY_MAX, label};
+use crate::{
+    names::LABEL_CLUSTER,
+    streams::{RETRY_MAX, label},
+};
 
 /// How long a watch must be refused before a status says so. An API server that starts refuses for a moment.
 const REFUSAL_GRACE: Duration = Duration::from_secs(8);
@@ -247,13 +253,13 @@ pub(crate) struct Members(Arc<RwLock<HashMap<Owner, BTreeSet<String>>>>);
 
 impl Members {
     fn of(&self, namespace: &str, cluster: &str) -> BTreeSet<String> {
-        let members = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let members = self.0.read();
         let owner = (namespace.to_owned(), cluster.to_owned());
         members.get(&owner).cloned().unwrap_or_default()
     }
 
-    fn write(&self) -> std::sync::RwLockWriteGuard<'_, HashMap<Owner, BTreeSet<String>>> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    fn write(&self) -> parking_lot::RwLockWriteGuard<'_, HashMap<Owner, BTreeSet<String>>> {
+        self.0.write()
     }
 
     /// Adds an object. Ignores objects without a cluster label.
@@ -294,8 +300,7 @@ fn place<K: Resource>(object: &K) -> Option<(Owner, String)> {
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1::ConfigMap;
-    use kube::runtime::reflector;
-    use kube::runtime::watcher::Event;
+    use kube::runtime::{reflector, watcher::Event};
     use serde_json::json;
 
     use super::*;

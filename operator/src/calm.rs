@@ -3,14 +3,19 @@
 //! something else that keeps moving the leader back. How long a pod has been away decides whether its member may be
 //! replaced.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::{Duration, Instant},
+};
 
-use crate::endpoints::{BrokerState, GroupView};
-use crate::names::GroupId;
-use crate::observe::{PodFacts, World};
-use crate::validate::ValidCluster;
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::{
+    endpoints::{BrokerState, GroupView},
+    names::GroupId,
+    observe::{PodFacts, World},
+    validate::ValidCluster,
+};
 
 /// How long a leader must have been stable before the operator moves it, doubled with each move. After this time a roll
 /// is over and clients have settled.
@@ -103,7 +108,7 @@ pub struct LeaderTenures(Mutex<HashMap<GroupId, LeaderTenure>>);
 
 impl LeaderTenures {
     fn lock(&self) -> MutexGuard<'_, HashMap<GroupId, LeaderTenure>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds to the world of a cluster which leaders may be moved, which groups have settled in a term, and for how long

@@ -1,26 +1,30 @@
 //! `raftmq-operator check`, which `helm test` runs with the operators' service account. It checks that the installed
 //! definitions match this release, that the account has its rights, and that an operator renews the lease.
 
-use std::io::{self, Write as _};
-use std::time::Duration;
+use std::{
+    io::{self, Write as _},
+    time::Duration,
+};
 
 use axum::http::Request;
-use k8s_openapi::api::authorization::v1::{
-    ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,
+use k8s_openapi::api::{
+    authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec},
+    coordination::v1::Lease,
+    rbac::v1::PolicyRule,
 };
-use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::rbac::v1::PolicyRule;
-use kube::api::PostParams;
-use kube::config::InferConfigError;
-use kube::{Api, Client, Config, CustomResourceExt as _};
+use kube::{
+    Api, Client, Config, CustomResourceExt as _, api::PostParams, config::InferConfigError,
+};
 use serde_json::Value;
 use thiserror::Error;
 use tokio::time::sleep;
 
-use crate::apply::{ApplyError, answered};
-use crate::cli::InstallationArgs;
-use crate::crd::{RaftBackup, RaftCluster, RaftGroup, RaftTopic, RaftUser};
-use crate::streams::Scope;
+use crate::{
+    apply::{ApplyError, answered},
+    cli::InstallationArgs,
+    crd::{RaftBackup, RaftCluster, RaftGroup, RaftTopic, RaftUser},
+    streams::Scope,
+};
 
 /// The rules that the chart gives the operators. The file is a link into the chart, which `cargo package` follows.
 const RULES: &str = include_str!("rules.yaml");
@@ -229,9 +233,10 @@ async fn lease(client: &Client, namespace: &str, name: &str) -> Result<Option<St
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use axum::{Router, body::to_bytes};
+    use parking_lot::Mutex;
     use serde_json::json;
 
     use super::*;
@@ -246,7 +251,7 @@ mod tests {
                 if request.method() == "GET" {
                     return schemas;
                 }
-                *counted.lock().unwrap() += 1;
+                *counted.lock() += 1;
                 let body = to_bytes(request.into_body(), usize::MAX).await.unwrap();
                 let mut review: Value = serde_json::from_slice(&body).unwrap();
                 let text = review["spec"].to_string();
@@ -263,7 +268,7 @@ mod tests {
         let (client, asked) = client(&json!({}), &["\"resize\"", "\"evil\""]);
         let two = Scope::of(&["good".to_owned(), "evil".to_owned()]);
         let missing = rights(&client, &two).await.unwrap();
-        let all = *asked.lock().unwrap() / 2;
+        let all = *asked.lock() / 2;
         assert!(all > 40, "{all}");
         assert_eq!(missing.len(), all + 1);
         assert_eq!(

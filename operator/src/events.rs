@@ -3,20 +3,22 @@
 //! kube's recorder merges all Events with the same reason, so that a later one shows the text of an earlier one. Here,
 //! the same text is only repeated after a while, and a different text becomes a new Event.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use k8s_openapi::api::events::v1::Event;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
-use k8s_openapi::jiff::Timestamp;
-use kube::api::PostParams;
-use kube::{Api, Client, Resource, ResourceExt as _};
+use k8s_openapi::{
+    api::events::v1::Event,
+    apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta},
+    jiff::Timestamp,
+};
+use kube::{Api, Client, Resource, ResourceExt as _, api::PostParams};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::apply::API_TIMEOUT;
-use crate::names::OPERATOR;
-use crate::plan::Notice;
+use crate::{apply::API_TIMEOUT, names::OPERATOR, plan::Notice};
 
 /// Longest note that the API server accepts. Unit: bytes.
 const NOTE_BYTES_MAX: usize = 1024;
@@ -114,7 +116,7 @@ fn is_news(
     note: &str,
     now: Instant,
 ) -> bool {
-    let mut said = said.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut said = said.lock();
     let is_repeated = said
         .get(&about)
         .is_some_and(|(text, at)| text == note && now.duration_since(*at) < REPEATED_AFTER);

@@ -1,13 +1,15 @@
 //! The log of a running operator. One thread writes to standard error, and nothing waits for it: when its reader is
 //! stuck, lines are dropped and counted.
 
-use std::backtrace::{Backtrace, BacktraceStatus};
-use std::io::{self, IsTerminal as _, Write};
-use std::mem::take;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread;
-use std::time::Duration;
+use std::{
+    backtrace::{Backtrace, BacktraceStatus},
+    io::{self, IsTerminal as _, Write},
+    mem::take,
+    thread,
+    time::Duration,
+};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tracing_subscriber::EnvFilter;
 
 use crate::cli::LogFormat;
@@ -94,16 +96,15 @@ impl Queue {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits for text and writes it. Returns the number of lines that were dropped since the last call.
     fn write_next(&self, output: &mut impl Write) -> u64 {
         let text = {
-            let state = self
-                .changed
-                .wait_while(self.lock(), |state| state.waiting.is_empty());
-            let mut state = state.unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.lock();
+            self.changed
+                .wait_while(&mut state, |state| state.waiting.is_empty());
             state.is_writing = true;
             take(&mut state.waiting)
         };
@@ -122,7 +123,7 @@ impl Queue {
         state.waiting.extend_from_slice(last_words.as_bytes());
         self.changed.notify_all();
         let is_busy = |state: &mut State| state.is_writing || !state.waiting.is_empty();
-        drop(self.changed.wait_timeout_while(state, limit, is_busy));
+        self.changed.wait_while_for(&mut state, is_busy, limit);
     }
 }
 

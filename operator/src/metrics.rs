@@ -5,25 +5,18 @@ mod groups;
 mod process;
 mod resources;
 
-use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError, Weak};
-use std::time::Duration;
+use std::{collections::HashMap, sync::Weak, time::Duration};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use prometheus::core::Collector;
+use parking_lot::Mutex;
 use prometheus::{
     HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-    TextEncoder,
+    TextEncoder, core::Collector,
 };
 
-use crate::endpoints::GroupView;
-use crate::names::GroupId;
-
 pub(crate) use self::resources::{ClusterResource, ResourceSource};
-
-use self::groups::GroupMetrics;
-use self::process::ProcessMetrics;
-use self::resources::ResourceMetrics;
+use self::{groups::GroupMetrics, process::ProcessMetrics, resources::ResourceMetrics};
+use crate::{endpoints::GroupView, names::GroupId};
 
 /// Prefix of all names.
 const NAMESPACE: &str = "raftmq_operator";
@@ -363,8 +356,8 @@ impl Metrics {
         }
     }
 
-    fn shown(&self) -> std::sync::MutexGuard<'_, HashMap<(String, String), Vec<Shown>>> {
-        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
+    fn shown(&self) -> parking_lot::MutexGuard<'_, HashMap<(String, String), Vec<Shown>>> {
+        self.shown.lock()
     }
 }
 

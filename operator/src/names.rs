@@ -71,8 +71,6 @@ pub const ANNOTATION_TLS: &str = "raftmq.io/tls";
 pub const ANNOTATION_AUTH: &str = "raftmq.io/auth";
 /// Annotation of the ConfigMap with the node ids: revision of the Secrets, so that kubelets are made to refresh them.
 pub const ANNOTATION_SECRETS: &str = "raftmq.io/secrets";
-/// Annotation of the ConfigMap with the node ids: the last image whose brokers reported that they know the access port.
-pub(crate) const ANNOTATION_ACCESS_IMAGE: &str = "raftmq.io/access-port-image";
 /// Annotation of a `RaftCluster`: each new value renews the certificates from the operator's CA.
 pub const ANNOTATION_RENEW: &str = "raftmq.io/renew-certificates";
 /// Annotation of a `RaftCluster`: each new value replaces the operator's CA.

@@ -192,6 +192,8 @@ pub struct World {
     pub settled: BTreeSet<String>,
     /// Added by `secrets`.
     pub secrets: Secrets,
+    /// Added by [`diagnose`].
+    pub(crate) diagnostics: Diagnostics,
 }
 
 /// Observes one cluster.
@@ -254,6 +256,7 @@ pub fn observe(
         children.insert(key, serde_json::to_value(&**slice)?);
     }
     Ok(World {
+        diagnostics: Diagnostics::default(),
         groups: worlds(&cluster.groups),
         former: worlds(&cluster.former),
         children,

@@ -2,12 +2,14 @@
 //! undoing each other's work, and restart the brokers each time. The one that wrote the status first keeps the resource
 //! for as long as its lease is renewed.
 
-use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, Client};
+use parking_lot::Mutex;
 
 use crate::apply::answered;
 
@@ -83,8 +85,8 @@ impl Owner {
         }
     }
 
-    fn others(&self) -> std::sync::MutexGuard<'_, HashMap<String, Seen>> {
-        self.others.lock().unwrap_or_else(PoisonError::into_inner)
+    fn others(&self) -> parking_lot::MutexGuard<'_, HashMap<String, Seen>> {
+        self.others.lock()
     }
 }
 

@@ -1,38 +1,50 @@
 //! Runs the four steps for one resource at a time: observe, validate, plan, apply. Only the operator that holds the
 //! lease does this; anything that must not happen twice has its own guard.
 
-use std::collections::HashMap;
-use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashMap,
+    convert::Infallible,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream};
-use futures::{FutureExt as _, StreamExt as _};
+use futures::{
+    FutureExt as _, StreamExt as _,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
 use k8s_openapi::jiff::Timestamp;
-use kube::ResourceExt as _;
-use kube::runtime::controller::{self, Action, Error as ControllerError};
-use kube::runtime::reflector::{ObjectRef, Store};
+use kube::{
+    ResourceExt as _,
+    runtime::{
+        controller::{self, Action, Error as ControllerError},
+        reflector::{ObjectRef, Store},
+    },
+};
+use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::{broadcast, watch};
 
-use crate::apply::{Applier, ApplyError, Written};
-use crate::brokers::Keyring;
-use crate::calm::LeaderTenures;
-use crate::crd::{RaftCluster, RaftClusterStatus};
-use crate::endpoints::{Views, awaits_first_reports};
-use crate::events::Events;
-use crate::metrics::Metrics;
-use crate::observe::{Diagnostics, World, diagnose};
-use crate::owner::Owner;
-use crate::plan::{Failure, Input, Notice, Plan, Step, plan_diagnosed, plan_invalid};
-use crate::refusals::Refusals;
-use crate::restores::Restores;
-use crate::secrets::SecretStore;
-use crate::streams::{Caches, Guarded, Signal, Signals};
-use crate::topics::Topics;
-use crate::validate::{Defaults, Invalid, ValidCluster, validate};
-use crate::{forget, stranded};
+use crate::{
+    apply::{Applier, ApplyError, Written},
+    brokers::Keyring,
+    calm::LeaderTenures,
+    crd::{RaftCluster, RaftClusterStatus},
+    endpoints::{Views, awaits_first_reports},
+    events::Events,
+    forget,
+    metrics::Metrics,
+    observe::{World, diagnose},
+    owner::Owner,
+    plan::{Failure, Input, Notice, Plan, Step, plan, plan_invalid},
+    refusals::Refusals,
+    restores::Restores,
+    secrets::SecretStore,
+    stranded,
+    streams::{Caches, Guarded, Signal, Signals},
+    topics::Topics,
+    validate::{Defaults, Invalid, ValidCluster, validate},
+};
 
 /// Number of resources that are reconciled concurrently. A pass takes milliseconds; the limit only matters when brokers
 /// are slow to answer, for example while forming a group.
@@ -119,20 +131,16 @@ pub struct Context {
 }
 
 impl Context {
-    fn failures(&self) -> std::sync::MutexGuard<'_, HashMap<(String, String), u32>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+    fn failures(&self) -> parking_lot::MutexGuard<'_, HashMap<(String, String), u32>> {
+        self.failures.lock()
     }
 
-    fn buildable(&self) -> std::sync::MutexGuard<'_, HashMap<(String, String), ValidCluster>> {
-        self.buildable
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    fn buildable(&self) -> parking_lot::MutexGuard<'_, HashMap<(String, String), ValidCluster>> {
+        self.buildable.lock()
     }
 
-    fn failed_steps(&self) -> std::sync::MutexGuard<'_, HashMap<(String, String), Vec<Failure>>> {
-        self.failed_steps
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    fn failed_steps(&self) -> parking_lot::MutexGuard<'_, HashMap<(String, String), Vec<Failure>>> {
+        self.failed_steps.lock()
     }
 
     /// Takes the step of a plan, if there is one. A refusal becomes part of the next status.
@@ -358,13 +366,14 @@ async fn pass(
     };
     let (caches, views) = (&context.caches, &context.views);
     let is_early = awaits_first_reports(caches, views, &valid.namespace, &valid.name);
-    let (mut world, diagnostics) = diagnose(&valid, caches, views)?;
+    let mut world = diagnose(&valid, caches, views)?;
     // If that lasts, `stale` writes the status.
-    if is_early || diagnostics.holds() {
+    if is_early || world.diagnostics.holds() {
         return Ok(Action::requeue(UNKNOWN_AGAIN));
     }
     stranded::note(&context.topics.client, &context.caches, &valid, &mut world).await;
     context.calm.note(&valid, &mut world);
+    let diagnostics = world.diagnostics.clone();
     context.refusals.note(&valid, &mut world).await;
     context.secrets.note(&valid, before, &mut world).await;
     // An invalid specification may be meant to name another archive.
@@ -373,16 +382,8 @@ async fn pass(
         restores.note(keyring, &valid, before, &mut world).await;
     }
     let invalid = invalid.as_ref();
-    let (mut plan, refused) = Box::pin(plan_and_apply(
-        &valid,
-        invalid,
-        before,
-        world,
-        &diagnostics,
-        now,
-        context,
-    ))
-    .await?;
+    let (mut plan, refused) =
+        Box::pin(plan_and_apply(&valid, invalid, before, world, now, context)).await?;
     context
         .restores
         .note_left_out(&valid, before, &mut plan.status);
@@ -424,7 +425,6 @@ async fn plan_and_apply(
     invalid: Option<&Invalid>,
     status: &RaftClusterStatus,
     mut world: World,
-    diagnostics: &Diagnostics,
     now: Timestamp,
     context: &Context,
 ) -> Result<(Plan, Option<ApplyError>), ReconcileError> {
@@ -441,7 +441,7 @@ async fn plan_and_apply(
             failures: &failures,
             now,
         };
-        let plan_now = plan_diagnosed(input, diagnostics)?;
+        let plan_now = plan(input)?;
         let written = context
             .applier
             .apply_all(cluster, &plan_now.apply, &world, &context.metrics)
@@ -477,7 +477,7 @@ async fn plan_and_apply(
             refused: &texts,
             ..input
         };
-        let told = plan_diagnosed(input, diagnostics)?;
+        let told = plan(input)?;
         return Ok((told, refused.into_iter().next()));
     }
 }

@@ -3,21 +3,26 @@
 //!
 //! A bucket that is down makes a call last for many seconds. So calls run beside the passes, which use the last answer.
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::Duration,
+};
 
-use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, timeout_at},
+};
 
-use crate::brokers::archive::survey_archive;
-use crate::brokers::{BrokerError, Keyring, Target};
-use crate::crd::{GROUPS_MAX, RaftClusterStatus, RestorePhase, RestoreStatus};
-use crate::endpoints::BrokerState;
-use crate::names::GroupId;
-use crate::observe::{ArchiveLookup, World};
-use crate::plan::restore::to_ask;
-use crate::validate::ValidCluster;
+use crate::{
+    brokers::{BrokerError, Keyring, Target, archive::survey_archive},
+    crd::{GROUPS_MAX, RaftClusterStatus, RestorePhase, RestoreStatus},
+    endpoints::BrokerState,
+    names::GroupId,
+    observe::{ArchiveLookup, World},
+    plan::restore::to_ask,
+    validate::ValidCluster,
+};
 
 /// How long a pass waits for the calls that it has started.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -130,7 +135,7 @@ impl Restores {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<(String, String), Calls>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

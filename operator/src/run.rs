@@ -3,37 +3,38 @@
 //! Watches, the fast path, the lease and the HTTP port run on every replica; the reconciler runs while the lease is
 //! held. If a part that should never end does end, the process exits and Kubernetes restarts it.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use futures::stream::FuturesUnordered;
-use futures::{StreamExt as _, future};
+use futures::{StreamExt as _, future, stream::FuturesUnordered};
 use kube::{Client, Config};
 use thiserror::Error;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::watch,
+    task::JoinSet,
+};
 
-use crate::apply::Applier;
-use crate::backups;
-use crate::calm::LeaderTenures;
-use crate::cli::RunArgs;
-use crate::endpoints::{Supervisor, Views};
-use crate::events::Events;
-use crate::http::{Health, serve};
-use crate::lease::LeaseLock;
-use crate::metrics::Metrics;
-use crate::owner::Owner;
-use crate::reconcile::{self, Context};
-use crate::refusals::Refusals;
-use crate::restores::Restores;
-use crate::secrets::SecretStore;
-use crate::stale;
-use crate::standby;
-use crate::streams::{self, Caches, Scope, Signals};
-use crate::topics::{self, Topics};
-use crate::users;
-use crate::validate::Defaults;
+use crate::{
+    apply::Applier,
+    backups,
+    calm::LeaderTenures,
+    cli::RunArgs,
+    endpoints::{Supervisor, Views},
+    events::Events,
+    http::{Health, serve},
+    lease::LeaseLock,
+    metrics::Metrics,
+    owner::Owner,
+    reconcile::{self, Context},
+    refusals::Refusals,
+    restores::Restores,
+    secrets::SecretStore,
+    stale, standby,
+    streams::{self, Caches, Scope, Signals},
+    topics::{self, Topics},
+    users,
+    validate::Defaults,
+};
 
 /// Longest wait for the API server to accept a connection; kube's own is 30 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -159,9 +160,9 @@ fn start(
             resync: Duration::from_secs(arguments.resync_seconds),
             scope,
         },
-        failures: std::sync::Mutex::default(),
-        buildable: std::sync::Mutex::default(),
-        failed_steps: std::sync::Mutex::default(),
+        failures: parking_lot::Mutex::default(),
+        buildable: parking_lot::Mutex::default(),
+        failed_steps: parking_lot::Mutex::default(),
         calm: LeaderTenures::default(),
     };
     (Arc::new(context), signals)

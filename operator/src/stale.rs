@@ -99,9 +99,9 @@ fn health(
     let Ok(cluster) = validate(resource, &context.defaults) else {
         return Ok(None);
     };
-    let (world, diagnostics) = diagnose(&cluster, &context.caches, &context.views)?;
+    let world = diagnose(&cluster, &context.caches, &context.views)?;
     let hides_brokers = |gap: &Gap| gap.is_of::<Pod>() || gap.is_of::<StatefulSet>();
-    if diagnostics.gaps.iter().any(hides_brokers) {
+    if world.diagnostics.gaps.iter().any(hides_brokers) {
         return Ok(None);
     }
     let input = Input {
@@ -113,5 +113,5 @@ fn health(
         failures: &[],
         now,
     };
-    plan_health(input, &diagnostics).map(Some)
+    plan_health(input).map(Some)
 }

@@ -55,8 +55,9 @@ async fn look(guarded: &Guarded, context: &Context) -> Result<(), ReconcileError
         return Ok(());
     }
     let (caches, views) = (&context.caches, &context.views);
-    let (mut world, diagnostics) = diagnose(&cluster, caches, views)?;
-    if diagnostics.holds() || awaits_first_reports(caches, views, &cluster.namespace, &cluster.name)
+    let mut world = diagnose(&cluster, caches, views)?;
+    if world.diagnostics.holds()
+        || awaits_first_reports(caches, views, &cluster.namespace, &cluster.name)
     {
         return Ok(());
     }
@@ -70,6 +71,6 @@ async fn look(guarded: &Guarded, context: &Context) -> Result<(), ReconcileError
         failures: &[],
         now: Timestamp::now(),
     };
-    let plan = plan_health(input, &diagnostics)?;
+    let plan = plan_health(input)?;
     report(guarded, resource, status, &plan, context).await
 }

@@ -32,16 +32,8 @@ use crate::names::{
 };
 use crate::plan::{Leftover, LeftoverKind, Step};
 
-/// Carries out a step in a cluster without TLS and authentication.
-///
-/// # Errors
-/// Fails when a broker or the API server refuses or does not answer.
-pub async fn take(client: &Client, step: &Step, metrics: &Metrics) -> Result<(), ApplyError> {
-    take_with(client, &Keyring::default(), step, metrics).await
-}
-
 /// Carries out a step.
-pub(crate) async fn take_with(
+pub(crate) async fn take(
     client: &Client,
     keyring: &Keyring,
     step: &Step,

@@ -1,8 +1,9 @@
 //! Tests of the requests that steps make to the API server.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::{Router, body::to_bytes, extract::Request, http::StatusCode};
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -63,12 +64,18 @@ async fn carry_out(
             };
             let body = serde_json::from_slice(&body).unwrap_or_default();
             let query = query.unwrap_or_default().to_owned();
-            noted.lock().unwrap().push((method, query, body));
+            noted.lock().push((method, query, body));
             answer
         }
     });
-    let done = take(&Client::new(server, "n"), step, &Metrics::new()).await;
-    let asked = asked.lock().unwrap().clone();
+    let done = take(
+        &Client::new(server, "n"),
+        &Keyring::default(),
+        step,
+        &Metrics::new(),
+    )
+    .await;
+    let asked = asked.lock().clone();
     (done, asked)
 }
 

@@ -220,10 +220,6 @@ fn nothing_may_contradict_tls_and_auth() {
     let volume = json!({"spec": {"volumes": [{"name": "raftmq-auth"}]}});
     for (mut spec, words) in [
         (
-            json!({"auth": {}, "config": {"raftFeatureLevelMax": "4"}}),
-            "no user can exist",
-        ),
-        (
             json!({"tls": {}, "config": {"useTLS": "false"}}),
             "useTLS: is decided by spec.tls",
         ),

@@ -241,7 +241,7 @@ fn a_leader_whose_clock_is_overruled_hands_over() {
 /// Below level 7 a leader that starts with a wrong clock stamps by it, as every earlier release did.
 #[test]
 fn times_that_go_back_in_the_log_delete_no_earlier_message() {
-    let mut bed = Bed::new(3, 3, 0, "raftFeatureLevelMax=6");
+    let mut bed = Bed::new(3, 3, 0, "");
     bed.send(10);
     bed.restart([0], -5 * DAY_MS);
     // At first it stamps by its newest message.

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use raftmq_http::AdminOps;
+use raftmq_http::Admin;
 use raftmq_remoting::{
     RemotingCommand, RequestCode,
     body::{self, ConsumerData, ConsumerListByGroup, HeartbeatData},
@@ -126,7 +126,7 @@ impl Bed {
         &self,
         at: usize,
         ms: u64,
-        work: impl FnOnce(Arc<dyn AdminOps>) -> T,
+        work: impl FnOnce(Arc<Admin>) -> T,
     ) {
         self.cluster.nodes[at].administrate(|admin| {
             let work = work(admin);

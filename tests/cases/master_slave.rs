@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_config::BrokerRole;
-use raftmq_http::{AdminError, AdminOps};
+use raftmq_http::{Admin, AdminError};
 use raftmq_telemetry::status::RaftRole;
 use raftmq_tests::sim::{
     client::{Client, Pulled},
@@ -120,7 +120,7 @@ impl Trio {
 
     /// Promotes the first slave without its master.
     fn promote(&mut self) -> Option<Result<bool, AdminError>> {
-        let promote = |admin: Arc<dyn AdminOps>| async move { admin.promote(true).await };
+        let promote = |admin: Arc<Admin>| async move { admin.promote(true).await };
         self.cluster.ask(1, ALONE_MS, promote)
     }
 

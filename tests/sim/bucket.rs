@@ -392,6 +392,10 @@ impl Bucket for SimBucket {
             answer(fate, ()).await
         })
     }
+
+    fn folders(&self, _folder: String) -> BoxFuture<'_, io::Result<Vec<String>>> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
 }
 
 #[cfg(test)]

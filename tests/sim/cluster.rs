@@ -13,7 +13,7 @@ use std::{
 };
 
 use raftmq_host::net::Net;
-use raftmq_http::AdminOps;
+use raftmq_http::Admin;
 use tokio::{runtime::Runtime, time::Instant};
 
 use super::{
@@ -269,7 +269,7 @@ impl Cluster {
         &mut self,
         at: usize,
         most_ms: u64,
-        work: impl FnOnce(Arc<dyn AdminOps>) -> F,
+        work: impl FnOnce(Arc<Admin>) -> F,
     ) -> Option<T>
     where
         T: Send + 'static,

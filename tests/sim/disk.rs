@@ -381,6 +381,14 @@ impl Disk for SimDisk {
             path: path.to_owned(),
         }))
     }
+
+    fn is_out_of_inodes(&self, _path: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    fn file_id(&self, _path: &Path) -> io::Result<Option<raftmq_store::FileId>> {
+        Ok(None)
+    }
 }
 
 #[derive(Debug)]
@@ -489,6 +497,10 @@ impl DiskFile for SimFile {
     fn is_unlinked(&self) -> bool {
         let inner = self.disk.lock_inner();
         inner.names.get(&inner.paths[self.id]) != Some(&self.id)
+    }
+
+    fn id(&self) -> io::Result<Option<raftmq_store::FileId>> {
+        Ok(None)
     }
 }
 

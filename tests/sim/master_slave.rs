@@ -7,7 +7,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftmq_config::BrokerRole;
-use raftmq_http::{AdminError, AdminOps, Promotion};
+use raftmq_http::{Admin, AdminError};
+use raftmq_maintenance::membership::Promotion;
 use raftmq_telemetry::status::{Member, RaftRole};
 
 use super::{
@@ -207,7 +208,7 @@ impl Stage<'_> {
         self.cluster.step_until(SILENCE_MS, |_| false);
         let mut best: Option<(usize, Promotion)> = None;
         for at in (0..self.cluster.nodes.len()).filter(|at| *at != master) {
-            let look = |admin: Arc<dyn AdminOps>| async move { admin.promotion().await };
+            let look = |admin: Arc<Admin>| async move { admin.promotion().await };
             let told = answered(
                 "what a promotion costs",
                 self.cluster.ask(at, LOOK_MS, look),
@@ -249,8 +250,7 @@ impl Stage<'_> {
     }
 
     fn promote(&mut self, slave: usize, without_master: bool) -> Result<(), String> {
-        let promote =
-            move |admin: Arc<dyn AdminOps>| async move { admin.promote(without_master).await };
+        let promote = move |admin: Arc<Admin>| async move { admin.promote(without_master).await };
         let done = self.cluster.ask(slave, PROMOTION_MS, promote);
         let starts_again = answered("a promotion", done)?;
         if starts_again == without_master {
@@ -385,9 +385,8 @@ impl Stage<'_> {
     fn group(&mut self, master: usize) -> Result<(), String> {
         let all = self.cluster.nodes.iter().filter_map(Node::status);
         let all: BTreeSet<u64> = all.map(|status| status.node_id).collect();
-        let change = move |admin: Arc<dyn AdminOps>| async move {
-            admin.change_membership(all, None, false).await
-        };
+        let change =
+            move |admin: Arc<Admin>| async move { admin.change_membership(all, None, false).await };
         let changed = self.cluster.ask(master, PROMOTION_MS, change);
         answered("a change of who votes", changed)?;
         self.run_for(1_000, 5_000);

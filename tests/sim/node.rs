@@ -18,7 +18,7 @@ use raftmq_host::{
     clock::Clock,
     process::{Simulation, simulate},
 };
-use raftmq_http::AdminOps;
+use raftmq_http::Admin;
 use raftmq_store::{Disk, synced_watermark};
 use raftmq_telemetry::status::{ArchiveStatus, RaftStatus};
 use tokio::{runtime::Runtime, sync::watch, task::JoinHandle, time::Instant};
@@ -149,7 +149,7 @@ struct Process {
     kernel: Rc<Kernel>,
     main: JoinHandle<Result<(), RunError>>,
     shutdown: watch::Sender<bool>,
-    admin: watch::Receiver<Option<Arc<dyn AdminOps>>>,
+    admin: watch::Receiver<Option<Arc<Admin>>>,
     /// Its clock, up to which it has run.
     now: Instant,
 }
@@ -358,7 +358,7 @@ impl Node {
 
     /// Starts the broker.
     pub fn start(&mut self) {
-        self.start_program(raftmq::run_broker_on);
+        self.start_program(raftmq::run_broker);
     }
 
     /// Starts a process, which gets what a broker gets.
@@ -424,7 +424,7 @@ impl Node {
     }
 
     /// Returns the administrative interface of the process, once it serves.
-    pub fn admin(&self) -> Option<Arc<dyn AdminOps>> {
+    pub fn admin(&self) -> Option<Arc<Admin>> {
         self.process.as_ref()?.admin.borrow().clone()
     }
 
@@ -437,7 +437,7 @@ impl Node {
     /// Runs an administrative task on the process, ignoring the result.
     pub fn administrate<T: Future<Output = ()> + Send + 'static>(
         &self,
-        work: impl FnOnce(Arc<dyn AdminOps>) -> T,
+        work: impl FnOnce(Arc<Admin>) -> T,
     ) {
         if let Some(process) = &self.process
             && let Some(admin) = process.admin.borrow().clone()
@@ -450,7 +450,7 @@ impl Node {
     pub fn administrate_for<T: Future<Output = ()> + Send + 'static>(
         &self,
         most: Duration,
-        work: impl FnOnce(Arc<dyn AdminOps>) -> T + Send + 'static,
+        work: impl FnOnce(Arc<Admin>) -> T + Send + 'static,
     ) {
         self.administrate(move |admin| async move {
             // The result does not matter.

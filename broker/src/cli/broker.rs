@@ -12,8 +12,6 @@ use crate::RunError;
 
 /// Environment variable for the name servers, the same as for RocketMQ's brokers.
 const NAMESRV_VARIABLE: &str = "NAMESRV_ADDR";
-/// With `false`, only `grpcServerPort` opens a gRPC port. Unlike that key, it does not stop an earlier release.
-const GRPC_VARIABLE: &str = "RAFTMQ_GRPC_BY_DEFAULT";
 
 /// `raftmq broker`.
 #[derive(Debug, Args)]
@@ -110,9 +108,6 @@ pub(crate) async fn run(mut args: BrokerArgs) -> Result<(), ServerError> {
         let argument = format!("namesrvAddr={}", config.namesrv_addrs.join(";"));
         config.source.arguments.push(argument);
     }
-    if env::var(GRPC_VARIABLE).is_ok_and(|value| value == "false") {
-        config.grpc_port.get_or_insert(0);
-    }
     if args.print_config {
         config.http_port.get_or_insert(HTTP_PORT_DEFAULT);
         return print(config.summary()).map_err(ServerError::Output);
@@ -129,7 +124,13 @@ pub(crate) async fn run(mut args: BrokerArgs) -> Result<(), ServerError> {
     let checked = check_first_start(&config).await;
     checked.map_err(|error| RunError::Import(error.to_string()))?;
     let shutdown = shutdown_signal()?;
-    match crate::run_broker(config, shutdown.clone()).await {
+    match crate::run_broker(
+        crate::host::Host::of_this_machine(),
+        config,
+        shutdown.clone(),
+    )
+    .await
+    {
         Err(RunError::Restart(reason)) if !*shutdown.borrow() => {
             tracing::warn!("start again: {reason}");
             Err(ServerError::Restart(reason, start_again()))

@@ -38,7 +38,6 @@ const OTHER_PAGES: &[&str] = &[
     include_str!("../../docs/internals/commands.md"),
     include_str!("../../docs/internals/consumer-groups.md"),
     include_str!("../../docs/internals/disks.md"),
-    include_str!("../../docs/internals/earlier-releases.md"),
     include_str!("../../docs/internals/failover.md"),
     include_str!("../../docs/internals/http.md"),
     include_str!("../../docs/internals/import.md"),

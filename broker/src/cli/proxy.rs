@@ -65,7 +65,7 @@ impl ProxyArgs {
             problems: vec![format!("{}: {text}", path.display())],
         };
         let keys: Map<String, Value> = Text::read(path)
-            .and_then(|text| parse_json(&text.into_string_or_latin1()))
+            .and_then(|text| parse_json(&text.into_string_lossy()))
             .map_err(|error| problem(error.to_string()))?;
         let mut settings = Vec::new();
         for (key, value) in keys {

@@ -41,6 +41,9 @@ pub enum RunError {
     /// by itself.
     #[error("{0}")]
     Restart(String),
+    /// `raftFeatureLevelMax` holds the data below the lowest level at which this release serves.
+    #[error("{0}")]
+    Level(String),
     /// A file of users cannot be used.
     #[error("read accounts: {0}")]
     Accounts(raftmq_config::ConfigError),

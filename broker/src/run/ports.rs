@@ -253,7 +253,7 @@ impl HttpPort {
         metrics: &Arc<Metrics>,
     ) -> Option<StartupServer> {
         let (listener, address) = self.0?;
-        Some(StartupServer::with_routes(
+        Some(StartupServer::start(
             listener, address, tls, routes, metrics,
         ))
     }

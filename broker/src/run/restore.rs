@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use futures::future::join_all;
-use raftmq_archive::{ArchiveError, DiskLimits, Progress, Source, Target, restore_within};
+use raftmq_archive::{ArchiveError, DiskLimits, Progress, Source, Target, restore};
 use raftmq_config::{BrokerConfig, GroupFormation};
 use raftmq_host::{clock::utc, net::Net, process::blocking};
 use raftmq_http::StartupServer;
@@ -105,7 +105,7 @@ pub(super) async fn run(
     };
     let target = Target::of(config, Arc::clone(disk));
     let limits = DiskLimits::of(&config.retention);
-    let restored = restore_within(&Source::of(config)?, target, limits, None, report).await?;
+    let restored = restore(&Source::of(config)?, target, limits, None, report).await?;
     tracing::warn!(
         timeline = restored.timeline,
         time = utc(restored.time_ms),

@@ -92,7 +92,7 @@ pub(super) async fn check(
     };
     // Its members are certain only once it leads.
     let mut role = consensus.role();
-    let _ = timeout(ELECTION_TIMEOUT, role.wait_for(|role| role.serving)).await;
+    let _ = timeout(ELECTION_TIMEOUT, role.wait_for(|role| role.leading)).await;
     if !matches!(&consensus.members().0[..], [only] if only.id == config.raft.self_id) {
         return Ok(());
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use raftmq_node::access::{Action, Authorizer, Caller, Listener, Permission, Resource};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, message_id};
+use tokio::sync::watch;
 
 use super::console::{PATIENCE, Served, sending};
 
@@ -18,6 +19,12 @@ impl Authorizer for Browsers {
 
     fn allows(&self, caller: &Caller, permission: Permission<'_>) -> bool {
         caller.listener != Listener::Console || self.0(permission)
+    }
+
+    fn record_change(&self, _: &Caller, _operation: &str, _detail: &str) {}
+
+    fn changes(&self) -> Option<watch::Receiver<()>> {
+        None
     }
 }
 
@@ -87,6 +94,12 @@ impl Authorizer for NoClients {
 
     fn allows(&self, caller: &Caller, _: Permission<'_>) -> bool {
         self.admits(caller)
+    }
+
+    fn record_change(&self, _: &Caller, _operation: &str, _detail: &str) {}
+
+    fn changes(&self) -> Option<watch::Receiver<()>> {
+        None
     }
 }
 

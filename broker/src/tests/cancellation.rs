@@ -34,12 +34,12 @@ async fn two_topics_are_deleted_or_none_whenever_the_caller_goes_away() {
                 .with_ext("writeQueueNums", 1)
                 .with_ext("perm", 6)
                 .with_ext("topicFilterType", "SINGLE_TAG");
-            admin.carry_out(request).await.unwrap();
+            admin.dispatch(request).await.unwrap();
         }
         let names = serde_json::json!({ "topicList": topics }).to_string();
         let request = RemotingCommand::request(RequestCode::DELETE_TOPIC_IN_BROKER_LIST);
-        let deletion = admin.carry_out(request.with_body(names));
-        let has_ended = ends_within(deletion, polls).await;
+        let deletion = admin.dispatch(request.with_body(names));
+        let has_ended = ends_within(deletion.boxed(), polls).await;
         let [first, second] = topics;
         let is_whole = async {
             while admin.topic(first.clone()).await.unwrap().is_some()

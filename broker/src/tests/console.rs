@@ -14,7 +14,7 @@ use raftmq_host::{
     framing::frame_io::FrameClient,
     net::{Net as _, TcpNet},
 };
-use raftmq_http::AdminOps;
+use raftmq_http::Admin;
 use raftmq_node::access::Authorizer;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, body, properties::Properties};
 use tokio::{
@@ -35,13 +35,13 @@ const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 /// A running broker with a client. Tests of handlers use it too.
 pub(crate) struct Served {
-    http: SocketAddr,
+    pub(super) http: SocketAddr,
     pub(super) raft: SocketAddr,
     pub(crate) clients: FrameClient,
     /// Address for clients.
     pub(crate) address: String,
     /// The admin service, called directly rather than over its port.
-    pub(crate) admin: watch::Receiver<Option<Arc<dyn AdminOps>>>,
+    pub(crate) admin: watch::Receiver<Option<Arc<Admin>>>,
     stop: watch::Sender<bool>,
     broker: JoinHandle<Result<(), RunError>>,
     _folder: tempfile::TempDir,
@@ -68,17 +68,29 @@ impl Served {
     }
 
     pub(crate) async fn start_with(settings: &str) -> Self {
-        Self::launch(settings, None).await
+        Self::launch(settings, None, "/readyz").await
+    }
+
+    /// Starts a broker that waits for an administrator to form its group.
+    pub(super) async fn start_unformed() -> Self {
+        let settings = "enableDLegerCommitLog=true\ndLegerGroup=tested\ndLegerSelfId=n0\ndLegerPeers=n0-RAFT\nraftFormGroup=admin\n";
+        Self::launch(settings, None, "/status").await
     }
 
     pub(crate) async fn start_authorized(settings: &str, authorizer: Arc<dyn Authorizer>) -> Self {
-        Self::launch(settings, Some(authorizer)).await
+        Self::launch(settings, Some(authorizer), "/readyz").await
     }
 
-    async fn launch(settings: &str, authorizer: Option<Arc<dyn Authorizer>>) -> Self {
+    /// Returns once the page `awaited` is served. `RAFT` in the settings stands for the Raft address.
+    async fn launch(
+        settings: &str,
+        authorizer: Option<Arc<dyn Authorizer>>,
+        awaited: &str,
+    ) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let (http, raft) = (free_address().await, free_address().await);
         let clients = free_address().await;
+        let settings = settings.replace("RAFT", &raft.to_string());
         let text = format!(
             "bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nbrokerName=tested\nlistenPort={}\nraftPort={}\n\
              httpPort={}\ngrpcServerPort=0\nstorePathRootDir={}\n{settings}\
@@ -94,10 +106,7 @@ impl Served {
         let admin = host.admin.subscribe();
         let broker = tokio::spawn(run_authorized(host, authorizer, config, stopping));
         let is_ready = async {
-            while get(http, "/readyz")
-                .await
-                .is_none_or(|(code, _)| code != 200)
-            {
+            while get(http, awaited).await.is_none_or(|(code, _)| code != 200) {
                 sleep(Duration::from_millis(5)).await;
             }
         };
@@ -186,7 +195,7 @@ async fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
 }
 
 /// Returns the status code and the text of a response, including its head.
-async fn exchange(address: SocketAddr, request: &str) -> Option<(u16, String)> {
+pub(super) async fn exchange(address: SocketAddr, request: &str) -> Option<(u16, String)> {
     let mut stream = TcpNet.connect(&address.to_string()).await.ok()?;
     stream.write_all(request.as_bytes()).await.ok()?;
     let mut answer = String::new();

@@ -4,3 +4,4 @@ mod access;
 mod cancellation;
 mod console;
 mod delivery;
+mod http_port;

@@ -1,5 +1,7 @@
 //! What is wrong at one broker: the problems that it reports, or why it does not let the operator in.
 
+use std::cmp::Ordering;
+
 use raftmq_api::admin;
 use thiserror::Error;
 use tonic::{Code, Status};
@@ -14,8 +16,8 @@ const MESSAGE_BYTES_MAX: usize = 640;
 /// Stands for a reason that a condition cannot have.
 const UNNAMED: &str = "BrokerProblem";
 
-/// Major and minor version of the first release with an access port.
-const ACCESS_PORT_SINCE: (u32, u32) = (0, 5);
+/// Major and minor version of the oldest release that can share a Raft group with the releases after it.
+const ROLLS_FROM: (u32, u32) = (0, 6);
 
 /// The operator has no keys for a broker, or the TLS handshake fails with them.
 #[derive(Debug, Clone, Error)]
@@ -39,8 +41,8 @@ pub(crate) struct Diagnosis {
     pub(crate) lockout: Option<String>,
     /// Only a leader reports it.
     pub(crate) catalog: Option<CatalogView>,
-    /// Whether its release accepts the keys of the access port.
-    pub(crate) knows_access_port: bool,
+    /// How its release compares with the one from which groups roll, if it has told.
+    pub(crate) release: Option<Ordering>,
 }
 
 impl Diagnosis {
@@ -61,7 +63,7 @@ impl Diagnosis {
             problems: problems.collect(),
             lockout: None,
             catalog: CatalogView::of(status),
-            knows_access_port: release(&status.version) >= Some(ACCESS_PORT_SINCE),
+            release: release(&status.version),
         }
     }
 
@@ -77,14 +79,15 @@ impl Diagnosis {
         };
         Self {
             lockout,
+            release: raftmq_api::identity_in(end).and_then(|identity| release(&identity.version)),
             ..Self::default()
         }
     }
 }
 
-fn release(version: &str) -> Option<(u32, u32)> {
+fn release(version: &str) -> Option<Ordering> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());
-    numbers.next()?.zip(numbers.next()?)
+    Some((numbers.next()??, numbers.next()??).cmp(&ROLLS_FROM))
 }
 
 fn bounded(text: &str) -> String {
@@ -98,16 +101,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_tells_whether_a_broker_knows_the_access_port() {
-        let knows = |version: &str| {
-            let status = admin::NodeStatus {
-                version: version.to_owned(),
-                ..admin::NodeStatus::default()
-            };
-            Diagnosis::of(&status).knows_access_port
-        };
-        assert_eq!(["", "0.4.9", "new"].map(knows), [false; 3]);
-        assert_eq!(["0.5.0-rc.1", "0.10.0", "1.0.0"].map(knows), [true; 3]);
+    fn releases_are_compared_by_their_numbers() {
+        let versions = ["", "new", "0.5.9", "0.6.1-rc.1", "0.10.0"];
+        let expected = [
+            None,
+            None,
+            Some(Ordering::Less),
+            Some(Ordering::Equal),
+            Some(Ordering::Greater),
+        ];
+        assert_eq!(versions.map(release), expected);
     }
 
     #[test]

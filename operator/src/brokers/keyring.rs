@@ -4,27 +4,26 @@
 //! The annotations of a pod say what its broker was started with. So the operator never has to try TLS and fall back,
 //! which would hand the credentials to anyone who can break a handshake.
 
-use std::collections::HashMap;
-use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
 use axum::http::HeaderValue;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, Shared};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Shared},
+};
 use kube::{Client, ResourceExt as _};
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use rustls::sign::SingleCertAndKey;
+use parking_lot::Mutex;
+use rustls::{ClientConfig, pki_types::ServerName, sign::SingleCertAndKey};
 use tokio::time::{Instant, timeout};
 
-use crate::names::{self, GroupId};
-use crate::observe::{Origin, Secured};
-use crate::pki::{Bundle, Identity};
-use crate::secrets::{self, Data, InnerUser, SERVER_CA};
-use crate::streams::Caches;
+use crate::{
+    names::{self, GroupId},
+    observe::{Origin, Secured},
+    pki::{Bundle, Identity},
+    secrets::{self, Data, InnerUser, SERVER_CA},
+    streams::Caches,
+};
 
 /// How long keys are used before they are read again, unless the status announces new ones.
 const FRESH_FOR: Duration = Duration::from_secs(10);
@@ -150,7 +149,7 @@ impl Source {
             .as_ref()
             .and_then(|cluster| cluster.0.as_ref().ok()?.status.as_ref());
         let revision = status.and_then(|status| status.security.as_ref()?.revision.clone());
-        let mut readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut readings = self.readings.lock();
         let key = (group.clone(), secured);
         let mut before = None;
         if let Some(last) = readings.get(&key) {

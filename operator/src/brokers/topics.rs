@@ -1,21 +1,24 @@
 //! Reads and changes topics and subscription groups at the leader of each Raft group, over one connection per leader
 //! that all resources share.
 
-use std::collections::HashMap;
-use std::future::Future;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::{
+    collections::HashMap,
+    future::Future,
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 
+use parking_lot::Mutex;
 use raftmq_api::admin::{self, admin_client::AdminClient};
-use tonic::{Response, Status};
-
 pub use raftmq_api::admin::{
     ExponentialRetryPolicy, GroupRetryPolicy, SubscriptionGroupConfig, TopicConfig,
 };
+use tonic::{Response, Status};
 
-use super::transport::{admin_client, transport};
-use super::{BrokerError, Keyring, Transport};
+use super::{
+    BrokerError, Keyring, Transport,
+    transport::{admin_client, transport},
+};
 use crate::names::{GroupId, PORT_HTTP};
 
 /// Longest wait for the answer of a leader. A change may wait 2.8 s for a new leader and half a second for name
@@ -46,7 +49,7 @@ impl Leaders {
     /// Fails when the address makes no valid endpoint.
     pub fn at(&self, group: &GroupId, ip: IpAddr) -> Result<Leader, BrokerError> {
         let address = SocketAddr::new(ip, PORT_HTTP);
-        let mut leaders = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leaders = self.open.lock();
         if let Some(leader) = leaders
             .get(group)
             .filter(|leader| leader.address == address)
@@ -65,7 +68,7 @@ impl Leaders {
 
     /// Closes the connections to a deleted cluster.
     pub fn forget(&self, namespace: &str, cluster: &str) {
-        let mut leaders = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leaders = self.open.lock();
         leaders.retain(|group, _| group.namespace != namespace || group.cluster != cluster);
     }
 }
@@ -146,22 +149,12 @@ impl Leader {
         group: &str,
         config: SubscriptionGroupConfig,
     ) -> Result<(), BrokerError> {
-        let has_attributes = !config.attributes.is_empty();
         let request = admin::PutSubscriptionGroupRequest {
             group: group.to_owned(),
             config: Some(config),
         };
         let mut client = self.client.clone();
         self.answer(client.put_subscription_group(request)).await?;
-        // An older broker ignores the field.
-        if has_attributes
-            && let Some(found) = self.group(group).await?
-            && found.attributes.is_empty()
-        {
-            return Err(BrokerError::TooOld {
-                address: self.address,
-            });
-        }
         Ok(())
     }
 

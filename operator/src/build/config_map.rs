@@ -11,7 +11,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 
-use super::{GroupInput, access, archive, group_metadata, hash_of, is_live_key, security};
+use super::{GroupInput, access, archive, group_metadata, grpc, hash_of, is_live_key, security};
 use crate::crd::{IpFamilyPolicy, Mode, REPLICAS_MAX, Replication};
 use crate::names::{
     ANNOTATION_SECRETS, CONFIG_FILE, DATA_PATH, KEEPER_SOCKET, LIVE_FILE, PORT_HTTP, PORT_LEADER,
@@ -155,6 +155,9 @@ fn shared_file(cluster: &ValidCluster, group: &GroupInput) -> String {
         owned.push(("leaderPort", PORT_LEADER.to_string()));
         owned.push(("portKeeper", KEEPER_SOCKET.to_owned()));
     }
+    if grpc::port(cluster).is_none() && !cluster.spec.config.contains_key("grpcServerPort") {
+        owned.push(("grpcServerPort", "0".to_owned()));
+    }
     owned.extend(replication(cluster, group));
     owned.extend([
         ("raftHeartbeatIntervalMs", raft.heartbeat_ms.to_string()),
@@ -217,25 +220,9 @@ pub(super) fn properties(entries: &[(&str, String)]) -> String {
     let mut text = String::new();
     for (key, value) in entries {
         // Writing to a String cannot fail.
-        let _ = writeln!(text, "{key}={}", escape(value));
+        let _ = writeln!(text, "{key}={}", raftmq_text::escape_property(value));
     }
     text
-}
-
-/// Escapes a value for a properties file. Keys need no escaping: they consist of letters and digits.
-fn escape(value: &str) -> String {
-    let mut escaped = String::with_capacity(value.len());
-    for (at, character) in value.char_indices() {
-        match character {
-            '\\' => escaped.push_str("\\\\"),
-            '\n' => escaped.push_str("\\n"),
-            '\r' => escaped.push_str("\\r"),
-            '\t' => escaped.push_str("\\t"),
-            ' ' if at == 0 => escaped.push_str("\\ "),
-            _ => escaped.push(character),
-        }
-    }
-    escaped
 }
 
 #[cfg(test)]
@@ -245,7 +232,7 @@ mod tests {
     #[test]
     fn a_value_cannot_add_a_line() {
         let text = properties(&[("a", " x\nbrokerName=evil\\".to_owned())]);
-        assert_eq!(text, "a=\\ x\\nbrokerName=evil\\\\\n");
+        assert_eq!(text, "a=\\u0020x\\nbrokerName=evil\\\\\n");
         assert_eq!(text.lines().count(), 1);
     }
 

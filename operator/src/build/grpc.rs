@@ -8,8 +8,7 @@ use crate::crd::GrpcListener;
 use crate::names::{self, GRPC_PORT, LABEL_GRPC_LISTENER, LEADER_PORT_DISTANCE, PORT_GRPC};
 use crate::validate::ValidCluster;
 
-/// Returns the gRPC port of the pods; `None` if it is turned off, or a listener or a sidecar has taken it. The operator
-/// does not set the key itself, because brokers of earlier releases would refuse it.
+/// Returns the gRPC port of the pods; `None` if it is turned off, or a listener or a sidecar has taken it.
 pub(crate) fn port(cluster: &ValidCluster) -> Option<u16> {
     let given = cluster.spec.config.get("grpcServerPort");
     let port = given.map_or(Some(PORT_GRPC), |text| text.trim().parse().ok())?;

@@ -99,9 +99,7 @@ pub fn hash_of(value: &Value) -> String {
 /// Returns the short hash of a text such as a file. Brokers report the files they use by this hash.
 #[must_use]
 pub fn hash_of_text(text: &str) -> String {
-    let digest = Sha256::digest(text);
-    let (left, _) = digest.split_at(8);
-    left.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(text)[..8])
 }
 
 /// Metadata of a child of the whole cluster.

@@ -134,7 +134,7 @@ fn container(cluster: &ValidCluster, group: &GroupId) -> Container {
         image_pull_policy: pull_policy(cluster),
         command: Some(vec!["raftmq".to_owned()]),
         args: Some(arguments()),
-        env: Some(variables(cluster)),
+        env: Some(variables()),
         ports: Some(ports(cluster, group)),
         // The last line of the log says why a broker exited; it becomes part of the container's status.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
@@ -163,22 +163,18 @@ fn container(cluster: &ValidCluster, group: &GroupId) -> Container {
     }
 }
 
-fn variables(cluster: &ValidCluster) -> Vec<EnvVar> {
+fn variables() -> Vec<EnvVar> {
     let fixed = |name: &str, value: &str| EnvVar {
         name: name.to_owned(),
         value: Some(value.to_owned()),
         ..EnvVar::default()
     };
-    let mut variables = vec![
+    vec![
         from_field("POD_NAME", "metadata.name"),
         from_field("POD_IP", "status.podIP"),
         fixed(FOLLOW_FILES, "true"),
         hosts_variable(),
-    ];
-    if grpc::port(cluster).is_none() {
-        variables.push(fixed("RAFTMQ_GRPC_BY_DEFAULT", "false"));
-    }
-    variables
+    ]
 }
 
 fn pull_policy(cluster: &ValidCluster) -> Option<String> {

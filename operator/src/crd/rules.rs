@@ -175,7 +175,7 @@ pub(super) fn size_suffices() -> Rule {
 pub(super) fn image_name() -> Rule {
     rule(
         "self.matches('^[^ \\t\\n]+$')",
-        "image.name must be an image name without spaces, such as registry.example/raftmq:0.1.0",
+        "image.name must be an image name without spaces, such as registry.example/raftmq:0.7.0",
     )
 }
 

@@ -45,7 +45,6 @@ pub(super) fn due(first: &GroupId, pods: &[Arc<Pod>]) -> Vec<Hosts> {
         }
     }
     let outdated = pods.iter().filter_map(|(group, pod)| {
-        // Pods from an earlier release have neither the annotation nor the file.
         let present = pod.annotations().get(ANNOTATION_HOSTS)?;
         let needed = lines.iter().filter(|(of, _)| [group, first].contains(of));
         let text: String = needed.map(|(_, lines)| lines.as_str()).collect();

@@ -17,26 +17,35 @@ mod silent;
 mod slice;
 mod write;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
 
-use k8s_openapi::api::core::v1::{Endpoints, Pod};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::{
+    api::{
+        core::v1::{Endpoints, Pod},
+        discovery::v1::EndpointSlice,
+    },
+    apimachinery::pkg::apis::meta::v1::OwnerReference,
+};
 use kube::Client;
-use tokio::sync::{broadcast, watch};
-use tokio::task::JoinHandle;
+use parking_lot::RwLock;
+use tokio::{
+    sync::{broadcast, watch},
+    task::JoinHandle,
+};
 
-use crate::brokers::{Diagnosis, Keyring, NodeView, Role};
-use crate::crd::InheritedMetadata;
-use crate::metrics::Metrics;
-use crate::names::{ANNOTATION_LEADER_PORT, GroupId, LABEL_CLUSTER, LABEL_GROUP, LABEL_LISTENER};
-use crate::streams::{Caches, Signal, Signals, Source, label};
-
-use self::decide::Kind;
-use self::due::Writers;
+use self::{decide::Kind, due::Writers};
+use crate::{
+    brokers::{Diagnosis, Keyring, NodeView, Role},
+    crd::InheritedMetadata,
+    metrics::Metrics,
+    names::{ANNOTATION_LEADER_PORT, GroupId, LABEL_CLUSTER, LABEL_GROUP, LABEL_LISTENER},
+    streams::{Caches, Signal, Signals, Source, label},
+};
 
 /// A pod that may be published.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -140,7 +149,7 @@ impl Views {
     /// Returns the newest view of a group; empty if it has no pods.
     #[must_use]
     pub fn get(&self, group: &GroupId) -> Arc<GroupView> {
-        let views = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let views = self.0.read();
         views
             .get(group)
             .map(|view| Arc::clone(&view.borrow().view))
@@ -148,7 +157,7 @@ impl Views {
     }
 
     pub(crate) fn diagnoses(&self, group: &GroupId) -> Diagnoses {
-        let views = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let views = self.0.read();
         let shown = views
             .get(group)
             .map(|shown| shown.borrow().diagnoses.clone());
@@ -170,12 +179,12 @@ impl Views {
     }
 
     fn insert(&self, group: GroupId, view: watch::Receiver<Shown>) {
-        let mut views = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut views = self.0.write();
         views.insert(group, view);
     }
 
     fn remove(&self, group: &GroupId) {
-        let mut views = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut views = self.0.write();
         views.remove(group);
     }
 }

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use k8s_openapi::jiff::Timestamp;
+use k8s_openapi::{apimachinery::pkg::apis::meta::v1::Condition, jiff::Timestamp};
+use raftmq_telemetry::human;
 
-use super::report::{GroupReport, Lead, MemberReport, Report, Told};
-use super::seen::{Operator, Security};
+use super::{
+    report::{GroupReport, Lead, MemberReport, Report, Told},
+    seen::{Operator, Security},
+};
 use crate::crd::{ArchiveStatus, DrainPhase};
 
 /// Placeholder for an unknown value.
@@ -290,12 +292,7 @@ fn told(event: &Told, now: Timestamp) -> Vec<String> {
 /// Renders the time since `at` in its largest unit, as `kubectl get` does.
 pub(super) fn age(now: Timestamp, at: Timestamp) -> String {
     let seconds = now.duration_since(at).as_secs().max(0);
-    match seconds {
-        0..120 => format!("{seconds}s"),
-        120..7_200 => format!("{}m", seconds / 60),
-        7_200..172_800 => format!("{}h", seconds / 3_600),
-        _ => format!("{}d", seconds / 86_400),
-    }
+    human::span_in(seconds.unsigned_abs(), ["s", "m", "h", "d"])
 }
 
 /// Joins the lines of a text from Kubernetes, which would otherwise break a table.
@@ -305,18 +302,6 @@ fn one_line(text: &str) -> String {
 
 /// Renders indented rows with aligned columns. The last column is not padded.
 fn table(rows: Vec<Vec<String>>) -> String {
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column));
-        cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..columns).map(width).collect();
-    let line = |row: &Vec<String>| {
-        let cells = row.iter().zip(widths.iter().copied());
-        let cells: String = cells
-            .map(|(cell, width)| format!("  {cell:width$}"))
-            .collect();
-        format!("{}\n", cells.trim_end())
-    };
-    rows.iter().map(line).collect()
+    let lines = human::columns(&rows, |_| false).into_iter();
+    lines.map(|line| format!("  {line}\n")).collect()
 }

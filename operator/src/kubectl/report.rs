@@ -111,7 +111,7 @@ impl GroupReport {
         leader.problems.iter().find(|problem| has_effect(problem))
     }
 
-    /// Whether the leader refuses messages. Earlier releases report no problems, but a full disk.
+    /// Whether the leader refuses messages.
     pub(super) fn refuses_sends(&self) -> bool {
         self.is_full() || self.leader_problem(|one| one.refuses_sends).is_some()
     }

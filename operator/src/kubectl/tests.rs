@@ -119,7 +119,7 @@ fn says(id: u64, leader: u64, term: u64) -> BrokerStatus {
         "peers": peers.collect::<Vec<_>>(),
         "ready": true, "initialized": true, "hasQuorum": is_leader,
         "leader": leader, "groupTroubles": is_leader.then(|| json!([])),
-        "version": "0.1.0", "diskUsedPercent": 12, "diskFull": false
+        "version": "0.7.0", "diskUsedPercent": 12, "diskFull": false
     }))
     .unwrap()
 }
@@ -135,7 +135,7 @@ fn pod(ordinal: usize, node: Option<&str>, status: &Value) -> Pod {
 
 fn container(restarts: u32, state: &Value) -> Value {
     json!([{
-        "name": "broker", "image": "raftmq:0.1.0", "imageID": "x", "ready": true,
+        "name": "broker", "image": "raftmq:0.7.0", "imageID": "x", "ready": true,
         "restartCount": restarts, "state": state
     }])
 }

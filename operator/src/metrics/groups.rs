@@ -2,13 +2,15 @@
 //! whose pods are all missing must not look like one that does not exist.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use prometheus::{IntGaugeVec, Registry};
 
 use super::{gauge_value, gauges};
-use crate::endpoints::{BrokerState, GroupView};
-use crate::names::GroupId;
+use crate::{
+    endpoints::{BrokerState, GroupView},
+    names::GroupId,
+};
 
 #[derive(Debug)]
 pub(super) struct GroupMetrics {
@@ -100,7 +102,7 @@ impl GroupMetrics {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

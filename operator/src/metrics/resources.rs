@@ -1,9 +1,10 @@
 //! The gauges of the resources that belong to a cluster, such as topics and backups. They are read at each scrape, so
 //! they end with the watch that knows the resources.
 
-use std::sync::{Mutex, PoisonError, Weak};
+use std::sync::Weak;
 
 use k8s_openapi::jiff::Timestamp;
+use parking_lot::Mutex;
 use prometheus::{IntGaugeVec, Registry};
 
 use super::gauges;
@@ -52,14 +53,14 @@ impl ResourceMetrics {
     }
 
     pub(super) fn add(&self, source: Weak<dyn ResourceSource>) {
-        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sources = self.sources.lock();
         sources.retain(|source| source.strong_count() > 0);
         sources.push(source);
     }
 
     /// Sets the gauges from the sources that still exist.
     pub(super) fn refresh(&self) {
-        let sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let sources = self.sources.lock();
         self.counts.reset();
         self.last_backup.reset();
         for source in sources.iter().filter_map(Weak::upgrade) {

@@ -1,4 +1,4 @@
-//! What a pass knows besides its [`World`]: the trouble that brokers report, and the kinds that cannot be seen.
+//! The part of a [`World`] that no object has: the trouble that brokers report, and the kinds that cannot be seen.
 
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -48,7 +48,7 @@ pub(crate) fn diagnose(
     cluster: &ValidCluster,
     caches: &Caches,
     views: &Views,
-) -> Result<(World, Diagnostics), serde_json::Error> {
+) -> Result<World, serde_json::Error> {
     // First, because a list may arrive in between.
     let mut gaps = caches.gaps(&cluster.namespace, &cluster.name);
     let mut world = observe(cluster, caches, views)?;
@@ -72,5 +72,6 @@ pub(crate) fn diagnose(
             || stale.iter().any(|((kind, _), _)| *kind == gap.kind)
     });
     let brokers = groups().flat_map(|group| views.diagnoses(group)).collect();
-    Ok((world, Diagnostics { brokers, gaps }))
+    world.diagnostics = Diagnostics { brokers, gaps };
+    Ok(world)
 }

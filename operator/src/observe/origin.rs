@@ -13,7 +13,7 @@ use crate::names::{
 /// The template of a pod, or of the next pods of a StatefulSet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Origin {
-    /// Hash of the template without the resources of its containers; `None` for pods of earlier releases.
+    /// Hash of the template without the resources of its containers.
     pub template: Option<String>,
     /// These resources, as JSON by container.
     pub resources: Option<String>,

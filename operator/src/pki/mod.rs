@@ -153,10 +153,7 @@ pub(crate) fn explain(error: &rustls::Error) -> String {
 
 /// Returns the digest by which brokers report a file.
 pub(crate) fn digest(text: &str) -> String {
-    Sha256::digest(text)
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(Sha256::digest(text))
 }
 
 fn certificates(data: &Data, key: &str) -> Result<Vec<CertificateDer<'static>>, String> {

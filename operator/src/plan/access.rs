@@ -1,14 +1,10 @@
 //! The access port of the brokers, and the shared listener that leads there. Pure.
 //!
-//! A broker before 0.5.0 does not start if its files have the keys of that port, and the name of an image does not tell
-//! its version. So a group gets the keys once its brokers have reported, and their ConfigMap records for which image.
-//!
 //! Routes and the status name a port of the listener only once its Service has it. Kubernetes refuses a node port that
 //! another Service has, and clients would then send to another cluster.
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use serde_json::Value;
 
@@ -18,58 +14,22 @@ use super::objects::other_owner;
 use super::{Input, Step};
 use crate::build::access::{self, ADDRESS_KEY};
 use crate::crd::SharedListenerStatus;
-use crate::names::{ANNOTATION_ACCESS_IMAGE, GroupId, shared};
-use crate::observe::{Diagnostics, GroupWorld, Origin, PodFacts, World};
+use crate::names::{GroupId, shared};
+use crate::observe::World;
 use crate::validate::ValidCluster;
 
 /// Ports of the listener by the name of their group.
 type Ports = BTreeMap<String, u16>;
 
-/// Adds the keys of the port to a group's ConfigMap `nodes`, if the pods of its desired `set` can start with them.
-///
-/// Another image may be an older one, so the default port closes until its brokers have reported. A port that was asked
-/// for has clients, and stays open.
-pub(super) fn open(
-    input: Input<'_>,
-    diagnostics: &Diagnostics,
-    group: &GroupId,
-    set: &StatefulSet,
-    nodes: &mut ConfigMap,
-) {
-    let Input { cluster, world, .. } = input;
-    let observed = world.groups.get(&group.group);
-    let image = if observed.is_some_and(|group| has_reported(group, set, diagnostics)) {
-        Some(cluster.image.as_str())
-    } else {
-        recorded_image(group, world)
-            .filter(|image| *image == cluster.image || access::is_requested(cluster))
-    };
-    let (Some(image), Some(port)) = (image, access::port(cluster)) else {
+/// Adds the keys of the port to a group's ConfigMap `nodes`.
+pub(super) fn open(input: Input<'_>, group: &GroupId, nodes: &mut ConfigMap) {
+    let cluster = input.cluster;
+    let Some(port) = access::port(cluster) else {
         return;
     };
-    let annotations = nodes.metadata.annotations.get_or_insert_default();
-    annotations.insert(ANNOTATION_ACCESS_IMAGE.to_owned(), image.to_owned());
     let of_listener = address(input, group);
     let given = cluster.spec.config.get(ADDRESS_KEY).cloned();
     access::add_keys(nodes, port, of_listener.or(given));
-}
-
-/// Whether all pods of a group are made from the template of `set`, and one has said that it knows the port.
-fn has_reported(group: &GroupWorld, set: &StatefulSet, diagnostics: &Diagnostics) -> bool {
-    let metadata = set.spec.template.metadata.as_ref();
-    let newest = Origin::of(metadata.and_then(|metadata| metadata.annotations.as_ref()));
-    // The report under the name of a pod that has never run is that of its predecessor.
-    let knows = |pod: &PodFacts| {
-        let report = diagnostics.brokers.get(&pod.name);
-        !pod.never_ran && report.is_some_and(|report| report.knows_access_port)
-    };
-    let pods = || group.pods.values();
-    pods().all(|pod| pod.origin.template == newest.template) && pods().any(knows)
-}
-
-fn recorded_image<'a>(group: &GroupId, world: &'a World) -> Option<&'a str> {
-    let key = ("ConfigMap".to_owned(), group.nodes());
-    world.children.get(&key)?["metadata"]["annotations"][ANNOTATION_ACCESS_IMAGE].as_str()
 }
 
 fn recorded_ports(input: Input<'_>) -> Option<&Ports> {
@@ -182,31 +142,22 @@ pub(super) fn status(input: Input<'_>) -> Option<SharedListenerStatus> {
     })
 }
 
-/// Returns what a port that was asked for still waits for.
+/// Returns what the shared listener still waits for.
 pub(super) fn pending(input: Input<'_>) -> Option<Finding> {
-    let Input { cluster, world, .. } = input;
-    access::port(cluster).filter(|_| access::is_requested(cluster) && !cluster.spec.hibernate)?;
-    let mut groups = cluster.groups.iter();
-    let message = if let Some(group) = groups.find(|one| recorded_image(one, world).is_none()) {
+    let cluster = input.cluster;
+    access::port(cluster).filter(|_| !cluster.spec.hibernate)?;
+    let (Wanted { ports, held }, service) = (wanted(input)?, shared(&cluster.name));
+    let is_served = |group: &GroupId| served_port(input, group) == ports.get(&group.group).copied();
+    let message = if let Some(message) = held {
+        message
+    } else if !cluster.groups.iter().all(is_served) {
+        format!("the shared listener waits for the ports of Service {service}")
+    } else if address(input, cluster.namesrv_group()?).is_none() {
         format!(
-            "the access port waits for the brokers of group {} to run version 0.5.0 or later",
-            group.group
+            "the shared listener waits for the load balancer of Service {service} to get an address"
         )
     } else {
-        let (Wanted { ports, held }, service) = (wanted(input)?, shared(&cluster.name));
-        let is_served =
-            |group: &GroupId| served_port(input, group) == ports.get(&group.group).copied();
-        if let Some(message) = held {
-            message
-        } else if !cluster.groups.iter().all(is_served) {
-            format!("the shared listener waits for the ports of Service {service}")
-        } else if address(input, cluster.namesrv_group()?).is_none() {
-            format!(
-                "the shared listener waits for the load balancer of Service {service} to get an address"
-            )
-        } else {
-            return None;
-        }
+        return None;
     };
     Some(Finding {
         reason: "ListenerPending",

@@ -4,19 +4,15 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::cache::Gap;
 use crate::crd::RaftClusterStatus;
-use crate::observe::Diagnostics;
 
-use super::{Input, Plan, UNSETTLED_REQUEUE, conditions, notices, plan_diagnosed};
+use super::{Input, Plan, UNSETTLED_REQUEUE, conditions, notices, plan};
 
 /// The conditions that follow from the failure of a broker.
 const CONDITIONS: [&str; 3] = ["Ready", "Available", "Degraded"];
 
 /// Plans a pass that only reports leaders and failed brokers. It never makes a cluster Ready.
-pub(crate) fn plan_health(
-    input: Input<'_>,
-    diagnostics: &Diagnostics,
-) -> Result<Plan, serde_json::Error> {
-    let seen = plan_diagnosed(input, diagnostics)?.status;
+pub(crate) fn plan_health(input: Input<'_>) -> Result<Plan, serde_json::Error> {
+    let seen = plan(input)?.status;
     let mut status = input.status.clone();
     for old in &mut status.conditions {
         if let Some(new) = seen.conditions.iter().find(|new| new.type_ == old.type_)

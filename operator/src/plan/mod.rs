@@ -145,36 +145,25 @@ pub struct Plan {
 /// # Errors
 /// Fails when a built object cannot be serialized to JSON, which does not happen.
 pub fn plan(input: Input<'_>) -> Result<Plan, serde_json::Error> {
-    plan_diagnosed(input, &Diagnostics::default())
-}
-
-/// Like [`plan`], with what brokers complain of and what cannot be seen.
-pub(crate) fn plan_diagnosed(
-    input: Input<'_>,
-    diagnostics: &Diagnostics,
-) -> Result<Plan, serde_json::Error> {
     let cluster = &ValidCluster {
         security: input.status.security.clone(),
         ..input.cluster.clone()
     };
     let input = Input { cluster, ..input };
-    plan_with(input, diagnostics, security::look(input)?)
+    plan_with(input, security::look(input)?)
 }
 
-fn plan_with(
-    input: Input<'_>,
-    diagnostics: &Diagnostics,
-    security: Security,
-) -> Result<Plan, serde_json::Error> {
+fn plan_with(input: Input<'_>, security: Security) -> Result<Plan, serde_json::Error> {
     let Input {
         cluster,
         status: before,
         world,
         ..
     } = input;
+    let diagnostics = &world.diagnostics;
     let mut groups = assess(input, diagnostics);
     let further = further(cluster, before, world, &mut groups);
-    let mut objects = objects::desired(input, diagnostics, &groups)?;
+    let mut objects = objects::desired(input, &groups)?;
     objects.extend_from_slice(&security.objects);
     for object in &mut objects {
         object.inherit(&cluster.spec.inherited_metadata)?;

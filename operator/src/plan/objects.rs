@@ -8,7 +8,7 @@ use crate::build::{self, Desired, GroupInput};
 use crate::crd::{GroupStatus, RaftClusterStatus};
 use crate::drift;
 use crate::names::{ANNOTATION_DESIRED, GroupId, LABEL_CLUSTER, LABEL_GROUP, namesrv};
-use crate::observe::{Diagnostics, SetFacts, World};
+use crate::observe::{SetFacts, World};
 use crate::validate::ValidCluster;
 
 use super::group::Assessment;
@@ -26,7 +26,6 @@ pub(super) struct Taken {
 /// first, StatefulSets last.
 pub(super) fn desired(
     pass: Input<'_>,
-    diagnostics: &Diagnostics,
     groups: &[Assessment],
 ) -> Result<Vec<Desired>, serde_json::Error> {
     let (cluster, status, world) = (pass.cluster, pass.status, pass.world);
@@ -85,7 +84,7 @@ pub(super) fn desired(
         let config = build::config_map(cluster, &input);
         let set = build::stateful_set(cluster, &input, &config);
         let mut nodes = build::nodes_map(cluster, &input);
-        access::open(pass, diagnostics, group, &set, &mut nodes);
+        access::open(pass, group, &mut nodes);
         workloads.push(Desired::new(&config)?);
         workloads.push(Desired::new(&nodes)?);
         if let Some(budget) = build::disruption_budget(cluster, group) {

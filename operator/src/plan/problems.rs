@@ -1,15 +1,18 @@
 //! What the conditions say about the problems that brokers report, and about brokers that do not let the operator in.
 //! Pure. Problems are judged by their effects alone, so that a broker may have reasons that this operator does not know.
 
-use std::collections::BTreeMap;
+use std::{cmp::Ordering, collections::BTreeMap};
 
-use crate::brokers::Problem;
-use crate::crd::{GroupStatus, MemberRole};
-use crate::observe::Diagnostics;
-
-use super::conditions::Cause;
-use super::group::{Assessment, Finding};
-use super::slaves::MASTER_DOWN;
+use super::{
+    conditions::Cause,
+    group::{Assessment, Finding},
+    slaves::MASTER_DOWN,
+};
+use crate::{
+    brokers::Problem,
+    crd::{GroupStatus, MemberRole},
+    observe::Diagnostics,
+};
 
 /// Reason when the operator cannot sign in to a broker.
 pub(super) const SIGN_IN_REFUSED: &str = "SignInRefused";
@@ -48,6 +51,11 @@ pub(super) fn look(groups: &[Assessment], diagnostics: &Diagnostics) -> Problems
             }
             found.all.push(cause);
         }
+        found.all.extend(
+            mixed_releases(status, diagnostics)
+                .as_ref()
+                .map(Cause::from),
+        );
         found
             .all
             .extend(lockout(status, diagnostics).as_ref().map(Cause::from));
@@ -72,6 +80,29 @@ fn describe(group: &str, problem: &Problem, pods: &[&str], leads: bool) -> Cause
         reason: problem.reason.clone(),
         message: format!("{effect}{}: {}", pods.join(", "), problem.message),
     }
+}
+
+/// Names the brokers of a group that the others refuse, because a roll has skipped the release from which groups roll.
+fn mixed_releases(status: &GroupStatus, diagnostics: &Diagnostics) -> Option<Finding> {
+    let pods_with = |release| {
+        let pods = status.members.iter().map(|member| member.pod.as_str());
+        let has_it = |pod: &&str| {
+            diagnostics
+                .brokers
+                .get(*pod)
+                .is_some_and(|one| one.release == Some(release))
+        };
+        Vec::from_iter(pods.filter(has_it)).join(", ")
+    };
+    let old = pods_with(Ordering::Less);
+    let new = pods_with(Ordering::Greater);
+    (!old.is_empty() && !new.is_empty()).then(|| Finding {
+        reason: "ReleaseTooOld",
+        message: format!(
+            "a release before 0.6.0 runs in {old}, and cannot be in one Raft group with the release in {new}: set spec.image \
+             to 0.6.0 until all brokers run that, or hibernate the cluster and wake it with the new image"
+        ),
+    })
 }
 
 /// Names the brokers of a group to which the operator cannot sign in.

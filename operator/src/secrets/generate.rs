@@ -33,7 +33,7 @@ fn with_password(mut data: Data, now: Timestamp) -> Result<Data, String> {
     let mut bytes = [0; PASSWORD_BYTES];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| "the system provides no random numbers")?;
-    let password: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let password = hex::encode(bytes);
     let (access_key, secret_key, alternate_secret_key) = match InnerUser::read(&data) {
         Some(user) => (user.access_key, user.secret_key, Some(password)),
         None => (INNER_USER.to_owned(), password, None),

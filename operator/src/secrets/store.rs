@@ -2,25 +2,27 @@
 //! cluster without `spec.tls` and `spec.auth`. Of those for an archive it only asks whether they exist.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::{join, join_all};
-use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::Secret;
-use k8s_openapi::jiff::Timestamp;
-use kube::api::{DynamicObject, PostParams};
-use kube::core::Status;
-use kube::{Api, Client};
+use k8s_openapi::{ByteString, api::core::v1::Secret, jiff::Timestamp};
+use kube::{
+    Api, Client,
+    api::{DynamicObject, PostParams},
+    core::Status,
+};
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_text::Text;
 use tokio::time::timeout;
 
 use super::{Data, SecretWrite, Stored, is_intact, mounted};
-use crate::apply::{API_TIMEOUT, ApplyError, answered};
-use crate::build::{archive_secrets, cluster_metadata, security::certificate_resource};
-use crate::crd::{RaftClusterStatus, SecurityStatus};
-use crate::names;
-use crate::observe::World;
-use crate::validate::ValidCluster;
+use crate::{
+    apply::{API_TIMEOUT, ApplyError, answered},
+    build::{archive_secrets, cluster_metadata, security::certificate_resource},
+    crd::{RaftClusterStatus, SecurityStatus},
+    names,
+    observe::World,
+    validate::ValidCluster,
+};
 
 const NO_ANSWER: &str = "the API server does not answer";
 
@@ -216,7 +218,7 @@ impl SecretStore {
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.memory.lock()
     }
 }
 

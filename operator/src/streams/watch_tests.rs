@@ -1,18 +1,22 @@
 //! A watch against scripted answers, on a clock that the tests advance. `tests/kube/tenants.py` has a real API server.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 
-use axum::Router;
-use axum::body::Body;
-use axum::http::{Response, Uri};
+use axum::{
+    Router,
+    body::Body,
+    http::{Response, Uri},
+};
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::cache::Cache;
-use crate::names::LABEL_CLUSTER;
-use crate::streams::{Guarded, declared, managed};
+use crate::{
+    cache::Cache,
+    names::LABEL_CLUSTER,
+    streams::{Guarded, declared, managed},
+};
 
 /// A part of the expected request, the HTTP status, and the body. A successful watch stays open after its body.
 type Answer = (&'static str, u16, String);
@@ -25,7 +29,7 @@ const WATCH: &str = "watch=true";
 fn started<K: Watched>(selection: Selection<K>, script: Vec<Answer>) -> (Cache<K>, Arc<Metrics>) {
     let script = Arc::new(Mutex::new(VecDeque::from(script)));
     let server: Router = Router::new().fallback(move |uri: Uri| {
-        let next = script.lock().unwrap().pop_front();
+        let next = script.lock().pop_front();
         async move {
             let Some((expected, code, body)) = next else {
                 return std::future::pending().await;

@@ -34,9 +34,7 @@ pub(crate) trait Reconciled: Custom + Send + Sync + 'static {
     fn is_ready(&self) -> bool;
 
     /// Returns when the newest backup that it lists was made.
-    fn last_backup(&self) -> Option<Timestamp> {
-        None
-    }
+    fn last_backup(&self) -> Option<Timestamp>;
 
     /// Runs one pass over it.
     fn reconcile(&self, shared: &Shared) -> impl Future<Output = Result<Action, PassError>> + Send;
@@ -57,14 +55,10 @@ pub(super) trait Declared: Reconciled {
     const HAS_LANES: bool = false;
 
     /// Returns the lane that the specification declares.
-    fn lane(&self) -> Option<LaneDefinition> {
-        None
-    }
+    fn lane(&self) -> Option<LaneDefinition>;
 
     /// Returns the broker names that must be told not to let it expire, given the `members` of the catalog.
-    fn to_exempt(_survey: &Survey<Self::Config>, _members: &BTreeSet<String>) -> Vec<String> {
-        Vec::new()
-    }
+    fn to_exempt(survey: &Survey<Self::Config>, members: &BTreeSet<String>) -> Vec<String>;
 
     /// Whether the catalog brings something of this name to all broker names.
     fn is_shared(_name: &str) -> bool {
@@ -127,6 +121,10 @@ impl Reconciled for RaftTopic {
 
     async fn reconcile(&self, shared: &Shared) -> Result<Action, PassError> {
         reconcile(self, shared).await
+    }
+
+    fn last_backup(&self) -> Option<Timestamp> {
+        None
     }
 }
 
@@ -196,6 +194,14 @@ impl Declared for RaftTopic {
     async fn delete(leader: &Leader, name: &str) -> Result<(), BrokerError> {
         leader.delete_topic(name).await
     }
+
+    fn lane(&self) -> Option<LaneDefinition> {
+        None
+    }
+
+    fn to_exempt(_survey: &Survey<Self::Config>, _members: &BTreeSet<String>) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 impl Reconciled for RaftGroup {
@@ -214,6 +220,10 @@ impl Reconciled for RaftGroup {
 
     async fn reconcile(&self, shared: &Shared) -> Result<Action, PassError> {
         reconcile(self, shared).await
+    }
+
+    fn last_backup(&self) -> Option<Timestamp> {
+        None
     }
 }
 

@@ -10,36 +10,49 @@ mod kinds;
 mod pass;
 mod queue;
 
-use std::collections::{BTreeSet, HashMap};
-use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::{
+    collections::{BTreeSet, HashMap},
+    hash::{BuildHasher as _, RandomState},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{FutureExt as _, StreamExt as _, future};
-use kube::core::DeserializeGuard;
-use kube::runtime::controller::{self, Action, Error as ControllerError};
-use kube::runtime::reflector::Store;
-use kube::{Client, ResourceExt as _};
+use kube::{
+    Client, ResourceExt as _,
+    core::DeserializeGuard,
+    runtime::{
+        controller::{self, Action, Error as ControllerError},
+        reflector::Store,
+    },
+};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use crate::apply::{ApplyError, Custom};
-use crate::brokers::BrokerError;
-use crate::brokers::topics::{Leader, Leaders};
-use crate::cache::{Gap, Part};
-use crate::crd::{RaftGroup, RaftTopic};
-use crate::endpoints::awaits_first_reports;
-use crate::metrics::{ClusterResource, ResourceSource};
-use crate::names::{self, GroupId};
-use crate::plan::declared::{ClusterFacts, Outcome, Standing};
-use crate::reconcile::{Context, wait_after};
-use crate::streams::{Scope, Signals, declared, follow};
-
-pub(crate) use self::kinds::Reconciled;
-pub(crate) use self::pass::{PassError, problem};
-
-use self::claims::Claims;
-use self::pass::{finalizers_with, pass};
-use self::queue::Queue;
+use self::{
+    claims::Claims,
+    pass::{finalizers_with, pass},
+    queue::Queue,
+};
+pub(crate) use self::{
+    kinds::Reconciled,
+    pass::{PassError, problem},
+};
+use crate::{
+    apply::{ApplyError, Custom},
+    brokers::{
+        BrokerError,
+        topics::{Leader, Leaders},
+    },
+    cache::{Gap, Part},
+    crd::{RaftGroup, RaftTopic},
+    endpoints::awaits_first_reports,
+    metrics::{ClusterResource, ResourceSource},
+    names::{self, GroupId},
+    plan::declared::{ClusterFacts, Outcome, Standing},
+    reconcile::{Context, wait_after},
+    streams::{Scope, Signals, declared, follow},
+};
 
 /// Number of resources of one kind that are processed concurrently. A pass takes a few milliseconds. A hanging leader
 /// delays it by seconds, until the status stream reports the leader as lost.
@@ -87,11 +100,11 @@ pub(crate) struct Shared {
 
 impl Shared {
     fn claims(&self) -> MutexGuard<'_, Claims> {
-        self.claims.lock().unwrap_or_else(PoisonError::into_inner)
+        self.claims.lock()
     }
 
     fn failures(&self) -> MutexGuard<'_, HashMap<(String, String), u32>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failures.lock()
     }
 
     /// Returns the current facts about a cluster.
@@ -217,7 +230,7 @@ impl Shared {
     /// Updates the metrics with the number of ready resources. Each watch contributes its own part.
     fn count(&self) {
         let now = self.claims().counts();
-        let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = self.counted.lock();
         let before = std::mem::replace(&mut *counted, now);
         for (is_ready, before, now) in [(true, before.0, now.0), (false, before.1, now.1)] {
             let change = i64::try_from(now).unwrap_or(0) - i64::try_from(before).unwrap_or(0);

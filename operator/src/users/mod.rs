@@ -31,6 +31,10 @@ impl Reconciled for RaftUser {
     async fn reconcile(&self, shared: &Shared) -> Result<Action, PassError> {
         Box::pin(pass::reconcile(self, shared)).await
     }
+
+    fn last_backup(&self) -> Option<k8s_openapi::jiff::Timestamp> {
+        None
+    }
 }
 
 /// Manages all users until `stop` turns true, then finishes the passes in progress.

@@ -5,7 +5,7 @@ use kube::ResourceExt as _;
 
 use super::{Invalid, invalid};
 use crate::crd::rules::{AUTH_CONFIG_KEYS, TLS_CONFIG_KEYS};
-use crate::crd::{AuthMode, RaftCluster, Tls};
+use crate::crd::{RaftCluster, Tls};
 use crate::names::{
     self, ANNOTATION_RENEW, ANNOTATION_ROTATE_CA, ANNOTATION_ROTATE_CREDENTIALS, AUTH_VOLUME,
     CONTAINER, PEER_TLS_VOLUME, TLS_VOLUME, secret_path,
@@ -14,9 +14,6 @@ use crate::pki::canonical_name;
 
 /// Keys with which brokers would lock the operator out.
 const LOCKING_KEYS: [&str; 3] = ["aclEnable", "authenticationEnabled", "authorizationEnabled"];
-
-/// The feature level from which a group can store users.
-const LEVEL_OF_USERS: u32 = 5;
 
 /// What the annotations of a resource ask for. Each new value is one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,18 +54,6 @@ pub(super) fn check(cluster: &RaftCluster, pod: &PodTemplateSpec) -> Result<(), 
             continue;
         };
         return Err(invalid(&format!("spec.config.{key}"), message));
-    }
-    let level = spec
-        .config
-        .get("raftFeatureLevelMax")
-        .and_then(|level| level.trim().parse().ok());
-    let needs_users = spec
-        .auth
-        .is_some_and(|auth| auth.mode != AuthMode::Disabled);
-    if needs_users && level.is_some_and(|level: u32| level < LEVEL_OF_USERS) {
-        let message =
-            format!("must be at least {LEVEL_OF_USERS} with spec.auth, or no user can exist");
-        return Err(invalid("spec.config.raftFeatureLevelMax", message));
     }
     if let Some(tls) = &spec.tls {
         check_tls(&cluster.name_any(), tls)?;

@@ -43,6 +43,10 @@ impl Simulation for OneThread {
     fn applied(&self, _: AppliedEntry<'_>) {}
 
     fn acknowledgeable(&self, _: LogId, _: LogId) {}
+
+    fn bucket(&self) -> Option<Arc<dyn raftmq_host::bucket::Bucket>> {
+        None
+    }
 }
 
 /// Works on a copy of the bucket, while the time of the simulation stands still.

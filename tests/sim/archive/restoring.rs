@@ -112,8 +112,25 @@ impl Restore {
             };
             let target = Target::of(&config, host.disk);
             let restored = match source.timeline {
-                Some(_) => Box::pin(restore(&source, target, None, report)).await,
-                None => Box::pin(follow(&source, target, report)).await,
+                Some(_) => {
+                    Box::pin(restore(
+                        &source,
+                        target,
+                        raftmq_archive::DiskLimits::default(),
+                        None,
+                        report,
+                    ))
+                    .await
+                }
+                None => {
+                    Box::pin(follow(
+                        &source,
+                        target,
+                        raftmq_archive::DiskLimits::default(),
+                        report,
+                    ))
+                    .await
+                }
             };
             told().result = Some(restored.map(drop).map_err(|error| error.to_string()));
             Ok(())

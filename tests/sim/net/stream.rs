@@ -5,13 +5,14 @@ use std::{
     io,
     net::SocketAddr,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
 };
 
 use futures::future::BoxFuture;
 use raftmq_host::{
     limits::CONNECT_TIMEOUT,
-    net::{Accepted, Listener, Net, Stream},
+    net::{Accepted, Listener, Net, PeerSecurity, Stream},
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -117,6 +118,10 @@ impl Net for HostNet {
             }
             Ok(Box::new(stream) as Stream)
         })
+    }
+
+    fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
     }
 }
 

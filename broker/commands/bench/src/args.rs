@@ -68,7 +68,7 @@ impl TargetArgs {
         };
         let connector = security.connector(self.context.as_deref(), &addresses)?;
         let target = match self.broker.is_empty() {
-            true => Target::NameServers(NameServers::with_connector(connector.clone(), addresses)),
+            true => Target::NameServers(NameServers::new(connector.clone(), addresses)),
             false => Target::Brokers(addresses),
         };
         Ok((target, connector))

@@ -66,7 +66,7 @@ use raftmq_remoting::properties::{
 /// Why a run could not start or finish. Errors that brokers answer during a run are counted
 /// instead.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BenchError {
+pub enum BenchError {
     #[error(transparent)]
     Settings(#[from] CliError),
     #[error("{error}{}", refusal_advice(error))]
@@ -115,13 +115,8 @@ pub(crate) enum BenchError {
 /// Runs one benchmark and prints its report.
 ///
 /// # Errors
-/// Why the run could not start or finish, as a message for the user.
-pub async fn run(command: &BenchCommand) -> Result<(), String> {
-    let done = run_command(command).await;
-    done.map_err(|error| error.to_string())
-}
-
-async fn run_command(command: &BenchCommand) -> Result<(), BenchError> {
+/// Why the run could not start or finish.
+pub async fn run(command: &BenchCommand) -> Result<(), BenchError> {
     let (report, format) = match command {
         BenchCommand::Produce(args) if !args.grpc.is_empty() => {
             (grpc::produce(args).await?, args.common.format)

@@ -1,11 +1,15 @@
 //! A file with one line per message, written by `produce --ack-log` and `--message-log`.
 //! Comparing the two shows whether an acknowledged message was lost.
 
-use std::fmt::Display;
-use std::fs::File;
-use std::io::{BufWriter, Write};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    fmt::Display,
+    fs::File,
+    io::{BufWriter, Write},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
 
 use super::BenchError;
 
@@ -32,13 +36,13 @@ impl MessageLog {
 
     /// Writes a line. An I/O error is reported by [`Self::finish`].
     pub(crate) fn line(&self, key: &str, queue_id: impl Display, queue_offset: impl Display) {
-        let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut out = self.out.lock();
         let _ = writeln!(out, "{key} {queue_id} {queue_offset}");
     }
 
     /// Flushes the buffer.
     pub(crate) fn finish(&self) -> Result<(), BenchError> {
-        let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut out = self.out.lock();
         out.flush().map_err(|source| BenchError::File {
             path: self.path.clone(),
             source,

@@ -48,7 +48,7 @@ pub struct ConsumeArgs {
     #[arg(short, long)]
     queue: Option<u32>,
     /// Stop after this many messages.
-    #[arg(short, long, alias = "count", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(short, long, value_parser = clap::value_parser!(u64).range(1..))]
     max: Option<u64>,
     /// Only messages with one of these tags: 'A || B'.
     #[arg(short, long, value_name = "TAGS", conflicts_with = "sql", value_parser = parse_tags)]
@@ -142,7 +142,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<(), CliError> {
     }
     let router = context.router(&args.topic, Access::Read);
     let reading = args.reading(context.patience);
-    let mut reader = TopicReader::open_via(&context.connector, router, reading).await?;
+    let mut reader = TopicReader::open(&context.connector, router, reading).await?;
     let printed = print_all(args, &mut context, &mut reader, progress.as_mut()).await;
     // Messages that were printed are committed, however printing ended.
     if let Some(progress) = &mut progress {

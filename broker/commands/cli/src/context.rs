@@ -85,21 +85,12 @@ impl ConnectArgs {
         self.namesrv.is_some() || self.saved.is_some()
     }
 
-    /// Like [`Self::cluster`], for a command that knows the name servers of its cluster. They take the place of the
-    /// context in use, unless that has one of them.
-    ///
-    /// # Errors
-    /// The same.
-    pub fn cluster_at(&self, known: &[String]) -> Result<Cluster, CliError> {
-        self.cluster_at_or(known, None, None)
-    }
-
     /// Like [`Self::cluster_at`], with a broker's credentials and TLS. They count at these name servers where nothing else is
     /// given, as far as their files can be used on this machine.
     ///
     /// # Errors
     /// The same.
-    pub fn cluster_at_or(
+    pub fn cluster_at(
         &self,
         known: &[String],
         credentials: Option<raftmq_auth::Credentials>,
@@ -155,7 +146,7 @@ impl ConnectArgs {
             None => vec![options, environment, place.security],
         };
         let connector = security::connector(&Layers(layers), &addresses)?;
-        let name_servers = NameServers::with_connector(connector.clone(), addresses);
+        let name_servers = NameServers::new(connector.clone(), addresses);
         Ok(Context {
             cluster: Cluster::new(net.clone(), name_servers, patience).via(connector.clone()),
             connector,

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use raftmq_host::clock::{self, Clock, SystemClock};
-use raftmq_telemetry::health::span;
+use raftmq_telemetry::human::span;
 use serde::{Serialize, Serializer};
 
 use crate::output::note;

@@ -1,10 +1,13 @@
 //! Prints results: as a table for people, as JSON or YAML for programs.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, IsTerminal as _, Write as _};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, IsTerminal as _, Write as _},
+};
 
 use clap::ValueEnum;
 use raftmq_host::terminal::{self, Line};
+use raftmq_telemetry::human;
 use serde::Serialize;
 
 use crate::error::CliError;
@@ -16,7 +19,6 @@ pub(crate) const NOTHING: &str = "-";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Output {
     /// Text for people; may change between releases.
-    #[value(alias = "text")]
     Table,
     /// One JSON value; for a stream, one per line.
     Json,
@@ -215,35 +217,16 @@ impl Table {
 
 /// Returns the heading and the rows with aligned cells; columns of numbers are right-aligned.
 pub(crate) fn aligned<R: AsRef<[String]>>(heading: &[&str], rows: &[R]) -> Vec<String> {
-    let mut widths: Vec<usize> = heading.iter().map(|cell| cell.chars().count()).collect();
-    let mut are_numbers = vec![!rows.is_empty(); heading.len()];
-    for row in rows {
-        for (column, cell) in row.as_ref().iter().enumerate() {
-            widths[column] = widths[column].max(cell.chars().count());
-            are_numbers[column] &= is_number(cell);
-        }
-    }
-    let line = |cells: Vec<&str>| {
-        let mut line = String::new();
-        for (column, cell) in cells.into_iter().enumerate() {
-            let width = widths[column];
-            let cell = match are_numbers[column] {
-                true => format!("{cell:>width$}"),
-                false => format!("{cell:<width$}"),
-            };
-            line.push_str(&cell);
-            line.push_str("  ");
-        }
-        line.trim_end().to_owned()
+    let has_numbers = |column: usize| {
+        !rows.is_empty()
+            && rows
+                .iter()
+                .filter_map(|row| row.as_ref().get(column))
+                .all(|cell| is_number(cell))
     };
-    let cells = rows.iter().map(|row| {
-        let cells = row.as_ref().iter().map(String::as_str);
-        cells.collect::<Vec<&str>>()
-    });
-    std::iter::once(heading.to_vec())
-        .chain(cells)
-        .map(line)
-        .collect()
+    let heading = Vec::from_iter(heading.iter().map(|cell| (*cell).to_owned()));
+    let all = Vec::from_iter(std::iter::once(&heading[..]).chain(rows.iter().map(AsRef::as_ref)));
+    human::columns(&all, has_numbers)
 }
 
 fn is_number(cell: &str) -> bool {

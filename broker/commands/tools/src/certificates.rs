@@ -191,8 +191,7 @@ fn last_renewal(dir: &Path, old: &Holder) -> Option<Holder> {
 
 fn holder_of(path: &Path) -> Result<Holder, CertificateError> {
     let text = Text::read(path).map_err(|error| CertificateError::File(path.to_owned(), error))?;
-    Holder::of(&text.into_string_or_latin1())
-        .ok_or_else(|| CertificateError::Unlike(path.to_owned()))
+    Holder::of(&text.into_string_lossy()).ok_or_else(|| CertificateError::Unlike(path.to_owned()))
 }
 
 fn paths(dir: &Path, name: &str) -> [PathBuf; 2] {
@@ -200,7 +199,7 @@ fn paths(dir: &Path, name: &str) -> [PathBuf; 2] {
 }
 
 fn read(path: &Path) -> Result<String, CertificateError> {
-    let text = Text::read(path).map(Text::into_string_or_latin1);
+    let text = Text::read(path).map(Text::into_string_lossy);
     text.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => CertificateError::NoCa(path.to_owned()),
         _ => CertificateError::File(path.to_owned(), error),

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _};
 use clap::Args;
 use raftmq_api::admin::{ArchiveStatus, DrainStatus, Member, NodeStatus, Role, WatchStatusRequest};
 use raftmq_host::{clock::utc, terminal::harmless_json};
-use raftmq_telemetry::health::node_name;
+use raftmq_telemetry::{health::node_name, human};
 
 use crate::{
     admin_client::{self, ADDRESS_DEFAULT, AdminClientError, refused},
@@ -139,18 +139,21 @@ fn table(status: &NodeStatus) -> String {
             None if admin_client::leads(status) => "0".to_owned(),
             None => "?".to_owned(),
         };
-        format!(
-            "\n{:<6}  {role:<9}  {lacks:<9}  {}",
+        [
             node_name(member.id),
-            member.address.escape_debug()
-        )
+            role.to_owned(),
+            lacks,
+            member.address.escape_debug().to_string(),
+        ]
     });
+    let heading = ["MEMBER", "ROLE", "BEHIND", "RAFT ADDRESS"].map(str::to_owned);
+    let rows = Vec::from_iter(std::iter::once(heading).chain(rows));
     let more = match admin_client::leads(status) {
         true => "",
         false => "\n\nOnly the leader knows how the others are. `raftmq health` asks them all.",
     };
     format!(
-        "{} of {} in {}: {}\nterm {}, release {}, feature level {} of {}\n\nMEMBER  ROLE       BEHIND     RAFT ADDRESS{}{more}",
+        "{} of {} in {}: {}\nterm {}, release {}, feature level {} of {}\n\n{}{more}",
         node_name(status.node_id),
         status.group.escape_debug(),
         status.cluster.escape_debug(),
@@ -159,7 +162,7 @@ fn table(status: &NodeStatus) -> String {
         status.version.escape_debug(),
         status.feature_level,
         status.feature_level_max,
-        String::from_iter(rows),
+        human::columns(&rows, |_| false).join("\n"),
     )
 }
 

@@ -23,8 +23,7 @@ impl Accounts {
     /// Takes the inner user from the text of its file.
     pub fn read_inner(&mut self, text: &str) -> Result<(), Invalid> {
         self.inner = Some(User::super_user_from_json(text)?);
-        let file: Value =
-            raftmq_text::parse_json(text.trim_start_matches('\u{feff}')).unwrap_or_default();
+        let file: Value = raftmq_text::parse_json(text).unwrap_or_default();
         self.inner_revision = file["revision"].as_str().unwrap_or_default().to_owned();
         Ok(())
     }

@@ -40,7 +40,7 @@ impl<'a> Authorization<'a> {
             .expect("HMAC takes a key of any length");
         mac.update(date_time.as_bytes());
         is_time(date_time)
-            && from_hex(self.signature).is_some_and(|claimed| mac.verify_slice(&claimed).is_ok())
+            && hex::decode(self.signature).is_ok_and(|claimed| mac.verify_slice(&claimed).is_ok())
     }
 }
 
@@ -50,13 +50,4 @@ fn is_time(text: &str) -> bool {
     text.len() <= 40
         && text.contains('T')
         && text.bytes().all(|byte| b"0123456789TZ+-:.".contains(&byte))
-}
-
-fn from_hex(text: &str) -> Option<[u8; 20]> {
-    let (mut bytes, mut digits) = ([0; 20], text.chars());
-    for byte in &mut bytes {
-        *byte =
-            u8::try_from(digits.next()?.to_digit(16)? * 16 + digits.next()?.to_digit(16)?).ok()?;
-    }
-    digits.next().is_none().then_some(bytes)
 }

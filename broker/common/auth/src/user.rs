@@ -2,9 +2,8 @@
 
 use std::{iter::once, net::IpAddr};
 
-use raftmq_remoting::{
-    body,
-    name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC},
+use raftmq_remoting::name::{
+    SCHEDULE_TOPIC, TIMER_TOPIC, TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC,
 };
 use serde::{Deserialize, Serialize};
 
@@ -82,11 +81,18 @@ impl User {
             secret_key: Secret,
             alternate_secret_key: Option<Secret>,
         }
-        let text = text.trim_start_matches('\u{feff}');
-        // The first parser converts a number to a string, and the second one takes comments and a last comma.
-        let given = body::decode(text.as_bytes()).or_else(|_| raftmq_text::parse_json(text));
+        let given =
+            raftmq_text::parse_json(text)
+                .ok()
+                .and_then(|mut fields: serde_json::Map<_, _>| {
+                    // RocketMQ takes a number for its digits.
+                    for value in fields.values_mut().filter(|value| value.is_number()) {
+                        *value = value.to_string().into();
+                    }
+                    serde_json::from_value(fields.into()).ok()
+                });
         // The parser's own error may quote the secret.
-        let given: Given = given.map_err(|_| {
+        let given: Given = given.ok_or_else(|| {
             Invalid::new("expected a JSON object with the strings accessKey and secretKey, or username and password")
         })?;
         let user = Self {

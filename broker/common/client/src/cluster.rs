@@ -241,7 +241,8 @@ mod tests {
         })
         .await;
         let net: Arc<dyn Net> = Arc::new(net);
-        let name_servers = NameServers::new(net.clone(), vec!["10.0.0.9:9".to_owned()]);
+        let name_servers =
+            NameServers::new(Connector::new(net.clone()), vec!["10.0.0.9:9".to_owned()]);
         let mut cluster = Cluster::new(net, name_servers, Duration::from_secs(10));
         let request = RemotingCommand::request(RequestCode::GET_TOPIC_CONFIG);
         let answered = cluster.ask_leader("b", &request).await.unwrap();
@@ -264,7 +265,7 @@ mod tests {
         })
         .await;
         let net: Arc<dyn Net> = Arc::new(net);
-        let name_servers = NameServers::new(net.clone(), Vec::new());
+        let name_servers = NameServers::new(Connector::new(net.clone()), Vec::new());
         let mut cluster = Cluster::new(net, name_servers, Duration::ZERO);
         let addresses = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"].map(str::to_owned);
         let request = RemotingCommand::request(RequestCode::GET_BROKER_CONFIG);

@@ -116,7 +116,10 @@ async fn reading_goes_on_at_the_next_leader_where_it_was() {
     })
     .await;
     let net: Arc<dyn Net> = Arc::new(net);
-    let name_servers = NameServers::new(net.clone(), vec!["10.0.0.9:9".to_owned()]);
+    let name_servers = NameServers::new(
+        crate::Connector::new(net.clone()),
+        vec!["10.0.0.9:9".to_owned()],
+    );
     let target = Target::NameServers(name_servers);
     let router = Router::new(net.clone(), target, "T", Access::Read, 0);
     let reading = Reading {
@@ -131,7 +134,9 @@ async fn reading_goes_on_at_the_next_leader_where_it_was() {
         expression: "*".to_owned(),
         patience: Duration::from_secs(10),
     };
-    let mut reader = TopicReader::open(&net, router, reading).await.unwrap();
+    let mut reader = TopicReader::open(&crate::Connector::new(net.clone()), router, reading)
+        .await
+        .unwrap();
     let mut offsets = Vec::new();
     while let Some(batch) = reader.next().await.unwrap() {
         offsets.extend(batch.messages.iter().map(|message| message.queue_offset));

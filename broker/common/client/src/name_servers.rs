@@ -1,9 +1,7 @@
 //! The name servers of a cluster. Each of them knows all brokers and the routes of their topics.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use raftmq_host::net::Net;
 use raftmq_remoting::body::{ClusterInfo, TopicRouteData};
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, request};
 
@@ -31,13 +29,7 @@ pub struct NameServers {
 impl NameServers {
     /// Creates a client of the name servers at these addresses. There must be at least one.
     #[must_use]
-    pub fn new(net: Arc<dyn Net>, addresses: Vec<String>) -> Self {
-        Self::with_connector(Connector::new(net), addresses)
-    }
-
-    /// Like [`Self::new`], with the TLS and the credentials of a connector.
-    #[must_use]
-    pub fn with_connector(connector: Connector, addresses: Vec<String>) -> Self {
+    pub fn new(connector: Connector, addresses: Vec<String>) -> Self {
         Self {
             connector,
             addresses,

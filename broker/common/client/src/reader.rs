@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftmq_host::net::Net;
 use raftmq_remoting::message::MessageRecord;
 use raftmq_remoting::properties::PROPERTY_TAGS;
 use raftmq_remoting::tags::TagExpression;
@@ -81,18 +80,6 @@ impl TopicReader {
     /// # Errors
     /// When the topic or its leaders are unknown.
     pub async fn open(
-        net: &Arc<dyn Net>,
-        router: Router,
-        reading: Reading,
-    ) -> Result<Self, ClientError> {
-        Self::open_via(&Connector::new(net.clone()), router, reading).await
-    }
-
-    /// Like [`Self::open`], with the TLS and the credentials of a connector.
-    ///
-    /// # Errors
-    /// When the topic or its leaders are unknown.
-    pub async fn open_via(
         connector: &Connector,
         router: Router,
         reading: Reading,

@@ -335,7 +335,8 @@ mod tests {
         })
         .await;
         let net: Arc<dyn Net> = Arc::new(net);
-        let name_servers = NameServers::new(net.clone(), vec!["10.0.0.9:9".to_owned()]);
+        let name_servers =
+            NameServers::new(Connector::new(net.clone()), vec!["10.0.0.9:9".to_owned()]);
         let target = Target::NameServers(name_servers);
         let router = Router::new(net, target, "T", Access::Write, 0);
         let closed = router.places(0).await.unwrap_err();

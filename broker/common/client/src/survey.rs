@@ -10,7 +10,7 @@ use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
     body::{self, ClusterInfo, KvTable},
 };
-use raftmq_telemetry::health::{Contact, NameSurvey, Seat, Vitals};
+use raftmq_telemetry::health::{Contact, NameSurvey, Vitals};
 use tokio::time::timeout;
 
 use crate::{ClientError, Connector, MASTER_ID, Mismatch};
@@ -174,44 +174,33 @@ async fn vitals(
     if member.is_some() || !is_unknown.contains(&answer.code()) {
         let answer = answer.success()?;
         let vitals: Vitals = answer.body()?;
-        // Release 0.5.0 has the port, and does not tell whether it was used.
-        contact.is_access_port = answer.command.ext_fields.contains("accessPort")
-            || (vitals.version.as_deref()).is_some_and(|version| version.starts_with("0.5."));
+        contact.is_access_port = answer.command.ext_fields.contains("accessPort");
         return Ok(vitals);
     }
-    let plain = |code| asker.ask(address, RemotingCommand::request(code));
-    let (info, names) = futures::join!(
-        plain(RequestCode::GET_BROKER_RUNTIME_INFO),
-        plain(RequestCode::RAFTMQ_LIST_NAMES)
+    let info = asker.ask(
+        address,
+        RemotingCommand::request(RequestCode::GET_BROKER_RUNTIME_INFO),
     );
-    let info: KvTable = answered(info?).success()?.body()?;
-    let mut vitals = of_runtime_info(&info.table, contact.broker_id == Some(MASTER_ID));
-    if let Ok(names) = names {
-        add_names(&mut vitals, &names);
-    }
-    Ok(vitals)
+    let info: KvTable = answered(info.await?).success()?.body()?;
+    Ok(of_runtime_info(
+        &info.table,
+        contact.broker_id == Some(MASTER_ID),
+    ))
 }
 
-/// Converts what RocketMQ's brokers and earlier releases tell.
+/// Converts what RocketMQ's brokers tell.
 fn of_runtime_info(table: &BTreeMap<String, String>, is_listed_as_leader: bool) -> Vitals {
     // A text may have several rates. The first is that of the last ten seconds.
     let number = |name: &str| table.get(name)?.split(' ').next()?.parse::<f64>().ok();
-    let flag = |name: &str| table.get(name)?.parse::<bool>().ok();
     let mut vitals = Vitals::default();
-    vitals.has_quorum = flag("raftHasQuorum").unwrap_or(is_listed_as_leader);
-    let is_alone = flag("raftHasQuorum").is_some() && flag("brokerActive") == Some(true);
-    vitals.role = if vitals.has_quorum || is_alone {
+    vitals.has_quorum = is_listed_as_leader;
+    vitals.role = if vitals.has_quorum {
         "LEADER"
     } else {
         "FOLLOWER"
     }
     .to_owned();
     (vitals.ready, vitals.initialized) = (true, true);
-    vitals.term = number("raftTerm").unwrap_or(0.0) as u64;
-    vitals.console = table
-        .get("httpAddress")
-        .filter(|text| !text.is_empty())
-        .cloned();
     vitals.disk_used_percent =
         number("commitLogDiskRatio").map(|used| (used * 100.0).round() as u8);
     let load = &mut vitals.load;
@@ -223,15 +212,6 @@ fn of_runtime_info(table: &BTreeMap<String, String>, is_listed_as_leader: bool) 
     load.log_end = number("commitLogMaxOffset").map(|end| end as u64);
     load.protocol = table.get("brokerVersionDesc").cloned();
     vitals
-}
-
-/// Adds what an earlier release tells about its group, in which it does not set learners apart.
-fn add_names(vitals: &mut Vitals, answer: &RemotingCommand) {
-    let words = |field| answer.ext_fields.text(field).split_whitespace();
-    let ids = |field| words(field).filter_map(|word| word.parse::<u64>().ok());
-    vitals.node_id = ids("nodeId").next().unwrap_or(0);
-    vitals.voters = ids("memberIds").map(|id| Seat::new(id, "")).collect();
-    vitals.other_names = words("brokerNames").map(str::to_owned).collect();
 }
 
 /// Returns each name server with its table if it answers, all asked at the same time.

@@ -2,11 +2,9 @@
 
 mod files;
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, PoisonError, RwLock},
-};
+use std::{path::PathBuf, sync::Arc};
 
+use parking_lot::RwLock;
 use raftmq_auth::{Accounts, Credentials, Secret, User};
 
 use super::{ConfigError, Report, field::Field};
@@ -93,7 +91,7 @@ impl AuthConfig {
 
     /// Returns the accounts as of the last successful [`Self::reload`].
     pub fn accounts(&self) -> Arc<Accounts> {
-        Arc::clone(&self.loaded.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.loaded.0.read())
     }
 
     /// Returns what this process signs its own requests with.
@@ -125,11 +123,7 @@ impl AuthConfig {
         })?;
         let is_new = *self.accounts() != accounts;
         if is_new {
-            *self
-                .loaded
-                .0
-                .write()
-                .unwrap_or_else(PoisonError::into_inner) = Arc::new(accounts);
+            *self.loaded.0.write() = Arc::new(accounts);
         }
         Ok(is_new)
     }

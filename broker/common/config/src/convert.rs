@@ -3,11 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
-use super::keys::{self, Table};
-use super::older_keys::renamed;
-use super::properties::{LogicalLine, escape, logical_lines, natural_lines};
+use raftmq_text::escape_property;
+
 use super::{
     BrokerConfig, ConfigError, Entry, HostInfo, NamesrvConfig, Properties, Report, controller,
+    keys::{self, Table},
+    older_keys::renamed,
+    properties::{LogicalLine, logical_lines, natural_lines},
 };
 
 /// Precedes the reason in the warning about a known key that has no effect in this particular file.
@@ -183,7 +185,7 @@ fn fates<C>(
                 line: entry.line,
                 fate,
                 words,
-                entry: value.map(|value| format!("{}={}", now.key, escape(&value))),
+                entry: value.map(|value| format!("{}={}", now.key, escape_property(&value))),
             }
         })
         .collect();

@@ -5,20 +5,23 @@
 //! A mistake in a live key must not keep a broker from starting. The live keys that were last in force are saved in
 //! the data folder and used instead. With an empty data folder the broker ignores the values that it refuses.
 
-use std::collections::BTreeSet;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    io,
+    path::{Path, PathBuf},
+};
 
-use super::lenient::relax;
-use super::ports::KEY as LISTENERS;
-use super::properties::escape;
-use super::proxy::{ADDRESS_KEY, PORT_KEY};
-use super::registration::KEY as NAME_SERVERS;
-use super::source::write_beside;
-use super::tls_sources::is_tls_key;
+use raftmq_text::escape_property;
+
 use super::{
     BrokerConfig, ConfigError, HostInfo, Properties, Report, Source, Warning, apply, hash_of, keys,
+    lenient::relax,
+    ports::KEY as LISTENERS,
+    proxy::{ADDRESS_KEY, PORT_KEY},
     read,
+    registration::KEY as NAME_SERVERS,
+    source::write_beside,
+    tls_sources::is_tls_key,
 };
 
 /// File in the data folder with the live keys that were last in force.
@@ -194,7 +197,7 @@ fn only_live(mut properties: Properties) -> Properties {
 
 fn lines_of(properties: &Properties) -> String {
     let entries = properties.entries.iter();
-    let lines = entries.map(|entry| format!("{}={}\n", entry.key, escape(&entry.value)));
+    let lines = entries.map(|entry| format!("{}={}\n", entry.key, escape_property(&entry.value)));
     lines.collect()
 }
 

@@ -1,8 +1,8 @@
 //! For `raftmq::fuzzing`: configuration texts.
 
-use super::RaftPeer;
-use super::field::Field;
-use super::properties::{Properties, escape};
+use raftmq_text::escape_property;
+
+use super::{RaftPeer, field::Field, properties::Properties};
 
 /// Parses a properties file and writes its entries, one per line.
 #[must_use]
@@ -10,15 +10,16 @@ pub fn java_properties(bytes: &[u8]) -> Option<Vec<u8>> {
     let text = std::str::from_utf8(bytes).ok()?;
     let properties = Properties::parse(text, "f").ok()?;
     let lines = properties.entries.iter();
-    let lines = lines.map(|entry| format!("{}={}\n", key(&entry.key), escape(&entry.value)));
+    let lines =
+        lines.map(|entry| format!("{}={}\n", key(&entry.key), escape_property(&entry.value)));
     Some(lines.collect::<String>().into_bytes())
 }
 
-/// Like [`escape`], but also for spaces inside, which would end a key.
+/// Like [`escape_property`], but also for what would end a key or begin a comment.
 fn key(text: &str) -> String {
     let mut escaped = String::new();
-    for character in escape(text).chars() {
-        if character.is_whitespace() {
+    for character in escape_property(text).chars() {
+        if character.is_whitespace() || "#!=:".contains(character) {
             escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
         } else {
             escaped.push(character);

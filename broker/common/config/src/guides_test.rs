@@ -437,15 +437,17 @@ fn the_files_of_masters_and_slaves_start_without_a_word() {
 fn a_file_in_another_encoding_starts() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("broker.conf");
-    // A comment in GBK, and a name in Latin-1.
-    std::fs::write(
-        &path,
-        b"# \xb4\xe6\xb4\xa2\xc2\xb7\xbe\xb6\nbrokerName=a\nregionId=\xfcber\n",
-    )
-    .unwrap();
-    let (config, warnings) = BrokerConfig::load(&[path], &[]).unwrap();
+    // A comment in GBK.
+    std::fs::write(&path, b"# \xb4\xe6\xb4\xa2\xc2\xb7\xbe\xb6\nbrokerName=a\n").unwrap();
+    let (config, warnings) = BrokerConfig::load(std::slice::from_ref(&path), &[]).unwrap();
     assert_eq!((config.broker_name.as_str(), warnings), ("a", vec![]));
-    assert_eq!(config.region_id, "\u{fc}ber");
+    // A guess at a value would open another folder.
+    std::fs::write(&path, b"storePathRootDir=/\xfcber\n").unwrap();
+    let error = BrokerConfig::load_lenient(&[path], &[]).unwrap_err();
+    assert!(
+        error.to_string().contains("storePathRootDir is not UTF-8"),
+        "{error}"
+    );
 }
 
 #[test]

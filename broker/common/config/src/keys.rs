@@ -4,13 +4,15 @@
 
 mod no_effect;
 
+use raftmq_text::escape_property;
 use strsim::levenshtein;
 
 use self::no_effect::{BROKER_NO_EFFECT, NAMESRV_NO_EFFECT, NETWORK_NO_EFFECT};
-use super::field::Field;
-use super::older_keys::{BROKER_OLDER, NAMESRV_OLDER};
-use super::properties::escape;
-use super::{BrokerConfig, NamesrvConfig, Properties};
+use super::{
+    BrokerConfig, NamesrvConfig, Properties,
+    field::Field,
+    older_keys::{BROKER_OLDER, NAMESRV_OLDER},
+};
 
 /// An honoured key, and the field it sets.
 pub(super) struct Row<C> {
@@ -143,7 +145,7 @@ pub(super) fn text_of(entries: &[(&'static str, String)]) -> String {
     let set = entries
         .iter()
         .filter(|(key, value)| !value.is_empty() || *key == MAY_BE_EMPTY);
-    set.map(|(key, value)| format!("{key}={}\n", escape(value)))
+    set.map(|(key, value)| format!("{key}={}\n", escape_property(value)))
         .collect()
 }
 

@@ -263,7 +263,12 @@ fn apply<C>(config: &mut C, table: &keys::Table<C>, report: &mut Report<'_>) {
             if keys::is_unset(key, value) {
                 continue;
             }
-            if let Err(expected) = (row.field)(config).set(value) {
+            if value.contains(char::REPLACEMENT_CHARACTER) {
+                report.problem(
+                    key,
+                    format_args!("the value of {key} is not UTF-8; save the file as UTF-8"),
+                );
+            } else if let Err(expected) = (row.field)(config).set(value) {
                 report.problem(key, format_args!("{key} must be {expected}, not '{value}'"));
             }
         } else if let Some(why) = table.refusal(key, value) {
@@ -286,14 +291,12 @@ fn read(path: &Path) -> Result<String, ConfigError> {
     let text = Text::read(path).map_err(|error| ConfigError {
         problems: vec![format!("{}: read configuration: {error}", path.display())],
     })?;
-    Ok(text.into_string_or_latin1())
+    Ok(text.into_string_lossy())
 }
 
 /// Returns the first 8 bytes of the SHA-256 of `text`, as 16 hexadecimal digits.
 fn hash_of(text: &str) -> String {
-    let digest = Sha256::digest(text);
-    let bytes = digest.iter().take(8);
-    bytes.map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(text)[..8])
 }
 
 #[cfg(test)]

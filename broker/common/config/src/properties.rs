@@ -164,29 +164,6 @@ impl Properties {
     }
 }
 
-/// Escapes text so that it reads back as the same value.
-#[must_use]
-pub(crate) fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    let is_at_an_end =
-        |at: usize, character: char| at == 0 || at + character.len_utf8() == text.len();
-    for (at, character) in text.char_indices() {
-        match character {
-            '\t' => escaped.push_str("\\t"),
-            '\n' => escaped.push_str("\\n"),
-            '\r' => escaped.push_str("\\r"),
-            '\u{c}' => escaped.push_str("\\f"),
-            // White space around a value would be dropped, even after a backslash.
-            _ if character.is_whitespace() && is_at_an_end(at, character) => {
-                escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
-            }
-            '\\' | '#' | '!' | '=' | ':' => escaped.extend(['\\', character]),
-            _ => escaped.push(character),
-        }
-    }
-    escaped
-}
-
 /// An entry of a file, with continued lines joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LogicalLine {
@@ -319,6 +296,8 @@ fn unicode_character(first: u16, rest: &mut Peekable<Chars<'_>>) -> Result<char,
 
 #[cfg(test)]
 mod tests {
+    use raftmq_text::escape_property;
+
     use super::*;
 
     fn pairs(text: &str) -> Vec<(String, String, usize)> {
@@ -406,7 +385,7 @@ mod tests {
             " ",
             "\\",
         ] {
-            let text = format!("key={}", escape(value));
+            let text = format!("key={}", escape_property(value));
             let properties = Properties::parse(&text, "f").unwrap();
             assert_eq!(properties.get("key"), Some(value));
         }

@@ -1,15 +1,18 @@
 //! Sources of a broker's configuration: files, where later ones override earlier ones, and arguments of the command
 //! line, which override all files. Changes at run time are saved in the last file.
 
-use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
-use std::path::{Path, PathBuf};
+use std::{
+    io::{self, Write as _},
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown},
+    path::{Path, PathBuf},
+};
 
-use raftmq_text::Text;
+use raftmq_text::{Text, escape_property};
 
-use super::properties::escape;
-use super::tls_sources::{VARIABLES, system_properties, with_tls_sources};
-use super::{ChangeError, ConfigError, Entry, Followed, Properties};
+use super::{
+    ChangeError, ConfigError, Entry, Followed, Properties,
+    tls_sources::{VARIABLES, system_properties, with_tls_sources},
+};
 
 const ZONE_KEY: &str = "rocketmq.zone";
 const ZONE_VARIABLE: &str = "ROCKETMQ_ZONE";
@@ -91,7 +94,7 @@ impl Source {
         };
         let text = Text::read(path).map_err(failed)?;
         let edited = with_entries(text.as_bytes(), &wanted.entries);
-        write_beside(path, &text.encode(&edited)).map_err(failed)
+        write_beside(path, &edited).map_err(failed)
     }
 }
 
@@ -165,8 +168,12 @@ pub(super) fn with_entries(text: &[u8], entries: &[Entry]) -> Vec<u8> {
     }
     let is_utf8 = str::from_utf8(&out).is_ok();
     for entry in entries {
-        let line = format!("{}={}{line_break}", entry.key, escape(&entry.value));
-        // A file in another encoding is read as Latin-1.
+        let line = format!(
+            "{}={}{line_break}",
+            entry.key,
+            escape_property(&entry.value)
+        );
+        // An editor would misread UTF-8 in a file that has another encoding.
         out.extend(if is_utf8 { line } else { as_ascii(&line) }.bytes());
     }
     out
@@ -229,16 +236,16 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_key_leaves_the_file_in_its_encoding_and_loses_nothing() {
+    fn a_saved_key_loses_nothing_in_any_encoding() {
         let utf16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
         let cases: [(&[u8], &[u8]); 4] = [
             (
                 &utf16("\u{feff}regionId=a\r\n# 注\r\nlast=1"),
-                &utf16("\u{feff}# 注\r\nlast=1\r\nregionId=沪\r\n"),
+                "# 注\r\nlast=1\r\nregionId=沪\r\n".as_bytes(),
             ),
             (
                 "\u{feff}regionId=a\n".as_bytes(),
-                "\u{feff}regionId=沪\n".as_bytes(),
+                "regionId=沪\n".as_bytes(),
             ),
             (
                 b"# \xd7\xa2\xca\xcd\n",

@@ -31,9 +31,7 @@ pub trait Bucket: Debug + Send + Sync {
     fn list(&self, folder: String, names: Range<String>) -> BoxFuture<'_, io::Result<Vec<Listed>>>;
 
     /// Lists the folders in a folder, without their content.
-    fn folders(&self, _folder: String) -> BoxFuture<'_, io::Result<Vec<String>>> {
-        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
-    }
+    fn folders(&self, folder: String) -> BoxFuture<'_, io::Result<Vec<String>>>;
 
     /// Deletes objects. It is no error if one does not exist.
     fn delete(&self, keys: Vec<String>) -> BoxFuture<'_, io::Result<()>>;

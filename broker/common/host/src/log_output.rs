@@ -3,10 +3,11 @@
 
 use std::{
     io::{self, Write},
-    sync::{Condvar, Mutex, MutexGuard, PoisonError},
     thread,
     time::Duration,
 };
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Size of the lines that may wait: the audit lines of ten busy seconds. Unit: bytes.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
@@ -47,7 +48,7 @@ impl Queue {
     }
 
     fn lines(&self) -> MutexGuard<'_, Lines> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lines.lock()
     }
 
     fn push(&self, line: &[u8]) {
@@ -69,10 +70,9 @@ impl Queue {
 
     /// Waits for lines, and writes them. Returns how many were dropped and not mentioned yet.
     fn write_some(&self, to: &mut impl Write) -> u64 {
-        let waited = self
-            .changed
-            .wait_while(self.lines(), |lines| lines.waiting.is_empty());
-        let mut lines = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.lines();
+        self.changed
+            .wait_while(&mut lines, |lines| lines.waiting.is_empty());
         let text = std::mem::take(&mut lines.waiting);
         lines.is_writing = true;
         drop(lines);
@@ -93,10 +93,8 @@ impl Queue {
 
     fn flush(&self) {
         let is_busy = |lines: &mut Lines| lines.is_writing || !lines.waiting.is_empty();
-        drop(
-            self.changed
-                .wait_timeout_while(self.lines(), FLUSH_TIMEOUT, is_busy),
-        );
+        self.changed
+            .wait_while_for(&mut self.lines(), is_busy, FLUSH_TIMEOUT);
     }
 }
 

@@ -106,9 +106,7 @@ pub trait Net: Send + Sync + Debug {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
 
     /// Returns what secures connections between members; `None` if they are always plain.
-    fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
-        None
-    }
+    fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>>;
 }
 
 /// A bound socket that accepts connections.
@@ -167,6 +165,10 @@ impl Net for TcpNet {
                 )),
             }
         })
+    }
+
+    fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
     }
 }
 

@@ -46,9 +46,7 @@ pub trait Simulation {
     fn acknowledgeable(&self, first: LogId, last: LogId);
 
     /// Returns the bucket that every URL of an archive leads to.
-    fn bucket(&self) -> Option<Arc<dyn Bucket>> {
-        None
-    }
+    fn bucket(&self) -> Option<Arc<dyn Bucket>>;
 }
 
 /// An entry as applied by the state machine.

@@ -2,15 +2,20 @@
 
 mod progress;
 
-use std::env;
-use std::fmt::Write as _;
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
-use std::panic;
-use std::sync::{Mutex, Once, PoisonError};
+use std::{
+    env,
+    fmt::Write as _,
+    io::{self, IsTerminal as _, Read as _, Write as _},
+    panic,
+    sync::Once,
+};
 
+use parking_lot::Mutex;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::mpsc;
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    sync::mpsc,
+};
 
 pub use self::progress::Progress;
 
@@ -236,7 +241,7 @@ impl Screen {
         raw.make_raw();
         // Panic messages have plain line feeds.
         raw.output_modes = before.output_modes;
-        *BEFORE.lock().unwrap_or_else(PoisonError::into_inner) = Some(before);
+        *BEFORE.lock() = Some(before);
         PANIC_HOOK.call_once(|| {
             let next = panic::take_hook();
             panic::set_hook(Box::new(move |info| {
@@ -293,8 +298,7 @@ impl Drop for Screen {
 
 /// Restores the terminal if a screen has changed it.
 fn restore() {
-    let before = BEFORE.lock();
-    let before = before.unwrap_or_else(PoisonError::into_inner).take();
+    let before = BEFORE.lock().take();
     if let Some(before) = before {
         // The terminal may be gone.
         let _ = write(LEAVE);

@@ -5,11 +5,8 @@ use std::fmt::Display;
 /// Returns a name, a path or a value as one word of a shell command.
 pub fn shell_word(value: impl Display) -> String {
     let text = value.to_string();
-    let is_plain = |char: char| char.is_alphanumeric() || "/._-".contains(char);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(&text);
+    quoted.expect("only a zero byte is refused").into_owned()
 }
 
 /// Warns that a replay lacks messages. `until` is the time after which none is missing.

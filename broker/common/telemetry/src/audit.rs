@@ -6,8 +6,9 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::{Mutex, PoisonError},
 };
+
+use parking_lot::Mutex;
 
 /// The period of the limits. Unit: ms.
 const WINDOW_MS: u64 = 10_000;
@@ -57,11 +58,7 @@ struct Window {
 impl AuditLog {
     /// `now_ms` is the time on any clock.
     pub fn record(&self, now_ms: u64, event: &Event<'_>) {
-        let admitted = self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .admit(now_ms, event);
+        let admitted = self.0.lock().admit(now_ms, event);
         let Some(suppressed) = admitted else {
             return;
         };

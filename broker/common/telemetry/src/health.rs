@@ -28,6 +28,7 @@ pub use self::{
     view::{Contact, Listing, NameSurvey, Survey, View, judge},
     vitals::{Load, Peer, Seat, Vitals, Waiting},
 };
+use crate::human::{counted, span};
 
 /// Returns the name of a broker within its group, as in `dLegerSelfId`: node 1 is `n0`.
 #[must_use]
@@ -38,22 +39,6 @@ pub fn node_name(id: impl Borrow<u64>) -> String {
 /// Returns the names of several brokers, separated by commas.
 pub fn node_names(ids: impl IntoIterator<Item = impl Borrow<u64>>) -> String {
     Vec::from_iter(ids.into_iter().map(node_name)).join(", ")
-}
-
-/// Describes a duration in its largest unit.
-#[must_use]
-pub fn span(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
-    }
-}
-
-/// Returns a number with its noun, such as `1 message` or `2 messages`.
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

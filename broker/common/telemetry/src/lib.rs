@@ -3,6 +3,7 @@
 pub mod advice;
 pub mod audit;
 pub mod health;
+pub mod human;
 pub mod metrics;
 pub mod problem;
 pub mod status;

@@ -24,31 +24,33 @@ mod timers;
 mod tls;
 mod transactions;
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus::{
     Gauge, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
     Registry, TextEncoder, core::Collector,
 };
 
-pub use self::archive::ArchiveMetrics;
-pub use self::auth::AuthMetrics;
-pub use self::dedup::DedupMetrics;
-pub use self::exposition::{Bounds, Exposition};
-pub use self::grpc::GrpcMetrics;
-pub use self::health::HealthMetrics;
-pub use self::log::{LogMetrics, LogReading};
-pub use self::memory::MemoryMetrics;
-pub use self::names::{NameMetrics, NameReading, Rows};
-pub use self::peer_tls::PeerTlsMetrics;
-pub use self::pops::PopMetrics;
-pub use self::process::ProcessReading;
-pub use self::quotas::QuotaMetrics;
-pub use self::raft::{ElectionReason, RaftMetrics};
-pub use self::timers::TimerMetrics;
-pub use self::tls::TlsMetrics;
-pub use self::transactions::TransactionMetrics;
+pub use self::{
+    archive::ArchiveMetrics,
+    auth::AuthMetrics,
+    dedup::DedupMetrics,
+    exposition::{Bounds, Exposition},
+    grpc::GrpcMetrics,
+    health::HealthMetrics,
+    log::{LogMetrics, LogReading},
+    memory::MemoryMetrics,
+    names::{NameMetrics, NameReading, Rows},
+    peer_tls::PeerTlsMetrics,
+    pops::PopMetrics,
+    process::ProcessReading,
+    quotas::QuotaMetrics,
+    raft::{ElectionReason, RaftMetrics},
+    timers::TimerMetrics,
+    tls::TlsMetrics,
+    transactions::TransactionMetrics,
+};
 use crate::{
     problem::{Problem, Reason},
     status::RaftStatus,
@@ -249,7 +251,7 @@ impl Metrics {
 
     /// Records the consumer groups whose members have different subscriptions.
     pub fn set_divided_groups(&self, groups: &[String]) {
-        let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.scrape.lock();
         self.divided_groups.reset();
         for group in groups {
             self.divided_groups.with_label_values(&[group]).set(1);
@@ -258,7 +260,7 @@ impl Metrics {
 
     /// Records, for a group and a topic each, the skipped messages that a replay may bring.
     pub fn set_skips<'a>(&self, skips: impl Iterator<Item = ([&'a str; 2], u64)>) {
-        let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.scrape.lock();
         self.health.skipped_messages.reset();
         for (labels, messages) in skips {
             let gauge = self.health.skipped_messages.with_label_values(&labels);
@@ -268,7 +270,7 @@ impl Metrics {
 
     /// Records the consumer groups that are paused.
     pub fn set_paused_groups(&self, groups: &[String]) {
-        let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.scrape.lock();
         self.health.paused_groups.reset();
         for group in groups {
             self.health.paused_groups.with_label_values(&[group]).set(1);
@@ -277,7 +279,7 @@ impl Metrics {
 
     /// Records the transactions that hang.
     pub fn set_hanging_transactions(&self, troubles: &[crate::health::TransactionTrouble]) {
-        let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.scrape.lock();
         let gauges = &self.health.hanging_transactions;
         gauges.reset();
         for one in troubles {
@@ -288,7 +290,7 @@ impl Metrics {
 
     /// Records, for a group and a topic each, the messages that it has lost, and when it last did. Unit: s since 1970.
     pub fn set_losses<'a>(&self, losses: impl Iterator<Item = ([&'a str; 2], u64, u64)>) {
-        let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.scrape.lock();
         self.lost_messages.reset();
         self.last_losses.reset();
         for (labels, messages, time) in losses {
@@ -313,7 +315,7 @@ impl Metrics {
 
     /// Records how many lines of its log output the process has dropped since its start.
     pub fn set_log_lines_dropped(&self, total: u64) {
-        let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.scrape.lock();
         let counter = &self.log_lines_dropped_total;
         counter.inc_by(total.saturating_sub(counter.get()));
     }
@@ -324,8 +326,7 @@ impl Metrics {
         &self,
         node: Option<(&RaftStatus, LogReading)>,
     ) -> Result<String, prometheus::Error> {
-        // The lock guards no data, so a poisoned one is as good as any.
-        let _guard = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.scrape.lock();
         if let Some((status, log)) = node {
             self.raft.observe(status);
             self.log.observe(log);

@@ -3,8 +3,6 @@
 //! Editors on Windows add a byte order mark, and PowerShell writes UTF-16. Read as bytes, such a file has no known key,
 //! so a broker would start without its security. Every such file therefore goes through [`Text`]. Message bodies do not.
 
-mod encoding;
-
 use std::{
     fmt,
     fs::File,
@@ -12,10 +10,9 @@ use std::{
     path::Path,
 };
 
+use encoding_rs::{UTF_8, UTF_16LE};
 use jsonc_parser::{ParseOptions, parse_to_serde_value};
 use serde::de::DeserializeOwned;
-
-use self::encoding::Encoding;
 
 /// Largest file of settings. All keys of a broker with their comments take less than 100 KiB, and the bundle of all public
 /// authorities has 250 KiB. Unit: bytes.
@@ -26,14 +23,15 @@ pub const MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// The content of a text file. `Debug` leaves it out, because it may be a secret.
 pub struct Text {
-    bytes: Vec<u8>,
-    encoding: Encoding,
-    has_mark: bool,
+    /// With U+FFFD for bytes in an unknown encoding.
+    text: String,
+    /// The bytes of a file that has such parts.
+    malformed: Option<Vec<u8>>,
 }
 
 impl fmt::Debug for Text {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "text in {:?}", self.encoding)
+        formatter.debug_struct("Text").finish_non_exhaustive()
     }
 }
 
@@ -50,55 +48,56 @@ impl Text {
 
     /// Reads the next line of a stream, with its line break, and nothing after it.
     pub fn read_line(input: &mut impl BufRead, bytes_max: usize) -> io::Result<Self> {
-        let line_break = Encoding::of(input.fill_buf()?).encode(b"\n");
         let mut line = Vec::new();
-        while !line.ends_with(&line_break) {
-            let mut unit = input.by_ref().take(line_break.len() as u64);
-            if unit.read_to_end(&mut line)? == 0 {
-                break;
-            }
-            check_size(&line, bytes_max)?;
-        }
+        input
+            .take((bytes_max as u64).saturating_add(1))
+            .read_until(b'\n', &mut line)?;
+        check_size(&line, bytes_max)?;
         Self::decode(&line)
     }
 
-    /// Fails for damaged UTF-16 or UTF-32, and for a file that has lines in one of them and lines in an 8-bit encoding.
+    /// Decodes UTF-8, or UTF-16 that begins with a byte order mark. Refuses zero bytes: no key would be found in such a file.
     pub fn decode(file: &[u8]) -> io::Result<Self> {
-        let encoding = Encoding::of(file);
-        let decoded = encoding.decode(file).map_err(invalid)?;
-        // Files that were joined have further marks, each at the beginning of a line.
-        let lines = decoded.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'));
+        let (text, encoding, is_malformed) = UTF_8.decode(file);
+        if let Some(line) = line_with('\0', &text) {
+            return Err(invalid(format!(
+                "line {line} has zero bytes, so it is probably UTF-32, or UTF-16 without a byte order mark; save the whole \
+                 file as UTF-8"
+            )));
+        }
+        // A line that a Unix shell has appended would read as other characters, and its key would have no effect.
+        if is_malformed && encoding != UTF_8 || encoding == UTF_16LE && file.ends_with(b"\n") {
+            let text = "the file begins as UTF-16, but is damaged or goes on in another encoding; save it as UTF-8";
+            return Err(invalid(text.to_owned()));
+        }
         Ok(Self {
-            bytes: lines.flat_map(without_marks).copied().collect(),
-            encoding,
-            has_mark: decoded.starts_with(MARK),
+            // Files that were joined have further marks.
+            text: text.replace('\u{feff}', ""),
+            malformed: is_malformed.then(|| file.strip_prefix(MARK).unwrap_or(file).to_vec()),
         })
     }
 
-    /// Returns the text without marks: in UTF-8, unless the file is in another 8-bit encoding, such as GBK.
+    /// Returns the text in UTF-8, or the bytes of a file in another 8-bit encoding, such as GBK, so that an edit keeps them.
     pub fn as_bytes(&self) -> &[u8] {
-        &self.bytes
+        self.malformed.as_deref().unwrap_or(self.text.as_bytes())
     }
 
     /// Returns the text, or an error that names the first line in an unknown encoding.
     pub fn into_string(self) -> io::Result<String> {
-        String::from_utf8(self.bytes).map_err(|error| {
-            let line = encoding::line_at(error.as_bytes(), error.utf8_error().valid_up_to());
-            invalid(format!("line {line} is not UTF-8; save the file as UTF-8"))
-        })
+        match self
+            .malformed
+            .and_then(|_| line_with(char::REPLACEMENT_CHARACTER, &self.text))
+        {
+            Some(line) => Err(invalid(format!(
+                "line {line} is not UTF-8; save the file as UTF-8"
+            ))),
+            None => Ok(self.text),
+        }
     }
 
-    /// Returns the text, and takes an unknown encoding for Latin-1, as Java does with properties. That suits files whose
-    /// text beyond ASCII is in comments.
-    pub fn into_string_or_latin1(self) -> String {
-        String::from_utf8(self.bytes)
-            .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect())
-    }
-
-    /// Returns an edited version of [`Self::as_bytes`] as a file with the encoding and the mark of this one.
-    pub fn encode(&self, edited: &[u8]) -> Vec<u8> {
-        let mark = if self.has_mark { MARK } else { &[] };
-        self.encoding.encode(&[mark, edited].concat())
+    /// Returns the text with U+FFFD for an unknown encoding. That suits files whose text beyond ASCII is in comments.
+    pub fn into_string_lossy(self) -> String {
+        self.text
     }
 }
 
@@ -108,13 +107,31 @@ pub fn parse_json<T: DeserializeOwned>(text: &str) -> io::Result<T> {
         allow_missing_commas: false,
         ..ParseOptions::default()
     };
-    // The standard parser goes first, so that the other one decides nothing about a standard file.
-    match serde_json::from_str(text) {
-        Err(error) if error.is_syntax() => {
-            parse_to_serde_value(text, &options).map_err(|error| invalid(error.to_string()))
+    parse_to_serde_value(text, &options).map_err(|error| invalid(error.to_string()))
+}
+
+/// Escapes a value for a properties file, so that it reads back the same.
+#[must_use]
+pub fn escape_property(value: &str) -> String {
+    let mut escaped = String::with_capacity(value.len());
+    for (at, character) in value.char_indices() {
+        let is_at_an_end = at == 0 || at + character.len_utf8() == value.len();
+        match character {
+            '\\' => escaped.push_str("\\\\"),
+            '\t' => escaped.push_str("\\t"),
+            '\n' => escaped.push_str("\\n"),
+            '\r' => escaped.push_str("\\r"),
+            '\u{c}' => escaped.push_str("\\f"),
+            // White space around a value would be dropped, even after a backslash. The other two cannot be in a file.
+            _ if character.is_whitespace() && is_at_an_end
+                || matches!(character, '\0' | '\u{feff}') =>
+            {
+                escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
+            }
+            _ => escaped.push(character),
         }
-        parsed => Ok(parsed?),
     }
+    escaped
 }
 
 /// Reads a file as it is, for a caller that needs its digest before it calls [`Text::decode`].
@@ -136,11 +153,9 @@ fn check_size(bytes: &[u8], bytes_max: usize) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::FileTooLarge, text))
 }
 
-fn without_marks(mut line: &[u8]) -> &[u8] {
-    while let Some(rest) = line.strip_prefix(MARK) {
-        line = rest;
-    }
-    line
+/// Returns the number of the first line that has this character, from 1.
+fn line_with(character: char, text: &str) -> Option<usize> {
+    Some(text.lines().position(|line| line.contains(character))? + 1)
 }
 
 fn invalid(text: String) -> io::Error {
@@ -155,19 +170,19 @@ mod tests {
 
     const SAMPLE: &str = "# 上海 🚀\r\nname=é\r\n";
 
-    /// The text in each encoding, with and without a mark.
-    fn saved(text: &str) -> Vec<Vec<u8>> {
-        let forms = |text: String| {
-            let (units, points) = (|| text.encode_utf16(), || text.chars().map(u32::from));
-            [
-                text.as_bytes().to_vec(),
-                units().flat_map(u16::to_le_bytes).collect(),
-                units().flat_map(u16::to_be_bytes).collect(),
-                points().flat_map(u32::to_le_bytes).collect(),
-                points().flat_map(u32::to_be_bytes).collect(),
-            ]
-        };
-        [forms(text.to_owned()), forms(format!("\u{feff}{text}"))].concat()
+    fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(bytes).collect()
+    }
+
+    /// The text in each form that is read.
+    fn saved(text: &str) -> [Vec<u8>; 4] {
+        let marked = format!("\u{feff}{text}");
+        [
+            text.into(),
+            utf16(&marked, u16::to_le_bytes),
+            utf16(&marked, u16::to_be_bytes),
+            marked.into(),
+        ]
     }
 
     fn error_of(file: &[u8]) -> String {
@@ -176,19 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn every_encoding_gives_the_same_text_and_is_written_back_as_it_was() {
-        for file in saved(SAMPLE) {
+    fn every_form_gives_the_same_text_also_if_files_were_joined() {
+        for file in saved(SAMPLE)
+            .into_iter()
+            .chain(saved(&SAMPLE.replace("name", "\u{feff}name")))
+        {
             let text = Text::decode(&file).unwrap();
-            assert_eq!(text.encode(text.as_bytes()), file);
+            assert_eq!(text.as_bytes(), SAMPLE.as_bytes());
             assert_eq!(text.into_string().unwrap(), SAMPLE);
-        }
-    }
-
-    #[test]
-    fn joined_files_lose_all_their_marks() {
-        for file in saved("a=1\n\u{feff}b=\u{feff}\n") {
-            let text = Text::decode(&file).unwrap().into_string().unwrap();
-            assert_eq!(text, "a=1\nb=\u{feff}\n");
         }
     }
 
@@ -196,41 +206,60 @@ mod tests {
     fn an_unknown_encoding_keeps_its_bytes() {
         let file = b"a=1\n# \xc9\xcf\n";
         let text = Text::decode(file).unwrap();
-        assert_eq!(text.encode(text.as_bytes()), file);
-        assert_eq!(text.into_string_or_latin1(), "a=1\n# ÉÏ\n");
+        assert_eq!(text.as_bytes(), file);
+        assert_eq!(text.into_string_lossy(), "a=1\n# \u{fffd}\u{fffd}\n");
         assert!(error_of(file).starts_with("line 2 is not UTF-8"));
     }
 
     #[test]
-    fn lines_that_were_appended_in_another_encoding_are_refused() {
-        let [_, wide, ..] = &saved("aclEnable=true\r\n")[..] else {
-            unreachable!()
+    fn wide_text_that_no_mark_announces_is_refused() {
+        let utf32 = |text: &str, bytes: fn(u32) -> [u8; 4]| {
+            Vec::from_iter(text.chars().map(u32::from).flat_map(bytes))
         };
-        let error = error_of(&[b"a=1\n", &wide[..]].concat());
-        assert!(error.starts_with("line 2 is UTF-16"), "{error}");
-        for appended in ["aclEnable=true\n", "aclEnable=true\r\n"] {
-            for file in saved(SAMPLE).iter().filter(|file| file.contains(&0)) {
-                let error = error_of(&[file.as_slice(), appended.as_bytes()].concat());
-                assert!(error.contains("begins as UTF-"), "{error}");
-            }
+        for (file, line) in [
+            (utf16("a=1", u16::to_le_bytes), 1),
+            (utf16("a=1", u16::to_be_bytes), 1),
+            (utf32("a=1", u32::to_le_bytes), 1),
+            (utf32("\u{feff}a=1", u32::to_le_bytes), 1),
+            (utf32("\u{feff}a=1", u32::to_be_bytes), 1),
+            (
+                [b"a=1\n".to_vec(), utf16("aclEnable=true", u16::to_le_bytes)].concat(),
+                2,
+            ),
+        ] {
+            let error = error_of(&file);
+            assert!(
+                error.starts_with(&format!("line {line} has zero bytes")),
+                "{error}"
+            );
         }
     }
 
     #[test]
-    fn half_a_character_is_refused() {
-        for file in [&b"\xff\xfea\0b"[..], b"\xff\xfea\0\x3d\xd8"] {
+    fn half_a_character_and_an_appended_line_are_refused() {
+        for file in [
+            &b"\xff\xfea\0b"[..],
+            b"\xff\xfea\0\x3d\xd8",
+            b"\xff\xfea\0b=1\n",
+        ] {
             assert!(error_of(file).contains("begins as UTF-16"));
         }
     }
 
     #[test]
     fn a_stream_is_read_line_by_line() {
-        for file in saved("a上b\r\nc") {
-            let mut input = &file[..];
-            let mut next = || Text::read_line(&mut input, 1024).and_then(Text::into_string);
-            assert_eq!([(); 3].map(|()| next().unwrap()), ["a上b\r\n", "c", ""]);
-        }
+        let mut input = "\u{feff}a上b\r\nc".as_bytes();
+        let mut next = || Text::read_line(&mut input, 1024).and_then(Text::into_string);
+        assert_eq!([(); 3].map(|()| next().unwrap()), ["a上b\r\n", "c", ""]);
         assert!(Text::read_line(&mut &[b'a'; 1025][..], 1024).is_err());
+    }
+
+    #[test]
+    fn a_value_cannot_add_a_line() {
+        assert_eq!(
+            escape_property(" x:1\nbrokerName=evil\\"),
+            r"\u0020x:1\nbrokerName=evil\\"
+        );
     }
 
     #[test]
@@ -239,8 +268,9 @@ mod tests {
         for file in saved("{ // 端口\n \"port\": 8080, /* x */ 'url': \"a://b\",\n}") {
             assert_eq!(parse(&file).unwrap(), json!({"port": 8080, "url": "a://b"}));
         }
-        for wrong in ["", "{\"a\": 1 \"b\": 2}", "{\"a\": 1", &"[".repeat(100_000)] {
+        for wrong in ["{\"a\": 1 \"b\": 2}", "{\"a\": 1", &"[".repeat(100_000)] {
             assert!(parse(wrong.as_bytes()).is_err());
         }
+        assert!(parse_json::<serde_json::Map<String, Value>>("").is_err());
     }
 }

@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
 use futures::future::BoxFuture;
 use raftmq_host::{
     limits::CONNECT_TIMEOUT,
-    net::{Listener, Net, Stream},
+    net::{Listener, Net, PeerSecurity, Stream},
 };
 use rustls::{ClientConfig, client::Resumption, pki_types::ServerName, sign::SingleCertAndKey};
 use tokio::time::timeout;
@@ -67,6 +67,10 @@ impl Net for TlsNet {
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(connect(&*self.net, Arc::clone(&self.config), address))
+    }
+
+    fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
     }
 }
 

@@ -4,7 +4,7 @@ use std::{future::pending, io, net::SocketAddr, sync::Arc};
 
 use futures::future::BoxFuture;
 use raftmq_config::{ClientAuth, TlsConfig};
-use raftmq_host::net::{Listener, Net, Stream};
+use raftmq_host::net::{Listener, Net, PeerSecurity, Stream};
 use rustls::ClientConfig;
 use tokio::sync::watch;
 
@@ -81,5 +81,9 @@ impl Net for OutgoingNet {
             let stream = Interruptible::new(self.net.connect(address).await?, switched_on);
             Ok(Box::new(stream.lingering(RECONNECT_GRACE)) as Stream)
         })
+    }
+
+    fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
     }
 }

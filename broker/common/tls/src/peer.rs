@@ -20,10 +20,11 @@ mod tests;
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    sync::{Arc, OnceLock, Weak},
 };
 
 use futures::future::{BoxFuture, join3};
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_config::{BrokerConfig, TlsMode};
 use raftmq_host::{
     lobby::Lobby,
@@ -160,5 +161,5 @@ fn buffered(stream: Stream) -> Stream {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

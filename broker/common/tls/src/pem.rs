@@ -201,7 +201,7 @@ impl Content<'_> {
     }
 
     fn digest(&self) -> String {
-        format!("{:x}", Sha256::digest(&self.bytes))
+        hex::encode(Sha256::digest(&self.bytes))
     }
 
     /// Returns at least one certificate.

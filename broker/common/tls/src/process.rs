@@ -6,11 +6,12 @@ use std::{
     future::pending,
     mem::replace,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use raftmq_config::{TlsConfig, TlsMode};
 use raftmq_host::{
     framing::frame_io::Refusals,
@@ -241,11 +242,7 @@ impl Tls {
 
     fn refuse(&self, peer: SocketAddr, reason: &str, cause: &dyn Display) {
         self.metrics.refused(reason);
-        let due = self
-            .refusals
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .count(Instant::now());
+        let due = self.refusals.lock().count(Instant::now());
         match due {
             Some(count) => {
                 tracing::warn!(%peer, reason, %cause, count, "connections refused by the TLS settings")

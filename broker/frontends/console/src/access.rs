@@ -1,19 +1,29 @@
-//! The console's interface to the broker that serves it.
+//! What pages ask of the broker that serves them, on behalf of one browser.
 
-use std::{future::pending, sync::Arc};
+use std::{sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
-use raftmq_auth::{Permission, User};
-use raftmq_host::budget::{Account, BUDGET_BYTES_MIN, Budget};
+use futures::future::OptionFuture;
+use raftmq_auth::User;
+use raftmq_catalog::{metadata::ForgetRoute, users::ListUsers};
+use raftmq_host::budget::Account;
 use raftmq_maintenance::membership::MemberChange;
-use raftmq_monitoring::report::{Question, Report};
+use raftmq_monitoring::{
+    GetReport, VisitBroker,
+    report::{Question, Report},
+};
+use raftmq_node::access::{Action, Caller, Permission, ViewCluster};
+use raftmq_peers::{broker::Broker, peer::members};
 use raftmq_remoting::RemotingCommand;
+use raftmq_remoting_clients::server::{call, call_leader};
 use raftmq_replica::machine::Machine;
 use raftmq_store::{StoreError, timer::TimerUnit};
 use raftmq_telemetry::status::{ArchiveStatus, RaftStatus};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
-use crate::authenticator::Visitor;
+use crate::{authenticator::Visitor, relay, sessions::Session};
+
+/// Timeout for a response of the leader that a page needs.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where to send a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,115 +56,215 @@ pub struct Settings {
     pub delay_levels_ms: Vec<u64>,
 }
 
-/// The broker behind the console.
-pub trait Access: Send + Sync {
-    /// Returns the current configuration.
-    fn settings(&self) -> Settings;
-
-    /// Returns the state, consume queue and log of this broker.
-    fn machine(&self) -> &Machine;
-
-    /// Opens an account in the memory budget of this broker. By default it has a small budget to itself.
-    fn account(&self) -> Arc<Account> {
-        Budget::unseen(BUDGET_BYTES_MIN).account()
+pub(crate) fn settings(broker: &Broker) -> Settings {
+    let config = broker.config();
+    let clients = &config.addresses;
+    let leader_service = clients.leader_service_address.as_deref();
+    let leader_service = leader_service.and_then(|address| address.rsplit_once(':'));
+    let own = leader_service.map(|(host, _)| host).into_iter();
+    let own = own.chain([clients.broker_ip1.as_str()]).map(str::to_owned);
+    Settings {
+        cluster: config.cluster_name.clone(),
+        broker: config.broker_name.clone(),
+        may_write: config.console_write_enable,
+        hosts: own.chain(config.console_hosts.iter().cloned()).collect(),
+        leader_service: clients.leader_service_address.clone(),
+        is_raft_group: config.enable_dledger_commit_log,
+        trace_topic: config.trace_topic_name.clone(),
+        delay_levels_ms: config.message_delay_levels.clone(),
     }
+}
 
+/// One request's access to the broker. Pages read the replicated state themselves, and ask here what they may show.
+pub(crate) struct Access {
+    pub broker: Arc<Broker>,
+    pub caller: Caller,
+    pub session: Option<Session>,
+    pub is_tls: bool,
+}
+
+impl Access {
     /// Whether the caller may see the messages of a topic. Asked for each message read from [`Self::machine`].
-    fn may_read(&self, topic: &str) -> bool {
+    pub fn may_read(&self, topic: &str) -> bool {
         self.may(Permission::to_read(topic))
     }
 
+    /// Returns the current configuration.
+    pub fn settings(&self) -> Settings {
+        settings(&self.broker)
+    }
+
+    /// Returns the state, consume queue and log of this broker.
+    pub fn machine(&self) -> &Machine {
+        &self.broker.node.machine
+    }
+
+    /// Opens an account in the memory budget of this broker.
+    pub fn account(&self) -> Arc<Account> {
+        self.broker.budget.account()
+    }
+
+    /// Returns what this broker knows about the archive; `None` if there is none.
+    pub fn archive(&self) -> Option<ArchiveStatus> {
+        let asked = self.caller.authorize(ViewCluster).ok()?;
+        self.broker.services.archive.status(asked)
+    }
+
     /// Returns who the caller is.
-    fn visitor(&self) -> Visitor {
-        Visitor::default()
+    pub fn visitor(&self) -> Visitor {
+        Visitor {
+            user: self.caller.user().map(str::to_owned),
+            has_session: self.session.is_some(),
+            is_tls: self.is_tls,
+        }
     }
 
     /// Whether the caller has a permission. Nothing is reported, so lists can ask for each row.
-    /// By default a user has none, and only a console that knows no users is open.
-    fn may(&self, _permission: Permission<'_>) -> bool {
-        self.visitor().user.is_none()
+    pub fn may(&self, permission: Permission<'_>) -> bool {
+        self.caller.may(permission)
     }
 
     /// Like [`Self::may`], for what the caller has asked for: a denial is reported, and the error explains it.
-    fn require(&self, permission: Permission<'_>) -> Result<(), String> {
-        let denial = || "access denied".to_owned();
-        self.may(permission).then_some(()).ok_or_else(denial)
+    pub fn require(&self, permission: Permission<'_>) -> Result<(), String> {
+        self.caller.require(permission).map_err(|error| error.text)
     }
 
     /// Waits until the caller may no longer use the console.
-    fn until_revoked(&self) -> BoxFuture<'_, ()> {
-        Box::pin(pending())
+    pub async fn until_revoked(&self) {
+        let needed = [Permission::cluster(Action::Get)];
+        let ended = OptionFuture::from(self.session.clone().map(Session::ended));
+        tokio::select! {
+            biased;
+            () = self.caller.until_revoked(&needed) => {}
+            Some(()) = ended => {}
+        }
     }
 
     /// Returns the users with their secrets emptied, or why the caller may not see them.
-    fn users(&self) -> Result<Vec<User>, String> {
-        Ok(Vec::new())
+    pub fn users(&self) -> Result<Vec<User>, String> {
+        let asked = self
+            .caller
+            .authorize(ListUsers { filter: "" })
+            .map_err(|error| error.text)?;
+        Ok(self.broker.services.users.list(asked))
     }
 
     /// Returns a receiver for the status of this node.
-    fn status(&self) -> watch::Receiver<Arc<RaftStatus>>;
-
-    /// Returns what this broker knows about the archive; `None` if there is none.
-    fn archive(&self) -> Option<ArchiveStatus> {
-        None
+    pub fn status(&self) -> watch::Receiver<Arc<RaftStatus>> {
+        self.broker.node.consensus.status()
     }
 
     /// Returns the wall clock time. Unit: ms since 1970.
-    fn now_ms(&self) -> u64;
+    pub fn now_ms(&self) -> u64 {
+        self.broker.node.clock.now_ms()
+    }
 
     /// Returns the offset to which a reset to `time_ms` moves a group in a queue. May block on the disk.
     ///
     /// # Errors
     /// When the index of this broker cannot be read.
-    fn offset_since(&self, queue: u32, time_ms: u64) -> Result<u64, StoreError> {
-        self.machine().index().offset_by_time(queue, time_ms)
+    pub fn offset_since(&self, queue: u32, time_ms: u64) -> Result<u64, StoreError> {
+        self.broker.node.offset_since(queue, time_ms)
     }
 
     /// Returns the timer messages that are due next. May block on the disk.
     ///
     /// # Errors
     /// When the index of this broker cannot be read.
-    fn next_timers(&self, most: usize) -> Result<Vec<TimerUnit>, StoreError>;
+    pub fn next_timers(&self, most: usize) -> Result<Vec<TimerUnit>, StoreError> {
+        self.broker.services.timers.upcoming().first(most)
+    }
 
     /// Sends a request; `None` if there was no response.
-    fn call(
-        &self,
-        whom: Recipient,
-        request: RemotingCommand,
-    ) -> BoxFuture<'_, Option<RemotingCommand>>;
+    pub async fn call(&self, whom: Recipient, request: RemotingCommand) -> Option<RemotingCommand> {
+        let caller = self.caller.clone();
+        match whom {
+            Recipient::Usual => call(&self.broker, caller, request).await,
+            Recipient::Leader => {
+                let deadline = Instant::now() + LEADER_TIMEOUT;
+                call_leader(&self.broker, caller, request, deadline).await
+            }
+        }
+    }
 
     /// Waits, but only briefly, until this broker has applied everything that the leader has applied now.
-    fn catch_up(&self) -> BoxFuture<'_, ()>;
+    pub async fn catch_up(&self) {
+        if let Ok(asked) = self.caller.authorize(ViewCluster) {
+            self.broker.services.monitoring.catch_up(asked).await;
+        }
+    }
 
     /// Queries each name server that this broker registers with. Returns its address, with its
     /// response if one arrived in time.
-    fn ask_name_servers(
+    pub async fn ask_name_servers(
         &self,
         request: RemotingCommand,
-    ) -> BoxFuture<'_, Vec<(String, Option<RemotingCommand>)>>;
+    ) -> Vec<(String, Option<RemotingCommand>)> {
+        if let Some(refusal) = relay::refusal(&self.caller, &request) {
+            return vec![("this broker".to_owned(), Some(refusal))];
+        }
+        let limit = relay::timeout_of(&request);
+        self.broker.routes.ask_all_within(&request, limit).await
+    }
 
     /// Has the name servers remove the route of a topic that was deleted here, unless another
     /// broker name has the topic. Returns whether it was removed; `None` if other broker names
     /// could not be checked, so that the route was kept.
-    fn forget_route<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Option<bool>>;
+    pub async fn forget_route(&self, topic: &str) -> Option<bool> {
+        let asked = self.caller.authorize(ForgetRoute { topic }).ok()?;
+        self.broker.services.metadata.forget_route(asked).await
+    }
 
     /// Requests the report of a member, possibly this one; `None` if it does not respond in time.
-    fn ask(&self, member: u64, question: Question) -> BoxFuture<'_, Option<Report>>;
+    pub async fn ask(&self, member: u64, question: Question) -> Option<Report> {
+        let asked = self.caller.authorize(GetReport { member, question }).ok()?;
+        self.broker.services.monitoring.report(asked).await
+    }
 
     /// Requests the report of any broker of this cluster and group, member or not, at its Raft
     /// address. The error says why there is none.
-    fn visit(&self, raft_address: String) -> BoxFuture<'_, Result<Report, String>>;
+    pub async fn visit(&self, raft_address: String) -> Result<Report, String> {
+        let raft_address = &raft_address;
+        let asked = self.caller.authorize(VisitBroker { raft_address });
+        let asked = asked.map_err(|error| error.text)?;
+        self.broker.services.monitoring.visit(asked).await
+    }
 
     /// Has the leader change the members. The error says why the change was not made, or that its outcome is unknown.
-    fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<(), String>>;
+    pub async fn change_members(&self, change: MemberChange) -> Result<(), String> {
+        members::change(&self.broker, &self.caller, change).await
+    }
 
     /// Sends a request to a broker of another name; `None` if it does not respond in time.
-    fn ask_broker(
+    pub async fn ask_broker(
         &self,
         address: String,
         request: RemotingCommand,
-    ) -> BoxFuture<'_, Option<RemotingCommand>>;
+    ) -> Option<RemotingCommand> {
+        if let Some(refusal) = relay::refusal(&self.caller, &request) {
+            return Some(refusal);
+        }
+        let (limit, request) = (
+            relay::timeout_of(&request),
+            relay::signed(&self.caller, request),
+        );
+        self.broker
+            .routes
+            .ask_within(&address, request, limit)
+            .await
+    }
 
     /// Returns all metrics in the Prometheus text format.
-    fn metrics(&self) -> String;
+    pub fn metrics(&self) -> String {
+        let Ok(asked) = self.caller.authorize(ViewCluster) else {
+            return String::new();
+        };
+        let status = Arc::clone(&self.status().borrow());
+        let log = self.broker.services.monitoring.log(asked);
+        let scraped = self.broker.metrics.scrape(Some((&status, log)));
+        scraped.unwrap_or_else(|error| {
+            tracing::error!(%error, "encode metrics");
+            String::new()
+        })
+    }
 }

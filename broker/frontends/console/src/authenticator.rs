@@ -1,4 +1,4 @@
-//! How the console learns who is asking. The broker keeps the users and the sessions.
+//! Tells the console who is asking, by a session cookie or the `authorization` header.
 
 use std::sync::Arc;
 
@@ -6,33 +6,139 @@ use axum::{
     extract::Request,
     http::{HeaderValue, StatusCode},
 };
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use raftmq_auth::Credentials;
+use raftmq_node::access::Listener;
+use raftmq_peers::broker::Broker;
+use raftmq_tls::Transport;
+use ring::{
+    digest::{SHA256, digest},
+    rand::{SecureRandom as _, SystemRandom},
+};
 
-use crate::access::{Access, Settings};
+use crate::{
+    access::{Access, Settings, settings},
+    client::Client,
+    guard::cookies,
+    sessions::{Key, Sessions},
+};
 
 /// Signs users in and out.
-pub trait Authenticator: Send + Sync {
+pub(crate) struct Authenticator {
+    broker: Arc<Broker>,
+    sessions: Arc<Sessions>,
+    /// Ends the name of the cookie. Browsers share cookies among the ports of a host, which may be several brokers.
+    suffix: String,
+}
+
+impl Authenticator {
+    pub(crate) fn new(broker: Arc<Broker>) -> Self {
+        let status = Arc::clone(&broker.consensus().status().borrow());
+        let node = digest(
+            &SHA256,
+            format!("{} {}", status.incarnation, status.addresses.http).as_bytes(),
+        );
+        Self {
+            broker,
+            sessions: Arc::default(),
+            suffix: URL_SAFE_NO_PAD.encode(&node.as_ref()[..6]),
+        }
+    }
+
+    fn cookie_name(&self, request: &Request) -> String {
+        let prefix = if self.is_tls(request) { "__Host-" } else { "" };
+        format!("{prefix}raftmq-session-{}", self.suffix)
+    }
+
+    /// Returns the header that sets the cookie, or that removes it if `id` is empty. `Lax` lets links from other sites
+    /// work; they change nothing.
+    fn cookie(&self, request: &Request, id: &str) -> HeaderValue {
+        let name = self.cookie_name(request);
+        let secure = if self.is_tls(request) { "; Secure" } else { "" };
+        let removal = if id.is_empty() { "; Max-Age=0" } else { "" };
+        let cookie = format!("{name}={id}; Path=/; HttpOnly; SameSite=Lax{secure}{removal}");
+        HeaderValue::try_from(cookie).expect("the cookie is visible ASCII")
+    }
+
+    /// The name is part of the key, so an id that has travelled in plain text is worthless under TLS.
+    fn key(&self, request: &Request, id: &str) -> Key {
+        digest(&SHA256, (self.cookie_name(request) + id).as_bytes())
+            .as_ref()
+            .to_vec()
+    }
+
+    fn presented_key(&self, request: &Request) -> Option<Key> {
+        let own = self.cookie_name(request);
+        let (_, id) = cookies(request.headers()).find(|(name, _)| *name == own)?;
+        Some(self.key(request, id))
+    }
+
+    fn end_session(&self, request: &Request) {
+        if let Some(key) = self.presented_key(request) {
+            self.sessions.end(&key);
+        }
+    }
+
     /// Returns the current configuration.
-    fn settings(&self) -> Settings;
+    pub fn settings(&self) -> Settings {
+        settings(&self.broker)
+    }
 
     /// Whether this broker checks users, if only for its audit log.
-    fn is_on(&self) -> bool;
+    pub fn is_on(&self) -> bool {
+        self.broker.services.auth.is_on()
+    }
 
     /// Whether a request has come over TLS.
-    fn is_tls(&self, request: &Request) -> bool;
+    pub fn is_tls(&self, request: &Request) -> bool {
+        request.extensions().get() == Some(&Transport::Tls)
+    }
 
     /// Returns the access on behalf of the sender of a request.
-    fn authenticate(&self, request: &Request) -> Result<Arc<dyn Access>, SignInError>;
+    pub fn authenticate(&self, request: &Request) -> Result<Arc<Access>, SignInError> {
+        let client = Client::new(&self.broker, request, Listener::Console)?;
+        let session = self
+            .presented_key(request)
+            .and_then(|key| self.sessions.get(&key));
+        let caller = match &session {
+            Some(session) => client.check(&session.credentials())?,
+            None => client.by_header()?,
+        };
+        Ok(Arc::new(Access {
+            broker: Arc::clone(&self.broker),
+            caller,
+            session,
+            is_tls: self.is_tls(request),
+        }))
+    }
 
     /// Begins a session, and returns the cookie to set.
-    fn sign_in(
+    pub fn sign_in(
         &self,
         request: &Request,
         credentials: Credentials,
-    ) -> Result<HeaderValue, SignInError>;
+    ) -> Result<HeaderValue, SignInError> {
+        let caller =
+            Client::new(&self.broker, request, Listener::Console)?.attempt(&credentials)?;
+        caller.user().ok_or(SignInError::WrongCredentials)?;
+        let mut id = [0; 32];
+        let filled = SystemRandom::new().fill(&mut id);
+        filled.map_err(|_| {
+            SignInError::Unavailable("the system gives no random numbers".to_owned())
+        })?;
+        let id = URL_SAFE_NO_PAD.encode(id);
+        self.end_session(request);
+        let revoked = async move { caller.until_revoked(&[]).await };
+        self.sessions
+            .begin(self.key(request, &id), credentials, revoked);
+        Ok(self.cookie(request, &id))
+    }
 
     /// Ends the session of a request, and returns what removes its cookie.
-    fn sign_out(&self, request: &Request) -> HeaderValue;
+    pub fn sign_out(&self, request: &Request) -> HeaderValue {
+        self.end_session(request);
+        self.cookie(request, "")
+    }
 }
 
 /// Why a request was not accepted as that of a user.

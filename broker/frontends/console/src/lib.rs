@@ -14,15 +14,17 @@
 mod access;
 mod authenticator;
 mod chart;
+mod client;
 mod guard;
 mod members;
 mod overview;
 mod page;
 mod read;
+mod relay;
+mod sessions;
 mod surveys;
 mod text;
 
-pub use access::{Access, Recipient, Settings};
-pub use authenticator::{Authenticator, SignInError, Visitor};
-pub use guard::cookies;
-pub use page::{router, router_with_admission, router_with_sign_in};
+pub use authenticator::SignInError;
+pub use client::{Client, address_of};
+pub use page::router;

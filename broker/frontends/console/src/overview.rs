@@ -147,7 +147,7 @@ fn patience(misses: u32) -> Duration {
 
 impl Overviews {
     /// Returns a recent overview. Safe to cancel, but a request in progress is lost.
-    pub(crate) async fn get(&self, access: &dyn Access) -> Arc<Overview> {
+    pub(crate) async fn get(&self, access: &Access) -> Arc<Overview> {
         let status = Arc::clone(&access.status().borrow());
         let mut gathered = self.gathered.lock().await;
         if let Some((at, newest)) = &gathered.newest

@@ -1,14 +1,10 @@
 //! Asks all brokers of the cluster how they are, at most once a second for all open pages. That runs in the background,
 //! so a broker that hangs holds up a page only briefly.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use raftmq_client::{Asker, ClientError, listed_brokers, names_by_server, survey};
 use raftmq_monitoring::report::Sample;
 use raftmq_remoting::{
@@ -51,7 +47,7 @@ pub(crate) struct Surveys {
     began: Mutex<Option<Instant>>,
 }
 
-fn lead(access: &dyn Access) -> (u64, Option<u64>) {
+fn lead(access: &Access) -> (u64, Option<u64>) {
     let status = access.status();
     let status = status.borrow();
     (status.term, status.leader_id)
@@ -59,7 +55,7 @@ fn lead(access: &dyn Access) -> (u64, Option<u64>) {
 
 impl Surveys {
     /// Renews the survey unless it is fresh. If it `is_needed`, waits until there is one that can be shown.
-    pub(crate) async fn renew(self: &Arc<Self>, access: &Arc<dyn Access>, is_needed: bool) {
+    pub(crate) async fn renew(self: &Arc<Self>, access: &Arc<Access>, is_needed: bool) {
         let (mut newest, lead) = (self.newest.subscribe(), lead(&**access));
         let known = newest
             .borrow_and_update()
@@ -71,7 +67,7 @@ impl Surveys {
         let began = *self.began().get_or_insert_with(|| {
             let (this, access) = (Arc::clone(self), Arc::clone(access));
             tokio::spawn(async move {
-                let survey = take(&*access).await;
+                let survey = take(&access).await;
                 let (mut began, ended) = (this.began(), Instant::now());
                 this.newest.send_replace(Some(Taken {
                     ended,
@@ -92,8 +88,8 @@ impl Surveys {
         let _ = timeout_at(began + wait, newest.changed()).await;
     }
 
-    fn began(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.began.lock().unwrap_or_else(PoisonError::into_inner)
+    fn began(&self) -> parking_lot::MutexGuard<'_, Option<Instant>> {
+        self.began.lock()
     }
 
     /// Adds the activity of the other broker names to that of the own. Latencies are those of the slowest name.
@@ -116,7 +112,7 @@ impl Surveys {
     }
 
     /// Judges the newest survey for a visitor; `None` if it is too old.
-    pub(crate) fn view(&self, access: &dyn Access) -> Option<View> {
+    pub(crate) fn view(&self, access: &Access) -> Option<View> {
         let mut survey = {
             let newest = self.newest.borrow();
             let taken = newest
@@ -132,7 +128,7 @@ impl Surveys {
     }
 }
 
-struct Relay<'a>(&'a dyn Access);
+struct Relay<'a>(&'a Access);
 
 impl Asker for Relay<'_> {
     fn ask<'a>(
@@ -158,7 +154,7 @@ impl Asker for Relay<'_> {
     }
 }
 
-async fn take(access: &dyn Access) -> Survey {
+async fn take(access: &Access) -> Survey {
     let settings = access.settings();
     let answers = access
         .ask_name_servers(RemotingCommand::request(

@@ -9,7 +9,10 @@ use std::{
 use chrono::DateTime;
 pub(crate) use raftmq_host::clock::parse_utc as parse_time;
 use raftmq_remoting::{body::TraceState, code::version};
-use raftmq_telemetry::health::{NameView, Verdict};
+use raftmq_telemetry::{
+    health::{NameView, Verdict},
+    human,
+};
 
 /// A count, with its digits in groups of three: `1 234 567`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,24 +34,17 @@ impl Display for Count {
 /// Keeps groups of digits, and a number and its unit, on one line.
 const THIN_SPACE: char = '\u{202f}';
 
+fn unbroken(text: &str) -> String {
+    text.replace(' ', THIN_SPACE.encode_utf8(&mut [0; 4]))
+}
+
 /// A size: `1.5 GiB`. Unit: bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Size(pub u64);
 
 impl Display for Size {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> Result {
-        const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-        if self.0 < 1024 {
-            return write!(formatter, "{}{THIN_SPACE}B", self.0);
-        }
-        let (mut scaled, mut unit) = (self.0 as f64 / 1024.0, 0);
-        // A value that would be rounded to 1024 is shown as 1 of the next unit.
-        while scaled >= 1023.95 && unit + 1 < UNITS.len() {
-            scaled /= 1024.0;
-            unit += 1;
-        }
-        let decimals = usize::from(scaled < 99.95);
-        write!(formatter, "{scaled:.decimals$}{THIN_SPACE}{}", UNITS[unit])
+        formatter.write_str(&unbroken(&human::size(self.0)))
     }
 }
 
@@ -90,13 +86,7 @@ pub(crate) struct Span(pub u64);
 
 impl Display for Span {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> Result {
-        let seconds = self.0 / 1000;
-        match seconds {
-            0..60 => write!(formatter, "{seconds}{THIN_SPACE}s"),
-            60..7_200 => write!(formatter, "{}{THIN_SPACE}min", seconds / 60),
-            7_200..172_800 => write!(formatter, "{}{THIN_SPACE}h", seconds / 3_600),
-            _ => write!(formatter, "{}{THIN_SPACE}days", seconds / 86_400),
-        }
+        formatter.write_str(&unbroken(&human::span(self.0 / 1000)))
     }
 }
 
@@ -154,8 +144,7 @@ impl Display for ExactTime {
 
 /// Returns a word in singular or plural: `plural(2, "queue")` is `queues`.
 pub(crate) fn plural(count: impl Number, word: &str) -> String {
-    let ending = if count.number() == 1 { "" } else { "s" };
-    format!("{word}{ending}")
+    human::plural(count.number(), word)
 }
 
 /// Returns the name of a member as in `dLegerSelfId`: its number there is the node id minus one.
@@ -301,17 +290,24 @@ mod tests {
         let sizes = sizes.map(|size| plain(Size(size).to_string()));
         assert_eq!(
             sizes,
-            ["0 B", "1023 B", "1.0 KiB", "1.0 MiB", "150 GiB", "16.0 EiB"]
+            [
+                "0 B",
+                "1023 B",
+                "1.0 KiB",
+                "1.0 MiB",
+                "150.0 GiB",
+                "16.0 EiB"
+            ]
         );
         let rates = [-1.0, 0.01, 3.25, 12.4, 1e4].map(|rate| plain(Rate(rate).to_string()));
         assert_eq!(rates, ["0", "< 0.1", "3.2", "12", "10 000"]);
         let times = [450, 2_300, 12_000, 1_200_000].map(|us| plain(Latency(us).to_string()));
         assert_eq!(times, ["0.45 ms", "2.3 ms", "12 ms", "1.2 s"]);
-        let spans = [59_999, 60_000, 7_200_000, 172_800_000];
+        let spans = [119_999, 120_000, 7_200_000, 172_800_000];
         let spans = spans.map(|span| plain(Span(span).to_string()));
-        assert_eq!(spans, ["59 s", "1 min", "2 h", "2 days"]);
+        assert_eq!(spans, ["119 s", "2 min", "2 h", "2 days"]);
         let due = [0, 9_000, 70_000].map(|due| plain(until(9_000, due)));
-        assert_eq!(due, ["9 s late", "in 0 s", "in 1 min"]);
+        assert_eq!(due, ["9 s late", "in 0 s", "in 61 s"]);
     }
 
     #[test]

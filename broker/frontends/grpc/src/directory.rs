@@ -3,15 +3,11 @@
 //! A group of messages stays in order only while the route of its topic stays the same, and a name server that has just
 //! started knows only a part of it. So all name servers are asked, and a broker name that vanishes is kept for a while.
 
-use std::{
-    collections::BTreeMap,
-    ops::Bound,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_config::name_servers;
 use raftmq_peers::broker::Broker;
 use raftmq_remoting::{
@@ -86,7 +82,7 @@ struct Known<T> {
 
 impl<T: Send + 'static> Cache<T> {
     fn known(&self) -> MutexGuard<'_, Known<T>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     fn age(&self) -> Duration {
@@ -216,10 +212,7 @@ impl Directory {
 
     /// Drops what is known of a topic that does not exist.
     pub(crate) fn forget(&self, topic: &str) {
-        self.topics
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(topic);
+        self.topics.lock().remove(topic);
     }
 
     /// Returns the client addresses of a broker name, its leader's first.
@@ -262,7 +255,7 @@ impl Directory {
     }
 
     fn cache_of(&self, topic: &str) -> Arc<Cache<Listed>> {
-        let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.lock();
         if let Some(cache) = topics.get(topic) {
             return Arc::clone(cache);
         }

@@ -3,13 +3,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Time without a leader from which a name counts as down.
@@ -30,7 +28,7 @@ impl Outages {
         if has_leader && !self.has_any.load(Ordering::Relaxed) {
             return;
         }
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.lock();
         names.retain(|name, (_, last)| {
             last.elapsed() < KEPT_FOR && !(has_leader && name == broker_name)
         });
@@ -43,7 +41,7 @@ impl Outages {
 
     /// Returns when a name was last found down.
     pub(crate) fn down_at(&self, broker_name: &str) -> Option<Instant> {
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = self.names.lock();
         let (first, last) = *names.get(broker_name)?;
         (last - first >= DOWN_AFTER).then_some(last)
     }

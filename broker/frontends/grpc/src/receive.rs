@@ -379,6 +379,7 @@ impl Poll {
             start: Start::Newest,
             order: self.attempts().is_ordered.then_some(&asked.attempt_id),
             filter: Some(expression_of(&asked.filter)),
+            drops_other_tags: false,
         };
         let needed = Permission::to_consume(&asked.group, &asked.topic);
         if is_lite {

@@ -1,7 +1,7 @@
 //! Serves the calls that other brokers relay. The sender vouches for the client's address, and for nothing else: the
 //! signature is checked again here, against the users of this broker name.
 
-use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
@@ -134,14 +134,6 @@ impl Operation for RelayCall {
 }
 
 impl RelayHandler for Gateway {
-    fn answer(
-        self: Arc<Self>,
-        sender: Sender,
-        call: RemotingCommand,
-    ) -> BoxFuture<'static, RemotingCommand> {
-        self.answer_until(sender, call, Box::pin(pending()))
-    }
-
     fn serve_client(
         self: Arc<Self>,
         admitted: raftmq_tls::Admitted,
@@ -150,7 +142,7 @@ impl RelayHandler for Gateway {
         Box::pin(crate::port::serve_admitted(self, admitted, peer))
     }
 
-    fn answer_until(
+    fn answer(
         self: Arc<Self>,
         sender: Sender,
         mut call: RemotingCommand,
@@ -230,8 +222,7 @@ async fn answer(
         metadata: Arc::new(header.metadata),
         deadline,
         account,
-        attempt: attempt_of(command, &broker.node)
-            .filter(|_| matches!(sender, Sender::Member { .. })),
+        attempt: attempt_of(command).filter(|_| matches!(sender, Sender::Member { .. })),
         termination: None,
     };
     let serving = match bundled {

@@ -13,22 +13,19 @@ use raftmq_api::admin::{NodeAddresses, NodeStatus};
 use raftmq_console::SignInError;
 use tonic::{Code, Status};
 
-use super::AdminOps;
+use super::Admin;
 
-type Ops = Arc<dyn AdminOps>;
-
-fn for_sender(ops: Ops, request: &Request) -> Result<Ops, SignInError> {
-    Ok(ops.authenticate(request)?.unwrap_or(ops))
-}
+type Ops = Arc<Admin>;
 
 /// Tells who this broker is. A new one knows no users until its group has added it, and that needs these facts.
-fn introduce(ops: &dyn AdminOps, refusal: &mut Status) {
+fn introduce(ops: &Admin, refusal: &mut Status) {
     let status = Arc::clone(&ops.status().borrow());
     let identity = NodeStatus {
         cluster: status.cluster.clone(),
         group: status.group.clone(),
         node_id: status.node_id,
         incarnation: status.incarnation.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         addresses: Some(NodeAddresses {
             raft: status.addresses.raft.clone(),
             ..NodeAddresses::default()
@@ -42,7 +39,7 @@ pub(super) async fn for_call(
     State(ops): State<Ops>,
     mut request: Request,
 ) -> Result<Request, Response> {
-    let ops = for_sender(Arc::clone(&ops), &request).map_err(|error| {
+    let ops = ops.authenticate(&request).map_err(|error| {
         let code = match error {
             SignInError::Throttled => Code::ResourceExhausted,
             SignInError::Unavailable(_) => Code::Unavailable,
@@ -50,7 +47,7 @@ pub(super) async fn for_call(
         };
         let mut status = Status::new(code, error.to_string());
         if code == Code::Unavailable {
-            introduce(&*ops, &mut status);
+            introduce(&ops, &mut status);
         }
         status.into_http::<Body>()
     })?;
@@ -62,7 +59,7 @@ pub(super) async fn for_status(
     State(ops): State<Ops>,
     mut request: Request,
 ) -> Result<Request, Response> {
-    let ops = for_sender(ops, &request).map_err(|error| {
+    let ops = ops.authenticate(&request).map_err(|error| {
         let challenge = [(header::WWW_AUTHENTICATE, SignInError::CHALLENGE)];
         (error.status(), challenge, format!("{error}\n")).into_response()
     })?;

@@ -7,7 +7,7 @@ use raftmq_remoting::{body::CatalogRequest, name};
 use tonic::{Request, Response, Status};
 
 use super::{
-    AdminError, AdminOps,
+    Admin, AdminError,
     service::{finish, ops_for},
     topics::{check, remove_topic},
 };
@@ -16,7 +16,7 @@ use super::{
 pub(super) struct CatalogCalls;
 
 /// Returns the broker names that the deletion is for.
-async fn delete(ops: &dyn AdminOps, request: CatalogRequest) -> Result<Vec<String>, AdminError> {
+async fn delete(ops: &Admin, request: CatalogRequest) -> Result<Vec<String>, AdminError> {
     let members = ops.catalog().map(|catalog| catalog.members);
     match ops.ask_catalog(request).await? {
         Some(_) => Ok(members.unwrap_or_default()),
@@ -37,12 +37,12 @@ impl Catalog for CatalogCalls {
         tracing::info!(topic, "delete topic in the catalog: asked");
         let deleted = async {
             if name::is_retry_topic(&topic) || name::is_dlq_topic(&topic) {
-                return remove_topic(&*ops, &topic).await.map(|()| Vec::new());
+                return remove_topic(&ops, &topic).await.map(|()| Vec::new());
             }
             let request = CatalogRequest::DeleteTopic {
                 topic: topic.clone(),
             };
-            let names = delete(&*ops, request).await?;
+            let names = delete(&ops, request).await?;
             ops.forget_route(&topic).await;
             Ok(names)
         };
@@ -61,7 +61,7 @@ impl Catalog for CatalogCalls {
             group,
             clean_offset: true,
         };
-        let deleted = delete(&*ops, request);
+        let deleted = delete(&ops, request);
         let broker_names = finish("delete subscription group in the catalog", deleted).await?;
         Ok(Response::new(admin::CatalogDeletion { broker_names }))
     }

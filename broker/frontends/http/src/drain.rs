@@ -6,7 +6,7 @@ use raftmq_api::admin;
 use raftmq_maintenance::membership::DrainStatus;
 use tonic::Status;
 
-use super::{admin::AdminOps, service::finish};
+use super::{admin::Admin, service::finish};
 
 /// Default notice for producers: stock clients refresh routes every 30 s, and name servers learn of the drain
 /// at once. Unit: ms.
@@ -15,7 +15,7 @@ const NOTICE_DEFAULT_MS: u32 = 40_000;
 const NOTICE_MAX_MS: u32 = 600_000;
 
 pub(super) async fn set(
-    ops: &dyn AdminOps,
+    ops: &Admin,
     request: admin::SetDrainRequest,
 ) -> Result<admin::SetDrainResponse, Status> {
     let admin::SetDrainRequest { drain, notice_ms } = request;

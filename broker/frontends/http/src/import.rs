@@ -1,9 +1,6 @@
 //! The service `Import`, which a starting broker serves until `raftmq import --to` has filled its data folder.
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{net::SocketAddr, sync::Arc};
 
 use axum::{
     Router,
@@ -13,13 +10,14 @@ use axum::{
     middleware::{from_fn, map_request_with_state},
     routing::{post, post_service},
 };
+use parking_lot::Mutex;
 use raftmq_api::admin::{
     self,
     import_server::{Import, ImportServer, SERVICE_NAME},
 };
 use raftmq_auth::Credentials;
 use raftmq_config::{AuthConfig, AuthMode, BrokerConfig, GroupFormation};
-use raftmq_console::SignInError;
+use raftmq_console::{SignInError, address_of};
 use raftmq_host::{
     lobby::Pass,
     process::{blocking, random_id},
@@ -31,7 +29,6 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
 use super::browsers;
-use crate::sign_in::address_of;
 
 /// Largest request. A slice may be a single entry with the largest record of RocketMQ. Unit: bytes.
 const REQUEST_BYTES_MAX: usize = 48 << 20;
@@ -154,7 +151,7 @@ impl ImportService {
     ) -> Answer {
         let (receiver, progress) = (Arc::clone(&self.receiver), self.progress.clone());
         let done = blocking(move || {
-            let mut receiver = receiver.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut receiver = receiver.lock();
             let before = match progress.borrow().clone() {
                 Reception::Failed(reason) => return Err(Status::unavailable(reason)),
                 Reception::Open(before) => before,
@@ -226,9 +223,7 @@ impl Import for ImportService {
     async fn finish_import(&self, request: Request<admin::FinishImportRequest>) -> Answer {
         let request = request.into_inner();
         let (end, group) = (boundary(request.end)?, (request.members, request.group_id));
-        self.work(0, move |receiver| {
-            receiver.finish_among(end, &group, random_id)
-        })
-        .await
+        self.work(0, move |receiver| receiver.finish(end, &group, random_id))
+            .await
     }
 }

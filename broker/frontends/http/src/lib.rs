@@ -1,32 +1,28 @@
 //! The HTTP port of the process (`httpPort`, 5557): `/metrics`, `/livez`, `/readyz`, `/leader`, `/status`, the
 //! console and the admin gRPC service, over HTTP/1.1 and HTTP/2 with prior knowledge on one listener.
 //!
-//! This module only reads and translates. Data and operations come from [`AdminOps`].
+//! Its handlers only read and translate. Data and operations come from [`Admin`].
 
-mod adapter;
 mod admin;
 mod archive;
 mod authentication;
 mod browsers;
 mod catalog;
 mod change;
-pub mod console;
 mod drain;
+mod error;
 mod import;
 mod lanes;
 mod listener;
 mod promotion;
 mod security;
 mod service;
-mod sign_in;
 mod startup;
-#[cfg(test)]
-mod tests;
 mod tls;
 mod topics;
 mod users;
 
-use std::{future::pending, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{future::pending, io, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -43,13 +39,7 @@ use raftmq_api::admin::{
     catalog_server::{self, CatalogServer},
     lanes_server::{self, LanesServer},
 };
-use raftmq_host::{
-    log_output,
-    net::{Listener, Net},
-    process::blocking,
-    usage,
-};
-pub use raftmq_maintenance::membership::{DrainStatus, Promotion};
+use raftmq_host::{log_output, net::Listener, process::blocking, usage};
 use raftmq_telemetry::{
     health::{Finding, GroupTrouble},
     metrics::{Metrics, ProcessReading},
@@ -60,12 +50,8 @@ use serde::Serialize;
 use tokio::sync::{oneshot, watch};
 
 pub use self::{
-    adapter::Admin,
-    admin::{AdminError, AdminOps, LogEnd},
-    change::MetadataChange,
-    import::Reception,
-    startup::StartupServer,
-    tls::HttpTls,
+    admin::Admin, change::MetadataChange, error::AdminError, import::Reception,
+    startup::StartupServer, tls::HttpTls,
 };
 use self::{listener::HttpListener, service::AdminService};
 
@@ -76,45 +62,12 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Largest gRPC request. A user with the most policy entries needs this much. Unit: bytes.
 const GRPC_REQUEST_BYTES_MAX: usize = 1 << 20;
 
-/// Serves the HTTP port of a broker on `addr` until `shutdown` turns true or its sender is dropped. Fails if
-/// the port cannot be bound or its listener breaks.
+/// Serves the HTTP port until `shutdown` turns true or its sender is dropped. `pages` are served in addition. Fails if the
+/// listener breaks.
 pub async fn serve(
-    addr: SocketAddr,
-    net: Arc<dyn Net>,
-    admin: Arc<dyn AdminOps>,
-    metrics: Arc<Metrics>,
-    shutdown: watch::Receiver<bool>,
-) -> io::Result<()> {
-    let listener = net.bind(addr).await?;
-    serve_on(listener, Some(admin), Router::new(), metrics, shutdown).await
-}
-
-/// Serves the HTTP port on a bound listener. Without `admin`, in a process without Raft such as a standalone
-/// name server, `/status` and the admin service are missing, and the probes succeed as long as the process
-/// responds. `pages` are served in addition.
-pub async fn serve_on(
-    listener: Box<dyn Listener>,
-    admin: Option<Arc<dyn AdminOps>>,
-    pages: Router,
-    metrics: Arc<Metrics>,
-    shutdown: watch::Receiver<bool>,
-) -> io::Result<()> {
-    serve_with_tls(
-        listener,
-        HttpTls::default(),
-        admin,
-        pages,
-        metrics,
-        shutdown,
-    )
-    .await
-}
-
-/// Like [`serve_on`], with these TLS settings instead of the default ones.
-pub async fn serve_with_tls(
     listener: Box<dyn Listener>,
     tls: HttpTls,
-    admin: Option<Arc<dyn AdminOps>>,
+    admin: Arc<Admin>,
     pages: Router,
     metrics: Arc<Metrics>,
     shutdown: watch::Receiver<bool>,
@@ -134,88 +87,67 @@ pub async fn serve_with_tls(
 /// State shared by the handlers.
 #[derive(Clone)]
 struct Shared {
-    admin: Option<Arc<dyn AdminOps>>,
+    admin: Arc<Admin>,
     metrics: Arc<Metrics>,
 }
 
-fn router(
-    admin: Option<Arc<dyn AdminOps>>,
-    metrics: Arc<Metrics>,
-    shutdown: &watch::Receiver<bool>,
-) -> Router {
-    let mut scrape = get(show_metrics);
-    let mut router = Router::new()
+fn router(admin: Arc<Admin>, metrics: Arc<Metrics>, shutdown: &watch::Receiver<bool>) -> Router {
+    let ops = &admin;
+    let service = AdminService::new(shutdown.clone());
+    let service = AdminServer::new(service).max_decoding_message_size(GRPC_REQUEST_BYTES_MAX);
+    let catalog =
+        CatalogServer::new(catalog::CatalogCalls).max_decoding_message_size(GRPC_REQUEST_BYTES_MAX);
+    let lanes =
+        LanesServer::new(lanes::LaneCalls).max_decoding_message_size(GRPC_REQUEST_BYTES_MAX);
+    let guarded = |calls: MethodRouter<Shared>| {
+        let sign_in = map_request_with_state(Arc::clone(ops), authentication::for_call);
+        calls.route_layer(sign_in).layer(from_fn(browsers::refuse))
+    };
+    let status = get(show_status).route_layer(map_request_with_state(
+        Arc::clone(ops),
+        authentication::for_status,
+    ));
+    let scrape = get(show_metrics).route_layer(map_request_with_state(
+        Arc::clone(ops),
+        authentication::for_metrics,
+    ));
+    Router::new()
         .route("/livez", get(probe_live))
-        .route("/readyz", get(probe_ready));
-    if let Some(ops) = &admin {
-        let service = AdminService::new(shutdown.clone());
-        let service = AdminServer::new(service).max_decoding_message_size(GRPC_REQUEST_BYTES_MAX);
-        let catalog = CatalogServer::new(catalog::CatalogCalls)
-            .max_decoding_message_size(GRPC_REQUEST_BYTES_MAX);
-        let lanes =
-            LanesServer::new(lanes::LaneCalls).max_decoding_message_size(GRPC_REQUEST_BYTES_MAX);
-        let guarded = |calls: MethodRouter<Shared>| {
-            let sign_in = map_request_with_state(Arc::clone(ops), authentication::for_call);
-            calls.route_layer(sign_in).layer(from_fn(browsers::refuse))
-        };
-        let status = get(show_status).route_layer(map_request_with_state(
-            Arc::clone(ops),
-            authentication::for_status,
-        ));
-        scrape = scrape.route_layer(map_request_with_state(
-            Arc::clone(ops),
-            authentication::for_metrics,
-        ));
-        router = router
-            .route("/status", status)
-            .route("/leader", get(probe_leader))
-            .merge(import::refusal())
-            .route(
-                &format!("/{SERVICE_NAME}/{{method}}"),
-                guarded(post_service(service)),
-            )
-            .route(
-                &format!("/{}/{{method}}", catalog_server::SERVICE_NAME),
-                guarded(post_service(catalog)),
-            )
-            .route(
-                &format!("/{}/{{method}}", lanes_server::SERVICE_NAME),
-                guarded(post_service(lanes)),
-            );
-    }
-    router
+        .route("/readyz", get(probe_ready))
+        .route("/status", status)
+        .route("/leader", get(probe_leader))
+        .merge(import::refusal())
+        .route(
+            &format!("/{SERVICE_NAME}/{{method}}"),
+            guarded(post_service(service)),
+        )
+        .route(
+            &format!("/{}/{{method}}", catalog_server::SERVICE_NAME),
+            guarded(post_service(catalog)),
+        )
+        .route(
+            &format!("/{}/{{method}}", lanes_server::SERVICE_NAME),
+            guarded(post_service(lanes)),
+        )
         .route("/metrics", scrape)
         .with_state(Shared { admin, metrics })
 }
 
 async fn show_metrics(
     State(shared): State<Shared>,
-    admin: Option<Extension<Arc<dyn AdminOps>>>,
+    Extension(admin): Extension<Arc<Admin>>,
 ) -> Response {
-    let names = match &admin {
-        Some(admin) => Some(admin.names().await),
-        None => None,
-    };
-    let exporter = admin
-        .as_ref()
-        .filter(|admin| admin.exports_rocketmq_names());
-    let aliases = OptionFuture::from(exporter.and_then(|admin| admin.rocketmq_metrics())).await;
-    let (metrics, has_aliases) = (Arc::clone(&shared.metrics), exporter.is_some());
+    let names = admin.names().await;
+    let aliases = OptionFuture::from(
+        admin
+            .exports_rocketmq_names()
+            .then(|| admin.rocketmq_metrics()),
+    )
+    .await;
+    let metrics = Arc::clone(&shared.metrics);
     // Writing thousands of names or open files takes milliseconds, which would delay clients on this thread.
     let written = blocking(move || {
-        let mut text = names
-            .as_ref()
-            .map(|names| metrics.names.text(names))
-            .unwrap_or_default();
-        let lag_only = || {
-            Some(
-                metrics
-                    .names
-                    .rocketmq_text(names.as_ref().filter(|_| has_aliases)?),
-            )
-        };
-        text.extend(aliases.or_else(lag_only));
-        text + &process_text()
+        metrics.names.text(&names) + &aliases.unwrap_or_default() + &process_text()
     });
     let written = written.await.unwrap_or_else(|error| {
         tracing::error!(%error, "failed to write the metrics of topics, groups and the process");
@@ -224,25 +156,17 @@ async fn show_metrics(
     shared
         .metrics
         .set_log_lines_dropped(log_output::dropped_lines());
-    if let Some(admin) = &admin {
-        shared.metrics.set_problems(&admin.problems());
-        let vitals = admin.vitals();
-        for (key, digest) in &vitals.settings {
-            shared.metrics.health.set_setting_digest(key, digest);
-        }
-        for (key, digest) in &vitals.settings_in_force {
-            shared.metrics.health.set_in_force_digest(key, digest);
-        }
+    shared.metrics.set_problems(&admin.problems());
+    let vitals = admin.vitals();
+    for (key, digest) in &vitals.settings {
+        shared.metrics.health.set_setting_digest(key, digest);
     }
-    let node = admin.map(|Extension(admin)| {
-        let status = Arc::clone(&admin.status().borrow());
-        (
-            service::with_readiness(&status, &*admin).into_owned(),
-            admin.log(),
-        )
-    });
-    let node = node.as_ref().map(|(status, log)| (status, *log));
-    match shared.metrics.scrape(node) {
+    for (key, digest) in &vitals.settings_in_force {
+        shared.metrics.health.set_in_force_digest(key, digest);
+    }
+    let status = Arc::clone(&admin.status().borrow());
+    let status = service::with_readiness(&status, &admin);
+    match shared.metrics.scrape(Some((&status, admin.log()))) {
         Ok(text) => ([(header::CONTENT_TYPE, TEXT_FORMAT)], text + &written).into_response(),
         Err(error) => {
             tracing::error!(%error, "failed to encode metrics");
@@ -267,23 +191,20 @@ fn process_text() -> String {
 }
 
 async fn probe_live(State(shared): State<Shared>) -> Response {
-    probe(shared.admin.map_or(Ok(()), |admin| admin.live()))
+    probe(shared.admin.live())
 }
 
 async fn probe_ready(State(shared): State<Shared>) -> Response {
-    probe(shared.admin.map_or(Ok(()), |admin| admin.ready()))
+    probe(shared.admin.ready())
 }
 
 /// Succeeds only at a ready leader with a quorum, for load balancers and virtual addresses.
 async fn probe_leader(State(shared): State<Shared>) -> Response {
-    let leads = shared.admin.filter(|admin| {
-        let status = Arc::clone(&admin.status().borrow());
-        status.role == RaftRole::Leader && status.has_quorum
-    });
-    probe(leads.map_or_else(
-        || Err("this broker does not lead".to_owned()),
-        |admin| admin.ready(),
-    ))
+    let status = Arc::clone(&shared.admin.status().borrow());
+    probe(match status.role == RaftRole::Leader && status.has_quorum {
+        true => shared.admin.ready(),
+        false => Err("this broker does not lead".to_owned()),
+    })
 }
 
 /// Responds with 200, or with 503 and the reason, which `kubectl describe` then shows.
@@ -323,11 +244,11 @@ struct StatusAnswer<'a> {
     archive: Option<ArchiveStatus>,
 }
 
-async fn show_status(Extension(admin): Extension<Arc<dyn AdminOps>>) -> Response {
+async fn show_status(Extension(admin): Extension<Arc<Admin>>) -> Response {
     let status = Arc::clone(&admin.status().borrow());
     let (log, vitals) = (admin.log(), admin.vitals());
     let answer = StatusAnswer {
-        status: &service::with_readiness(&status, &*admin),
+        status: &service::with_readiness(&status, &admin),
         version: env!("CARGO_PKG_VERSION"),
         disk_used_percent: log.disk_used_percent,
         disk_full: log.disk_full,

@@ -3,10 +3,12 @@
 use raftmq_api::admin;
 use tonic::Status;
 
-use super::admin::AdminOps;
-use super::service::{finish, to_grpc_status};
+use super::{
+    admin::Admin,
+    service::{finish, to_grpc_status},
+};
 
-pub(super) async fn look(ops: &dyn AdminOps) -> Result<admin::GetPromotionResponse, Status> {
+pub(super) async fn look(ops: &Admin) -> Result<admin::GetPromotionResponse, Status> {
     let found = ops.promotion().await;
     let found = found.map_err(|error| to_grpc_status(&error))?;
     Ok(admin::GetPromotionResponse {
@@ -21,7 +23,7 @@ pub(super) async fn look(ops: &dyn AdminOps) -> Result<admin::GetPromotionRespon
 }
 
 pub(super) async fn promote(
-    ops: &dyn AdminOps,
+    ops: &Admin,
     request: admin::PromoteRequest,
 ) -> Result<admin::PromoteResponse, Status> {
     let admin::PromoteRequest { without_master } = request;

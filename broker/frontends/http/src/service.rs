@@ -1,4 +1,4 @@
-//! The admin gRPC service: converts between protobuf and [`AdminOps`].
+//! The admin gRPC service: converts between protobuf and [`Admin`].
 
 use std::{borrow::Cow, collections::BTreeSet, pin::Pin, sync::Arc, time::Duration};
 
@@ -16,10 +16,7 @@ use tokio::{
 use tonic::{Code, Request, Response, Status, metadata::MetadataValue};
 
 use super::{
-    admin::{AdminError, AdminOps},
-    archive, catalog, drain,
-    listener::IDLE_TIMEOUT,
-    promotion, stopped, topics,
+    Admin, AdminError, archive, catalog, drain, listener::IDLE_TIMEOUT, promotion, stopped, topics,
 };
 
 /// Limits of the interval between two messages of a status stream. The upper one keeps the connection clear
@@ -69,13 +66,13 @@ impl AdminService {
 }
 
 /// Returns the operations as the sender of `request` may use them.
-pub(super) fn ops_for<T>(request: &Request<T>) -> Result<Arc<dyn AdminOps>, Status> {
+pub(super) fn ops_for<T>(request: &Request<T>) -> Result<Arc<Admin>, Status> {
     let ops = request.extensions().get().cloned();
     ops.ok_or_else(|| Status::internal("the call was not authenticated"))
 }
 
 /// Like [`ops_for`], for a sender that may read the status.
-fn status_ops_for<T>(request: &Request<T>) -> Result<Arc<dyn AdminOps>, Status> {
+fn status_ops_for<T>(request: &Request<T>) -> Result<Arc<Admin>, Status> {
     let ops = ops_for(request)?;
     ops.authorize_status()
         .map_err(|error| to_grpc_status(&error))?;
@@ -113,7 +110,7 @@ impl admin::admin_server::Admin for AdminService {
     ) -> Result<Response<admin::NodeStatus>, Status> {
         let ops = status_ops_for(&request)?;
         let status = Arc::clone(&ops.status().borrow());
-        Ok(Response::new(to_message(&status, &*ops)))
+        Ok(Response::new(to_message(&status, &ops)))
     }
 
     async fn transfer_leader(
@@ -223,7 +220,7 @@ impl admin::admin_server::Admin for AdminService {
         request: Request<admin::GetPromotionRequest>,
     ) -> Result<Response<admin::GetPromotionResponse>, Status> {
         let ops = ops_for(&request)?;
-        promotion::look(&*ops).await.map(Response::new)
+        promotion::look(&ops).await.map(Response::new)
     }
 
     async fn promote(
@@ -231,7 +228,7 @@ impl admin::admin_server::Admin for AdminService {
         request: Request<admin::PromoteRequest>,
     ) -> Result<Response<admin::PromoteResponse>, Status> {
         let ops = ops_for(&request)?;
-        let promoted = promotion::promote(&*ops, request.into_inner()).await;
+        let promoted = promotion::promote(&ops, request.into_inner()).await;
         promoted.map(Response::new)
     }
 
@@ -240,7 +237,7 @@ impl admin::admin_server::Admin for AdminService {
         request: Request<admin::SetDrainRequest>,
     ) -> Result<Response<admin::SetDrainResponse>, Status> {
         let ops = ops_for(&request)?;
-        let set = drain::set(&*ops, request.into_inner()).await;
+        let set = drain::set(&ops, request.into_inner()).await;
         set.map(Response::new)
     }
 
@@ -249,7 +246,7 @@ impl admin::admin_server::Admin for AdminService {
         request: Request<admin::GetTopicRequest>,
     ) -> Result<Response<admin::GetTopicResponse>, Status> {
         let ops = ops_for(&request)?;
-        let got = topics::get_topic(&*ops, request.into_inner()).await;
+        let got = topics::get_topic(&ops, request.into_inner()).await;
         got.map(Response::new)
     }
 
@@ -258,7 +255,7 @@ impl admin::admin_server::Admin for AdminService {
         request: Request<admin::PutTopicRequest>,
     ) -> Result<Response<admin::PutTopicResponse>, Status> {
         let ops = ops_for(&request)?;
-        let put = topics::put_topic(&*ops, request.into_inner()).await;
+        let put = topics::put_topic(&ops, request.into_inner()).await;
         put.map(Response::new)
     }
 
@@ -267,7 +264,7 @@ impl admin::admin_server::Admin for AdminService {
         request: Request<admin::DeleteTopicRequest>,
     ) -> Result<Response<admin::DeleteTopicResponse>, Status> {
         let ops = ops_for(&request)?;
-        let deleted = topics::delete_topic(&*ops, request.into_inner()).await;
+        let deleted = topics::delete_topic(&ops, request.into_inner()).await;
         deleted.map(Response::new)
     }
 
@@ -276,7 +273,7 @@ impl admin::admin_server::Admin for AdminService {
         request: Request<admin::GetSubscriptionGroupRequest>,
     ) -> Result<Response<admin::GetSubscriptionGroupResponse>, Status> {
         let ops = ops_for(&request)?;
-        let got = topics::get_group(&*ops, request.into_inner()).await;
+        let got = topics::get_group(&ops, request.into_inner()).await;
         got.map(Response::new)
     }
 
@@ -285,7 +282,7 @@ impl admin::admin_server::Admin for AdminService {
         request: Request<admin::PutSubscriptionGroupRequest>,
     ) -> Result<Response<admin::PutSubscriptionGroupResponse>, Status> {
         let ops = ops_for(&request)?;
-        let put = topics::put_group(&*ops, request.into_inner()).await;
+        let put = topics::put_group(&ops, request.into_inner()).await;
         put.map(Response::new)
     }
 
@@ -294,7 +291,7 @@ impl admin::admin_server::Admin for AdminService {
         request: Request<admin::DeleteSubscriptionGroupRequest>,
     ) -> Result<Response<admin::DeleteSubscriptionGroupResponse>, Status> {
         let ops = ops_for(&request)?;
-        let deleted = topics::delete_group(&*ops, request.into_inner()).await;
+        let deleted = topics::delete_group(&ops, request.into_inner()).await;
         deleted.map(Response::new)
     }
 
@@ -369,7 +366,7 @@ impl admin::admin_server::Admin for AdminService {
 
 /// A status stream: decides when to send the newest status.
 pub(super) struct StatusFeed {
-    ops: Arc<dyn AdminOps>,
+    ops: Arc<Admin>,
     status: watch::Receiver<Arc<RaftStatus>>,
     stopping: watch::Receiver<bool>,
     progress: Interval,
@@ -382,7 +379,7 @@ pub(super) struct StatusFeed {
 impl StatusFeed {
     /// Creates a stream that sends at once, and then at least every `period`.
     pub(super) fn new(
-        ops: Arc<dyn AdminOps>,
+        ops: Arc<Admin>,
         stopping: watch::Receiver<bool>,
         period: Duration,
         permit: OwnedSemaphorePermit,
@@ -429,7 +426,7 @@ impl StatusFeed {
             };
             if due || is_news {
                 self.progress.reset();
-                let message = to_message(&newest, &*self.ops);
+                let message = to_message(&newest, &self.ops);
                 self.sent = Some(newest);
                 return Some(Ok(message));
             }
@@ -464,7 +461,7 @@ async fn in_time<T>(
 
 pub(super) fn to_grpc_status(error: &AdminError) -> Status {
     let code = match error {
-        _ if error.is_permission_denied() => Code::PermissionDenied,
+        AdminError::PermissionDenied(_) => Code::PermissionDenied,
         AdminError::NotLeader { .. } | AdminError::Precondition(_) => Code::FailedPrecondition,
         AdminError::Invalid(_) => Code::InvalidArgument,
         AdminError::Busy(_) => Code::Aborted,
@@ -544,7 +541,7 @@ pub(super) fn check_voters(voters: &[u64]) -> Result<BTreeSet<u64>, String> {
     Ok(unique)
 }
 
-fn to_message(status: &RaftStatus, ops: &dyn AdminOps) -> admin::NodeStatus {
+fn to_message(status: &RaftStatus, ops: &Admin) -> admin::NodeStatus {
     let (log_end, followed) = (ops.log_end(), ops.followed());
     let status = with_readiness(status, ops);
     let role = match status.role {
@@ -598,10 +595,7 @@ fn to_message(status: &RaftStatus, ops: &dyn AdminOps) -> admin::NodeStatus {
 }
 
 /// Returns a status that agrees with `/readyz`, which also fails when Raft no longer updates that status.
-pub(super) fn with_readiness<'a>(
-    status: &'a RaftStatus,
-    ops: &dyn AdminOps,
-) -> Cow<'a, RaftStatus> {
+pub(super) fn with_readiness<'a>(status: &'a RaftStatus, ops: &Admin) -> Cow<'a, RaftStatus> {
     match ops.ready() {
         Err(reason) if status.ready => Cow::Owned(RaftStatus {
             ready: false,
@@ -643,5 +637,36 @@ fn to_peer(peer: &PeerProgress) -> admin::PeerProgress {
         matched_index: peer.matched_index,
         lag_entries: peer.lag_entries,
         silent: !peer.answers,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_are_checked_for_form() {
+        for good in ["n1:40911", "10.0.0.1:1", "[::1]:40911", "a.b.svc:65535"] {
+            assert_eq!(check_address(good), Ok(()), "{good}");
+        }
+        for bad in [
+            "",
+            "n1",
+            ":40911",
+            "n1:",
+            "n1:0",
+            "n1:65536",
+            "::1:40911",
+            "n 1:40911",
+        ] {
+            assert!(check_address(bad).is_err(), "{bad}");
+        }
+        assert_eq!(check_voters(&[3, 1]), Ok(BTreeSet::from([1, 3])));
+        for bad in [&[][..], &[0], &[1, 1], &[1; 32]] {
+            assert!(check_voters(bad).is_err(), "{bad:?}");
+        }
+        assert_eq!(progress_interval(0), Duration::from_secs(1));
+        assert_eq!(progress_interval(1), Duration::from_millis(100));
+        assert_eq!(progress_interval(u32::MAX), Duration::from_secs(30));
     }
 }

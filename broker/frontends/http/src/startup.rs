@@ -41,23 +41,8 @@ impl StartupServer {
     /// What a start does unless it reports something else.
     pub const FIRST_STEP: &str = "verifying and repairing the log";
 
-    /// Starts answering on `listener`, which is bound to `address`.
-    pub fn start(listener: Box<dyn Listener>, address: SocketAddr, metrics: &Arc<Metrics>) -> Self {
-        Self::with_tls(listener, address, HttpTls::default(), metrics)
-    }
-
-    /// Like [`Self::start`], with these TLS settings instead of the default ones.
-    pub fn with_tls(
-        listener: Box<dyn Listener>,
-        address: SocketAddr,
-        tls: HttpTls,
-        metrics: &Arc<Metrics>,
-    ) -> Self {
-        Self::with_routes(listener, address, tls, Router::new(), metrics)
-    }
-
-    /// Like [`Self::with_tls`], and also serves `routes`.
-    pub fn with_routes(
+    /// Starts answering on `listener`, which is bound to `address`. `routes` are served in addition.
+    pub fn start(
         listener: Box<dyn Listener>,
         address: SocketAddr,
         tls: HttpTls,

@@ -5,16 +5,20 @@ use std::collections::BTreeMap;
 
 use raftmq_api::admin;
 use raftmq_auth::{Action, Permission};
-use raftmq_remoting::body::{
-    CatalogRequest, CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, ResizeStatus,
-    SubscriptionGroupConfig, TopicConfig, TopicPatch,
+use raftmq_remoting::{
+    body::{
+        CatalogRequest, CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy,
+        ResizeStatus, SubscriptionGroupConfig, TopicConfig, TopicPatch,
+    },
+    name::{self, NameError},
 };
-use raftmq_remoting::name::{self, NameError};
 use tonic::Status;
 
-use super::admin::AdminOps;
-use super::change::MetadataChange;
-use super::service::{finish, to_grpc_status};
+use super::{
+    admin::Admin,
+    change::MetadataChange,
+    service::{finish, to_grpc_status},
+};
 
 /// Queues of a new topic. Source: `mqadmin updateTopic`.
 const QUEUES_DEFAULT: u32 = 8;
@@ -22,7 +26,7 @@ const QUEUES_DEFAULT: u32 = 8;
 const PERM_DEFAULT: i32 = 6;
 
 pub(super) async fn get_topic(
-    ops: &dyn AdminOps,
+    ops: &Admin,
     request: admin::GetTopicRequest,
 ) -> Result<admin::GetTopicResponse, Status> {
     let config = ops.topic(request.topic.clone()).await;
@@ -63,7 +67,7 @@ fn to_topic_message(config: TopicConfig) -> admin::TopicConfig {
 }
 
 pub(super) async fn put_topic(
-    ops: &dyn AdminOps,
+    ops: &Admin,
     request: admin::PutTopicRequest,
 ) -> Result<admin::PutTopicResponse, Status> {
     let admin::PutTopicRequest {
@@ -95,7 +99,7 @@ pub(super) async fn put_topic(
 }
 
 pub(super) async fn delete_topic(
-    ops: &dyn AdminOps,
+    ops: &Admin,
     request: admin::DeleteTopicRequest,
 ) -> Result<admin::DeleteTopicResponse, Status> {
     check(name::check_topic(&request.topic))?;
@@ -105,7 +109,7 @@ pub(super) async fn delete_topic(
 }
 
 pub(super) async fn get_group(
-    ops: &dyn AdminOps,
+    ops: &Admin,
     request: admin::GetSubscriptionGroupRequest,
 ) -> Result<admin::GetSubscriptionGroupResponse, Status> {
     let config = ops.subscription_group(request.group).await;
@@ -124,7 +128,7 @@ pub(super) async fn get_group(
 }
 
 pub(super) async fn put_group(
-    ops: &dyn AdminOps,
+    ops: &Admin,
     request: admin::PutSubscriptionGroupRequest,
 ) -> Result<admin::PutSubscriptionGroupResponse, Status> {
     let admin::PutSubscriptionGroupRequest { group, config } = request;
@@ -140,7 +144,7 @@ pub(super) async fn put_group(
 }
 
 pub(super) async fn delete_group(
-    ops: &dyn AdminOps,
+    ops: &Admin,
     request: admin::DeleteSubscriptionGroupRequest,
 ) -> Result<admin::DeleteSubscriptionGroupResponse, Status> {
     let group = request.group;
@@ -164,7 +168,7 @@ pub(super) fn check(checked: Result<(), NameError>) -> Result<(), Status> {
 }
 
 /// Deletes a topic here and at the name servers, which would otherwise keep its route.
-pub(super) async fn remove_topic(ops: &dyn AdminOps, topic: &str) -> Result<(), super::AdminError> {
+pub(super) async fn remove_topic(ops: &Admin, topic: &str) -> Result<(), super::AdminError> {
     ops.require(Permission::topic(Action::Delete, topic))?;
     let change = MetadataChange::DeleteTopic(topic.to_owned());
     ops.change_metadata(change).await?;

@@ -3,11 +3,9 @@
 //! A closed connection blocks its port for a minute, so one for each lookup would use up the ports of a broker with
 //! thousands of topics. There are never more connections here than there were lookups at one time.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_host::net::Net;
 use raftmq_remoting::RemotingCommand;
 use tokio::time::Instant;
@@ -92,6 +90,6 @@ impl Pool {
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Idle>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -10,12 +10,14 @@
 //!
 //! Their name server may have been on the same machine, so they get a new connection for each refresh of their routes.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_remoting::{LanguageCode, RemotingCommand, RequestCode, code::version};
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep_until},
+};
 
 /// Terms after which a spelling is used again. Clients drop a connection that has been unused for two minutes.
 const SPELLINGS: i64 = 8;
@@ -91,14 +93,13 @@ impl RouteRefresh {
     }
 
     fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.lock()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-    use std::net::SocketAddr;
+    use std::{collections::BTreeSet, net::SocketAddr};
 
     use tokio::time::timeout;
 

@@ -5,13 +5,14 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     io,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use raftmq_config::{AuthConfig, BrokerConfig, name_servers};
 use raftmq_host::net::Net;
 use raftmq_remoting::{
@@ -87,19 +88,11 @@ impl Routes {
 
     /// Asks the name servers at these addresses from now on.
     pub fn move_to(&self, addresses: &[String]) {
-        *self
-            .addresses
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = addresses.into();
+        *self.addresses.lock() = addresses.into();
     }
 
     fn addresses(&self) -> Arc<[String]> {
-        Arc::clone(
-            &self
-                .addresses
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        Arc::clone(&self.addresses.lock())
     }
 
     /// Adds the broker's extra name servers, if it has any. `net` has no TLS.
@@ -129,7 +122,7 @@ impl Routes {
     async fn look_up(&self, topic: &str) -> Option<Queues> {
         let now = Instant::now();
         let known = {
-            let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+            let kept = self.kept.lock();
             kept.get(topic).cloned()
         };
         if let Some((asked, queues)) = &known
@@ -178,7 +171,7 @@ impl Routes {
     }
 
     fn keep(&self, topic: &str, now: Instant, queues: &Queues) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         if kept.len() >= KEPT_MAX {
             kept.clear();
         }

@@ -4,40 +4,52 @@
 //! answered from memory, never across an await, and the file of the key-value configuration. A
 //! broker is dropped as soon as its connection closes.
 
-use std::io;
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
-
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, frame};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use std::{
+    io,
+    net::SocketAddr,
+    path::PathBuf,
+    pin::pin,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::BytesMut;
 use futures::future::BoxFuture;
-
-use super::access::{Access, Attempt, Gate};
-use super::access_addresses;
-use super::kv_config::{KvConfig, KvFile};
-use super::layout_file::LayoutFile;
-use super::reconnect::{RouteRefresh, Witness};
-use super::requests::{OF_CLIENTS, Reject, Request};
-use super::route_table::{ConnectionId, RouteTable};
-use super::state::{Answer, State};
-use super::zones::ZoneLimit;
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_config::{ConfigError, NamesrvConfig};
-use raftmq_host::budget::{self, Account, Budget, Holder, SHARE_BYTES};
-use raftmq_host::framing::frame_io::{self, ConnectionError, FrameWriter};
-use raftmq_host::framing::intake::{Intake, Received};
-use raftmq_host::limits::CONNECTIONS_MAX;
-use raftmq_host::lobby::{Lobby, Pass};
-use raftmq_host::net::{Accepted, Listener, Net};
-use raftmq_host::process::blocking;
+use raftmq_host::{
+    budget::{self, Account, Budget, Holder, SHARE_BYTES},
+    framing::{
+        frame_io::{self, ConnectionError, FrameWriter},
+        intake::{Intake, Received},
+    },
+    limits::CONNECTIONS_MAX,
+    lobby::{Lobby, Pass},
+    net::{Accepted, Listener, Net},
+    process::blocking,
+};
+use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode, frame};
 use raftmq_telemetry::metrics::TlsMetrics;
 use raftmq_tls::{Peeked, Protocol, RECONNECT_GRACE, Tls, TlsError};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+use super::{
+    access::{Access, Attempt, Gate},
+    access_addresses,
+    kv_config::{KvConfig, KvFile},
+    layout_file::LayoutFile,
+    reconnect::{RouteRefresh, Witness},
+    requests::{OF_CLIENTS, Reject, Request},
+    route_table::{ConnectionId, RouteTable},
+    state::{Answer, State},
+    zones::ZoneLimit,
+};
 
 /// How long clients have at a stop to read the responses that are being written. A client that
 /// reads nothing would otherwise have a minute, longer than supervisors wait.
@@ -280,7 +292,7 @@ impl Shared {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // A panic ends the process in release builds; in tests the next user may continue.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the time since the name server was created. Unit: ms.

@@ -1,25 +1,32 @@
 //! The name server over an in-memory network.
 
-use std::io;
-use std::net::SocketAddr;
-use std::path::Path;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::{
+    io,
+    net::SocketAddr,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use raftmq_remoting::body::{ClusterInfo, TopicRouteData};
-use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::watch;
-use tokio::time::sleep;
+use raftmq_config::{HostInfo, NamesrvConfig};
+use raftmq_host::{
+    framing::frame_io::{self, FrameClient},
+    limits::{CONFIG_REQUEST_BYTES_MAX, CONNECT_TIMEOUT},
+    net::{Listener, Net, PeerSecurity, Stream, memory::MemoryNet},
+};
+use raftmq_remoting::{
+    RemotingCommand, RequestCode, ResponseCode,
+    body::{ClusterInfo, TopicRouteData},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    sync::watch,
+    time::sleep,
+};
 
 use super::{NameServer, Routes, register_body, serve};
-use raftmq_config::{HostInfo, NamesrvConfig};
-use raftmq_host::framing::frame_io::{self, FrameClient};
-use raftmq_host::limits::{CONFIG_REQUEST_BYTES_MAX, CONNECT_TIMEOUT};
-use raftmq_host::net::memory::MemoryNet;
-use raftmq_host::net::{Listener, Net, Stream};
 
 /// Far above what a test needs; a test that reaches it has failed.
 pub(super) const LONG: Duration = Duration::from_secs(60);
@@ -397,6 +404,10 @@ impl Net for WithoutMachine {
             sleep(CONNECT_TIMEOUT).await;
             Err(io::ErrorKind::TimedOut.into())
         })
+    }
+
+    fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
     }
 }
 

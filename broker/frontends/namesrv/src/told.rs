@@ -1,11 +1,9 @@
 //! Which changes of topics the name servers have confirmed. A client that creates a topic may look
 //! it up right after the response.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 /// Newest confirmed change of each name server.
@@ -29,7 +27,7 @@ impl Default for Told {
 
 impl Told {
     fn places(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.lock()
     }
 
     /// Forgets all name servers.

@@ -90,13 +90,7 @@ impl AsRef<ProduceService> for Broker {
 
 impl Broker {
     /// Creates a broker whose Raft has started and whose ports are not open yet.
-    /// They have the default TLS settings.
-    pub fn new(parts: BrokerParts) -> Arc<Self> {
-        Self::with_tls(parts, Arc::default())
-    }
-
-    /// Like [`Self::new`], with the TLS that was loaded from the configuration.
-    pub fn with_tls(parts: BrokerParts, tls: Arc<Tls>) -> Arc<Self> {
+    pub fn new(parts: BrokerParts, tls: Arc<Tls>) -> Arc<Self> {
         let bytes = budget::bytes_of(parts.node.config().memory_budget_bytes);
         let metrics = Arc::clone(&parts.node.metrics);
         let memory = &metrics.memory;
@@ -118,8 +112,8 @@ impl Broker {
             node: Arc::clone(&node),
             routes: Arc::clone(&routes),
             told: Arc::clone(&told),
-            seen: std::sync::Mutex::default(),
-            absent: std::sync::Mutex::default(),
+            seen: parking_lot::Mutex::default(),
+            absent: parking_lot::Mutex::default(),
         });
         let services = Services::new(ServiceParts {
             node: Arc::clone(&node),
@@ -194,7 +188,7 @@ impl Broker {
         address: SocketAddr,
         command: &mut RemotingCommand,
     ) -> Result<Caller, Error> {
-        let (identity, listener) = forwarding::origin_of(command, self.node.feature_level());
+        let (identity, listener) = forwarding::origin_of(command);
         forwarding::unstamp(command);
         self.authenticate(&self.caller(identity, address, listener), command)
     }

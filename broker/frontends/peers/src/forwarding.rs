@@ -1,8 +1,7 @@
 //! Carries the caller of a request to the leader, which authorizes it like one of its own.
 //!
 //! The address travels in the frame between brokers. Identity and listener travel in a header field, unless they are
-//! those of an ordinary client. Members below [`LEVEL`] pass on whatever a client has written into that field, so it is
-//! neither sent nor believed until the group has that level.
+//! those of an ordinary client.
 //!
 //! A user travels as the signature of the request, which the leader checks itself: a follower may be behind.
 
@@ -18,7 +17,6 @@ use raftmq_remoting::RemotingCommand;
 use raftmq_replica::raft::ForwardError;
 use tokio::time::Instant;
 
-const LEVEL: u8 = 4;
 /// Name of the field. Its value is the identity, a space, and the listener.
 const CALLER: &str = "raftmqCaller";
 /// The field of a send's [`Attempt`].
@@ -32,11 +30,9 @@ pub async fn to_leader(
     (command, attempt): (&RemotingCommand, Option<Attempt>),
     deadline: Instant,
 ) -> Result<Option<RemotingCommand>, ForwardError> {
-    let mut command = stamped(
-        command,
-        (&caller.identity, &caller.listener),
-        node.feature_level(),
-    );
+    // Below the floor, a leader of the last release may ignore the caller and the attempt.
+    node.require_floor().map_err(|_| ForwardError::NotLeader)?;
+    let mut command = stamped(command, (&caller.identity, &caller.listener));
     if attempt.is_some() {
         set_attempt(command.to_mut(), attempt);
     }
@@ -45,11 +41,10 @@ pub async fn to_leader(
         .await
 }
 
-/// Returns the request with its caller, for a group of this feature level.
+/// Returns the request with its caller.
 pub(crate) fn stamped<'a>(
     command: &'a RemotingCommand,
     (identity, listener): (&Identity, &Listener),
-    level: u8,
 ) -> Cow<'a, RemotingCommand> {
     let mut command = Cow::Borrowed(command);
     if command.ext_fields.contains(CALLER) || command.ext_fields.contains(ATTEMPT) {
@@ -61,7 +56,7 @@ pub(crate) fn stamped<'a>(
         credentials.sign(command.to_mut());
     }
     let is_member = *identity == Identity::Member;
-    if level < LEVEL || !is_member && *listener == Listener::Remoting {
+    if !is_member && *listener == Listener::Remoting {
         return command;
     }
     let identity = if is_member { "member" } else { "anonymous" };
@@ -92,14 +87,14 @@ pub fn set_attempt(command: &mut RemotingCommand, attempt: Option<Attempt>) {
 }
 
 /// Returns the attempt of a request that a member has forwarded.
-pub fn attempt_of(command: &RemotingCommand, node: &Node) -> Option<Attempt> {
+pub fn attempt_of(command: &RemotingCommand) -> Option<Attempt> {
     let field = command.ext_fields.get(ATTEMPT)?;
-    field.parse().ok().filter(|_| node.takes_attempts())
+    field.parse().ok()
 }
 
-/// Returns who has made a forwarded request, and where, in a group of this feature level.
-pub(crate) fn origin_of(command: &RemotingCommand, level: u8) -> (Identity, Listener) {
-    let field = command.ext_fields.get(CALLER).filter(|_| level >= LEVEL);
+/// Returns who has made a forwarded request, and where.
+pub(crate) fn origin_of(command: &RemotingCommand) -> (Identity, Listener) {
+    let field = command.ext_fields.get(CALLER);
     field.and_then(parse).unwrap_or(ORDINARY)
 }
 
@@ -133,7 +128,6 @@ mod tests {
             .clone()
             .with_ext(CALLER, "member raft")
             .with_ext(ATTEMPT, "1 1 1");
-        assert_eq!(origin_of(&forged, LEVEL - 1), ORDINARY);
         let outside = Listener::External("from outside".into());
         for listener in [
             Listener::Remoting,
@@ -143,10 +137,8 @@ mod tests {
         ] {
             let caller = (&Identity::Anonymous, &listener);
             for command in [&plain, &forged] {
-                let seen = origin_of(&stamped(command, caller, LEVEL), LEVEL);
+                let seen = origin_of(&stamped(command, caller));
                 assert_eq!(seen, (Identity::Anonymous, listener.clone()));
-                let for_older = stamped(command, caller, LEVEL - 1);
-                assert!(for_older.ext_fields.is_empty());
             }
         }
     }

@@ -5,10 +5,11 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_host::budget::Account;
 use raftmq_node::access::Caller;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
@@ -41,39 +42,20 @@ pub enum Sender {
 
 /// The gRPC front end.
 pub trait RelayHandler: Send + Sync {
+    /// Serves a gRPC client that has connected to the access port.
+    fn serve_client(
+        self: Arc<Self>,
+        admitted: Admitted,
+        peer: SocketAddr,
+    ) -> BoxFuture<'static, ()>;
+
+    /// Answers a relayed call. Once it is `cancelled`, it gets an answer soon, which its sender may still pass on.
     fn answer(
         self: Arc<Self>,
         sender: Sender,
         call: RemotingCommand,
-    ) -> BoxFuture<'static, RemotingCommand>;
-
-    /// Serves a gRPC client that has connected to the access port.
-    fn serve_client(
-        self: Arc<Self>,
-        _admitted: Admitted,
-        _peer: SocketAddr,
-    ) -> BoxFuture<'static, ()> {
-        Box::pin(async {})
-    }
-
-    /// Like [`Self::answer`], for a call that waits. Once it is `cancelled`, it gets an answer soon, which its sender may
-    /// still pass on.
-    fn answer_until(
-        self: Arc<Self>,
-        sender: Sender,
-        call: RemotingCommand,
         cancelled: BoxFuture<'static, ()>,
-    ) -> BoxFuture<'static, RemotingCommand> {
-        let unavailable = RemotingCommand::response_to(&call, ResponseCode::SERVICE_NOT_AVAILABLE);
-        let answer = self.answer(sender, call);
-        Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = cancelled => unavailable,
-                response = answer => response,
-            }
-        })
-    }
+    ) -> BoxFuture<'static, RemotingCommand>;
 }
 
 pub fn is_relayed(command: &RemotingCommand) -> bool {
@@ -124,17 +106,15 @@ impl Waits {
                 return RemotingCommand::response_to(&command, ResponseCode::SERVICE_NOT_AVAILABLE);
             };
             let (_entry, cancelled) = wait.unzip();
-            let answer = match cancelled {
-                Some(cancelled) => {
-                    handler.answer_until(sender, command, cancelled.map(drop).boxed())
-                }
-                None => handler.answer(sender, command),
-            };
-            answer.await
+            let cancelled = cancelled.map_or_else(
+                || std::future::pending().boxed(),
+                |one| one.map(drop).boxed(),
+            );
+            handler.answer(sender, command, cancelled).await
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<i64, oneshot::Sender<()>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

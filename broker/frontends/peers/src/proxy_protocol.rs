@@ -3,12 +3,9 @@
 //! It is believed only from the addresses of `proxyProtocolFrom`. There it may be missing, because brokers and tools often
 //! share a machine with the balancer. It cannot be mistaken for a remoting frame, a TLS record or HTTP/2.
 
-use std::{
-    io,
-    net::SocketAddr,
-    sync::{LazyLock, Mutex, PoisonError},
-};
+use std::{io, net::SocketAddr, sync::LazyLock};
 
+use parking_lot::Mutex;
 use proxy_header::{Error, ParseConfig, ProxyHeader};
 use raftmq_host::{
     framing::frame_io::Refusals,
@@ -42,12 +39,7 @@ fn is_header(start: &[u8]) -> bool {
 /// Says why a connection is about to end, if it begins with a header that is not believed.
 pub fn warn_of_header(start: &[u8], sender: SocketAddr) {
     static REFUSALS: LazyLock<Mutex<Refusals>> = LazyLock::new(Mutex::default);
-    let due = || {
-        REFUSALS
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .count(Instant::now())
-    };
+    let due = || REFUSALS.lock().count(Instant::now());
     if let Some(count) = is_header(start).then(due).flatten() {
         tracing::warn!(%sender, count, "a header of the PROXY protocol is refused: proxyProtocolFrom lacks its sender");
     }

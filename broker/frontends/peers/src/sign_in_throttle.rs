@@ -7,10 +7,10 @@ use std::{
     collections::{BTreeMap, VecDeque},
     hash::{BuildHasher as _, RandomState},
     net::IpAddr,
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use raftmq_auth::Credentials;
 use raftmq_host::lobby::source_of;
 use tokio::time::Instant;
@@ -37,7 +37,7 @@ struct Failures {
 
 impl SignInThrottle {
     pub fn allows(&self, address: IpAddr) -> bool {
-        let all = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.failures.lock();
         all.get(&source_of(address))
             .is_none_or(|failures| failures.until <= Instant::now() + INTERVAL * (BURST - 1))
     }
@@ -47,7 +47,7 @@ impl SignInThrottle {
             .hasher
             .hash_one((&credentials.access_key, credentials.secret_key.expose()));
         let (source, now) = (source_of(address), Instant::now());
-        let mut all = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.failures.lock();
         if all.len() >= ADDRESSES_MAX
             && !all.contains_key(&source)
             && let Some((&least, _)) = all.iter().min_by_key(|(_, failures)| failures.until)
@@ -84,7 +84,7 @@ mod tests {
         for other in 0..2000_u32 {
             throttle.note_failure(IpAddr::from(other.to_be_bytes()), &guess(0));
         }
-        assert_eq!(throttle.failures.lock().unwrap().len(), ADDRESSES_MAX);
+        assert_eq!(throttle.failures.lock().len(), ADDRESSES_MAX);
         assert!(!throttle.allows(guesser));
         tokio::time::advance(INTERVAL).await;
         assert!(throttle.allows(guesser));

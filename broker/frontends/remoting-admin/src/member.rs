@@ -37,7 +37,6 @@ pub fn answer_member<'a>(
         clients::MEMBER_USED_GROUPS => {
             at_once(clients::answer_used_groups(broker, member, command))
         }
-        offsets::MEMBER_RESET => at_once(offsets::answer_reset(broker, member, command)),
         offsets::HELD_OFFSETS => offsets::answer_held(broker, member, command).boxed(),
         RequestCode::GET_MIN_OFFSET => log::answer(broker, member, command).boxed(),
         log::LOG_START => at_once(Some(log::answer_start(broker, command))),

@@ -14,6 +14,7 @@ use raftmq_remoting::{
     body::{self, DataVersion, KvTable},
     version,
 };
+use raftmq_telemetry::human::size;
 use serde::Serialize;
 
 use super::{Handled, Request, apart, success};
@@ -182,13 +183,13 @@ fn store_rows(info: &RuntimeInfo, rows: &mut Rows) {
     put(rows, "consumeQueueDiskRatio", format!("{used:.4}"));
     let capacity = format!(
         "Total : {}, Free : {}.",
-        byte_count(info.disk_bytes),
-        byte_count(info.disk_free_bytes)
+        size(info.disk_bytes),
+        size(info.disk_free_bytes)
     );
     put(rows, "commitLogDirCapacity", capacity);
     let unflushed = info.unflushed_bytes;
-    put(rows, "remainHowManyDataToFlush", byte_count(unflushed));
-    put(rows, "remainHowManyDataToCommit", byte_count(0));
+    put(rows, "remainHowManyDataToFlush", size(unflushed));
+    put(rows, "remainHowManyDataToCommit", size(0));
     // There is no transient store pool that could run empty.
     put(rows, "remainTransientStoreBufferNumbs", i32::MAX);
     put(rows, "dispatchMaxBuffer", 0);
@@ -296,21 +297,6 @@ fn run_time(up: Duration) -> String {
     )
 }
 
-/// Formats a size as `512 B` or `10.0 GiB`.
-fn byte_count(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    if bytes < 1024 {
-        return format!("{bytes} B");
-    }
-    let mut scaled = bytes as f64 / 1024.0;
-    let mut unit = 0;
-    while scaled >= 1024.0 && unit + 1 < UNITS.len() {
-        scaled /= 1024.0;
-        unit += 1;
-    }
-    format!("{scaled:.1} {}", UNITS[unit])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -322,7 +308,7 @@ mod tests {
             run_time(Duration::from_secs(86_400 + 2 * 3600 + 3 * 60 + 4)),
             "[ 1 days, 2 hours, 3 minutes, 4 seconds ]"
         );
-        let counts = [0, 1023, 1024, 10 << 30, u64::MAX].map(byte_count);
+        let counts = [0, 1023, 1024, 10 << 30, u64::MAX].map(size);
         assert_eq!(counts, ["0 B", "1023 B", "1.0 KiB", "10.0 GiB", "16.0 EiB"]);
     }
 }

@@ -8,7 +8,7 @@ use std::{
     ops::Range,
     os::unix::fs::DirBuilderExt as _,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -24,6 +24,7 @@ use object_store::{
     local::LocalFileSystem,
     path::Path,
 };
+use parking_lot::Mutex;
 use raftmq_config::{ArchiveLocation, url_problem};
 use raftmq_host::bucket::{Bucket, Listed};
 use tokio::{runtime::Handle, sync::oneshot, time::timeout};
@@ -139,7 +140,7 @@ impl Client {
         if self.needs_checksums.load(Ordering::Relaxed) {
             credentials.insert("checksum_algorithm".to_owned(), "sha256".to_owned());
         }
-        let mut known = self.store.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.store.lock();
         match &*known {
             // A folder that has gone is noticed by opening it again.
             Some((same, store)) if *same == credentials && self.url.scheme() != "file" => {

@@ -1,14 +1,10 @@
 //! Reads and writes the objects of one broker name.
 
-use std::{
-    fmt::Write as _,
-    io,
-    ops::Range,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{fmt::Write as _, io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use raftmq_config::ArchiveLocation;
 use raftmq_host::{
     bucket::{Bucket, Listed},
@@ -195,11 +191,7 @@ impl Archive {
     /// timeline afterwards.
     pub(crate) fn sealing_keys(&self) -> Result<Keys, ArchiveError> {
         let keys = self.keys()?;
-        let mut last = self
-            .0
-            .sealed_with
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.sealed_with.lock();
         if last.is_some_and(|id| !keys.has(id)) {
             let text = "the key file has lost the key of the newest objects; put that key back, below the new one";
             return Err(ArchiveError::Settings(text.to_owned()));

@@ -1,11 +1,9 @@
 //! Restores the archive into the data folder of a stopped broker. `replica/src/restore.rs` has the steps on the disk.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures::future::try_join;
+use parking_lot::Mutex;
 use raftmq_config::BrokerConfig;
 use raftmq_host::process::random_id;
 use raftmq_replica::restore::{Destination, Restorer, Vacancy};
@@ -80,25 +78,12 @@ impl Target {
     }
 }
 
-/// Like [`restore_within`], with the limits of a broker that has the default settings.
-///
-/// # Errors
-/// The same.
-pub async fn restore(
-    source: &Source,
-    target: Target,
-    patience: Option<Duration>,
-    report: impl FnMut(Progress<'_>),
-) -> Result<Restored, ArchiveError> {
-    restore_within(source, target, DiskLimits::default(), patience, report).await
-}
-
 /// Restores a source, or continues to. While the bucket fails, it tries again for `patience` after the last progress;
 /// a first attempt that fails is reported at once, unless `patience` is `None`, which never gives up.
 ///
 /// # Errors
 /// When the folder has data, or the archive cannot be restored. What was copied stays for the next attempt.
-pub async fn restore_within(
+pub async fn restore(
     source: &Source,
     target: Target,
     limits: DiskLimits,
@@ -197,7 +182,7 @@ impl Folder {
         if let Some(vacancy) = self.vacancy.take() {
             let note = self.note.clone();
             let restorer = blocking(move || Ok(vacancy.open(note)?)).await?;
-            *self.restorer.lock().unwrap_or_else(PoisonError::into_inner) = Some(restorer);
+            *self.restorer.lock() = Some(restorer);
         }
         Ok(())
     }
@@ -209,7 +194,7 @@ impl Folder {
     ) -> Result<T, ArchiveError> {
         let restorer = Arc::clone(&self.restorer);
         blocking(move || {
-            let mut restorer = restorer.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut restorer = restorer.lock();
             Ok(work(restorer.as_mut().ok_or(StoreError::Closed)?)?)
         })
         .await

@@ -25,24 +25,12 @@ const PROMOTION_PATIENCE: Duration = Duration::from_secs(20);
 /// Time without news from a timeline after which a successor is looked for. An idle group marks its end more often.
 const SUCCESSOR_AFTER: Duration = Duration::from_secs(45);
 
-/// Like [`follow_within`], with the limits of a broker that has the default settings.
-///
-/// # Errors
-/// The same.
-pub async fn follow(
-    source: &Source,
-    target: Target,
-    report: impl FnMut(Progress<'_>),
-) -> Result<Restored, ArchiveError> {
-    follow_within(source, target, DiskLimits::default(), report).await
-}
-
 /// Follows the end of the archive until the data folder has a [`Promotion`]. Then takes what is left, and makes the broker
 /// the only member of a new group. If it cannot, it refuses the promotion and stays a standby.
 ///
 /// # Errors
 /// When the folder has data, the archive will never continue its log, or a promotion from before this call is refused.
-pub async fn follow_within(
+pub async fn follow(
     source: &Source,
     target: Target,
     limits: DiskLimits,

@@ -43,11 +43,7 @@ impl Timeline {
     /// Returns the id of a new timeline. Two leaders that begin the first one of a log at once, without `salt`, agree.
     pub(crate) fn id_of(formation: &str, label: &str, salt: &str) -> String {
         let hash = digest(&SHA256, format!("{formation}\n{label}\n{salt}").as_bytes());
-        let bytes = hash.as_ref().iter().take(ID_BYTES);
-        bytes.fold(String::new(), |mut id, byte| {
-            let _ = write!(id, "{byte:02x}");
-            id
-        })
+        hex::encode(&hash.as_ref()[..ID_BYTES])
     }
 
     pub(crate) fn is_id(name: &str) -> bool {

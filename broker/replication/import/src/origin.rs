@@ -1,10 +1,8 @@
 //! Where an import reads: the folders of a broker name, or its running master.
 
-use std::{
-    sync::{Arc, Mutex},
-    thread::sleep,
-    time::Duration,
-};
+use std::{sync::Arc, thread::sleep, time::Duration};
+
+use parking_lot::Mutex;
 
 use crate::{
     error::ImportError,

@@ -42,7 +42,7 @@ impl Receiver {
         };
         if let Some(end) = end.filter(|_| was_finishing) {
             let group = receiver.noted_group()?;
-            receiver.finish_among(end, &group, fresh)?;
+            receiver.finish(end, &group, fresh)?;
         }
         Ok(receiver)
     }
@@ -104,20 +104,12 @@ impl Receiver {
         Ok(())
     }
 
-    /// Makes the broker the only member of a new group, and unlocks the folder.
+    /// Makes the broker a member of a new group, and unlocks the folder. All members of `group` get this log and this call.
+    /// Without any, the broker is the only one.
     ///
     /// # Errors
-    /// When the log has another end, or the disk fails.
-    pub fn finish(&mut self, end: Boundary, fresh: impl Fn() -> String) -> Result<(), ImportError> {
-        self.finish_among(end, &Group::default(), fresh)
-    }
-
-    /// Like [`Self::finish`], in a group of members that all get this log and this call: their Raft addresses by node id,
-    /// and a random text.
-    ///
-    /// # Errors
-    /// Also when this broker is not among them.
-    pub fn finish_among(
+    /// When the log has another end, this broker is not among the members, or the disk fails.
+    pub fn finish(
         &mut self,
         end: Boundary,
         group: &(BTreeMap<u64, String>, String),

@@ -529,7 +529,7 @@ fn a_receiver_takes_each_slice_once_and_finishes_only_with_the_whole_log() {
     while let Some(from) = receiver.end().filter(|own| *own != end) {
         assert_eq!(other.slice(from, 1).unwrap(), None);
         assert!(matches!(
-            receiver.finish(end, fresh),
+            receiver.finish(end, &Default::default(), fresh),
             Err(ImportError::Refused(_))
         ));
         let slice = import.slice(from, 1).unwrap().unwrap();
@@ -549,7 +549,7 @@ fn a_receiver_takes_each_slice_once_and_finishes_only_with_the_whole_log() {
         );
     }
     for _attempt in 0..2 {
-        receiver.finish(end, fresh).unwrap();
+        receiver.finish(end, &Default::default(), fresh).unwrap();
     }
     assert!(open().unwrap_err().to_string().contains("has data"));
 }

@@ -3,13 +3,9 @@
 //! A waiting writer keeps new readers out. So a thread that takes a second read guard waits for the writer, which waits
 //! for the first guard. That deadlock needs a write at just that moment; this check needs only that the code runs.
 
-use std::{
-    cell::Cell,
-    ops::Deref,
-    panic::Location,
-    ptr,
-    sync::{PoisonError, RwLock, RwLockReadGuard},
-};
+use std::{cell::Cell, ops::Deref, panic::Location, ptr};
+
+use parking_lot::{RwLock, RwLockReadGuard};
 
 thread_local! {
     /// The address of the lock that this thread holds, and where it was taken.
@@ -36,7 +32,7 @@ impl<'a, T> CheckedRead<'a, T> {
             None => HELD.set(Some((address, Location::caller()))),
         }
         Self {
-            guard: lock.read().unwrap_or_else(PoisonError::into_inner),
+            guard: lock.read(),
             is_outermost: held.is_none(),
         }
     }

@@ -14,12 +14,13 @@ use std::{
     collections::BTreeMap,
     path::Path,
     sync::{
-        self, Arc, Mutex, MutexGuard, PoisonError,
+        self, Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_state::{DecodeError, State};
 use raftmq_store::{
     CommitLog, Disk, DiskSpace, LogId, LogPosition, Reserve, StoreError,
@@ -343,7 +344,7 @@ impl Checkpoints {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<u64, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Returns the newest intact checkpoint from which a restart can begin.

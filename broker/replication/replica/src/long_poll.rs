@@ -8,11 +8,12 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
 };
 
+use parking_lot::Mutex;
 use raftmq_state::Appended;
 use tokio::sync::{Notify, oneshot};
 
@@ -116,7 +117,7 @@ impl LongPoll {
     #[must_use]
     pub fn park(self: &Arc<Self>, queue: u32, filter: TagFilter) -> Ticket {
         let (wake, woken) = oneshot::channel();
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         let id = inner.next_id;
         inner.next_id += 1;
         inner
@@ -136,7 +137,7 @@ impl LongPoll {
     /// Makes every message of `queues` wake one of the tasks that wait at `wake`.
     #[must_use]
     pub fn watch(self: &Arc<Self>, queues: Vec<u32>, wake: &Arc<Notify>) -> Watch {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         let id = inner.next_id;
         inner.next_id += 1;
         for queue in &queues {
@@ -152,7 +153,7 @@ impl LongPoll {
     }
 
     fn end_watch(&self, queues: &[u32], id: u64) {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         for queue in queues {
             if let Some(watches) = inner.watches.get_mut(queue) {
                 watches.remove(&id);
@@ -166,7 +167,7 @@ impl LongPoll {
 
     /// Wakes all parked pulls and pops, and stops further waiting: the process is stopping.
     pub fn close(&self) {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         inner.closed = true;
         // Dropping the senders reads as a wake.
         inner.queues.clear();
@@ -179,7 +180,7 @@ impl LongPoll {
     /// Returns whether a pull that finds nothing must be answered instead of parked.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.inner.lock();
         inner.closed
     }
 
@@ -201,7 +202,7 @@ impl LongPoll {
         messages.sort_unstable();
         let (mut pulls, mut pops, mut codes) = (Vec::new(), Vec::new(), Vec::new());
         {
-            let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut inner = self.inner.lock();
             for of_queue in messages.chunk_by(|one, other| one.0 == other.0) {
                 let queue = of_queue[0].0;
                 let times = of_queue.len().min(POPS_WOKEN_MAX);
@@ -237,7 +238,7 @@ impl LongPoll {
         for signal in signals {
             self.wake_queue(*signal);
         }
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.inner.lock();
         let watches = signals
             .iter()
             .filter_map(|signal| inner.watches.get(signal));
@@ -248,14 +249,14 @@ impl LongPoll {
 
     /// Wakes all pulls of a queue to look at it again: it was removed, or its offsets were reset.
     pub fn wake_queue(&self, queue: u32) {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         // Dropping the senders reads as a wake.
         let woken = inner.queues.remove(&queue).map_or(0, |parked| parked.len());
         self.count.fetch_sub(woken, Ordering::SeqCst);
     }
 
     fn leave(&self, queue: u32, id: u64) {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         let Some(parked) = inner.queues.get_mut(&queue) else {
             return;
         };
@@ -349,7 +350,7 @@ mod tests {
         poll.wake(&[appended(1, 3)]);
         second.await;
         drop(watch);
-        assert!(poll.inner.lock().unwrap().watches.is_empty());
+        assert!(poll.inner.lock().watches.is_empty());
         assert_eq!(poll.watch_count.load(Ordering::SeqCst), 0);
     }
 
@@ -370,6 +371,6 @@ mod tests {
         let poll = Arc::new(LongPoll::default());
         drop(poll.park(1, None));
         assert_eq!(poll.parked(), 0);
-        assert!(poll.inner.lock().unwrap().queues.is_empty());
+        assert!(poll.inner.lock().queues.is_empty());
     }
 }

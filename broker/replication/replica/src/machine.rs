@@ -7,26 +7,28 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicU8, AtomicU64, Ordering},
     },
 };
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use raftmq_remoting::name::SCHEDULE_TOPIC;
-use raftmq_state::{ApplyError, EntryPosition, Output, Reply, State, UserTable, level::LEVEL_MIN};
+use raftmq_state::{
+    ApplyError, EntryPosition, Output, Reply, State, UserTable,
+    level::{LEVEL_FLOOR, LEVEL_MIN},
+};
 use raftmq_store::{
     CommitLog, StoreError,
     index::{IndexUnit, QueueIndex},
 };
-use tokio::sync::{broadcast, watch};
+use tokio::sync::watch;
 
 use crate::{
     checkpoint::reset_index, kept, limits::NAMESRV_TOPIC_CHANGES_KEPT, long_poll::LongPoll,
 };
 
-/// Lists of half messages buffered for a slow receiver.
-const ASKED_KEPT: usize = 64;
 /// Largest step back of a clock that the timestamps of messages do not follow. Clock corrections, and
 /// differences between the clocks of two leaders, are smaller. Unit: ms.
 const SET_BACK_MAX_MS: u64 = 60_000;
@@ -119,8 +121,6 @@ pub struct Machine {
     timer_version: watch::Sender<u64>,
     /// Incremented when another popped message becomes the next one due.
     pop_version: watch::Sender<u64>,
-    /// Queue offsets of half messages that all members check with their producers.
-    asked: broadcast::Sender<Vec<u64>>,
     /// Feature level of the group, readable without the state lock.
     level: AtomicU8,
     /// The users and their revision, likewise: permissions are also checked while that lock is held.
@@ -145,7 +145,6 @@ impl Machine {
             user_revision: AtomicU64::new(state.users.revision()),
             timer_version: watch::Sender::new(0),
             pop_version: watch::Sender::new(0),
-            asked: broadcast::Sender::new(ASKED_KEPT),
             topic_changes: Mutex::new(TopicChanges::after(state.topics.version().counter)),
             state: RwLock::new(state),
             index,
@@ -159,9 +158,8 @@ impl Machine {
     /// Returns read access to the replicated state. Hold it only briefly: it blocks applying. A thread that asks for it
     /// again while it holds it can deadlock.
     #[cfg(not(feature = "checked-locks"))]
-    pub fn state(&self) -> std::sync::RwLockReadGuard<'_, State> {
-        // A poisoned lock means that applying panicked, and then the process is going down.
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    pub fn state(&self) -> parking_lot::RwLockReadGuard<'_, State> {
+        self.state.read()
     }
 
     /// Returns read access to the replicated state.
@@ -177,7 +175,7 @@ impl Machine {
     /// Returns the formation id of the log; `None` if it has none yet, or while a snapshot replaces the state.
     /// That takes long with many queues, and Raft's thread must not wait for it.
     pub(crate) fn formation(&self) -> Option<String> {
-        self.state.try_read().ok()?.formation().map(str::to_owned)
+        self.state.try_read()?.formation().map(str::to_owned)
     }
 
     /// Returns the consume queue.
@@ -210,13 +208,6 @@ impl Machine {
         self.pop_version.subscribe()
     }
 
-    /// Returns a receiver of the queue offsets of half messages to check. Every member checks them
-    /// with the producers connected to it.
-    #[must_use]
-    pub fn subscribe_checks(&self) -> broadcast::Receiver<Vec<u64>> {
-        self.asked.subscribe()
-    }
-
     /// Returns the number of the newest topic change, and the names of the topics that changed
     /// after change `counter`, including deleted ones; `None` if there were too many to remember.
     pub fn topics_changed_after(&self, counter: u64) -> (u64, Option<BTreeSet<String>>) {
@@ -230,9 +221,7 @@ impl Machine {
     }
 
     fn topic_changes(&self) -> MutexGuard<'_, TopicChanges> {
-        self.topic_changes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.topic_changes.lock()
     }
 
     /// Returns the store timestamp of the newest applied entry. Unit: ms since 1970; 0 = none yet.
@@ -271,6 +260,11 @@ impl Machine {
     /// creates the system topics.
     pub fn is_new(&self) -> bool {
         self.level() == LEVEL_MIN && self.state().topic(SCHEDULE_TOPIC).is_none()
+    }
+
+    /// Returns whether the state is that of an earlier release, which no leader has raised to `LEVEL_FLOOR` yet.
+    pub fn is_below_floor(&self) -> bool {
+        self.level() < LEVEL_FLOOR && !self.is_new()
     }
 
     /// Reads the bytes of one stored message record, as committed: offset fields are still zero. If its segment is
@@ -317,7 +311,7 @@ impl Machine {
     ) -> Result<Vec<Reply>, MachineError> {
         output.clear();
         {
-            let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.write();
             state
                 .apply(
                     EntryPosition {
@@ -368,10 +362,6 @@ impl Machine {
         if output.pops_changed {
             self.pop_version.send_modify(|version| *version += 1);
         }
-        if !output.asked.is_empty() {
-            // There is no receiver in a tool that only applies.
-            let _ = self.asked.send(std::mem::take(&mut output.asked));
-        }
         if !output.topics_changed.is_empty() {
             self.topic_changes().note(output.topics_changed.drain(..));
         }
@@ -383,7 +373,7 @@ impl Machine {
 
     /// Records an entry without commands (blank, membership) in the state.
     pub fn skip(&self, index: u64) -> Result<(), MachineError> {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         state
             .skip(index + 1)
             .map_err(|source| MachineError::Apply { index, source })
@@ -394,7 +384,7 @@ impl Machine {
     pub fn restore(&self, restored: State, last_store_timestamp_ms: u64) {
         self.last_store_timestamp_ms
             .store(last_store_timestamp_ms, Ordering::Relaxed);
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         reset_index(&self.index, &restored);
         self.level.store(restored.level(), Ordering::Relaxed);
         self.publish_users(&restored.users);

@@ -112,7 +112,7 @@ fn the_formation_is_not_waited_for_while_a_snapshot_replaces_the_state() {
     let machine = Arc::new(machine());
     apply(&machine, 0, &[Command::put_formation("f".into()).encode()]);
     assert_eq!(machine.formation().as_deref(), Some("f"));
-    let _replacing = machine.state.write().unwrap();
+    let _replacing = machine.state.write();
     let (reader, (tell, told)) = (Arc::clone(&machine), mpsc::channel());
     thread::spawn(move || tell.send(reader.formation()));
     assert_eq!(told.recv_timeout(Duration::from_secs(10)), Ok(None));

@@ -10,11 +10,12 @@ mod queue;
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_state::{EncodedCommand, PayloadBuilder, Reply};
 use tokio::{
     runtime::Handle,
@@ -238,7 +239,7 @@ impl Proposer {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Changes the queue at the current time, and wakes the task if that gives it something to do.

@@ -10,7 +10,6 @@
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use raftmq_catalog::{
     cluster::CatalogService,
     metadata::{MetadataService, Remover},
@@ -19,7 +18,7 @@ use raftmq_catalog::{
 };
 use raftmq_consume::{
     lanes::LaneService,
-    messages::{AskSightings, MessageService, Sightings, TracePeers},
+    messages::{MessageService, TracePeers},
     pop::{PopParts, PopService},
     pull::{PullParts, PullService, QueueReader},
 };
@@ -32,7 +31,7 @@ use raftmq_groups::{
 use raftmq_host::budget::Budget;
 use raftmq_maintenance::{
     archive::ArchiveService,
-    membership::{MemberPeers, MembershipService, formation, ha::RoleKeeper, levels},
+    membership::{MemberPeers, MembershipService, formation, ha::RoleKeeper},
     retention::StorageService,
 };
 use raftmq_monitoring::{MonitoringService, ReportPeers, Watched};
@@ -48,50 +47,23 @@ use raftmq_node::{
 use raftmq_produce::{
     sending::{ProduceService, ReplyPeers},
     timers::TimerService,
-    transactions::{CheckForLeader, CheckResult, TransactionPeers, TransactionService},
+    transactions::{TransactionPeers, TransactionService},
 };
-use raftmq_replica::{long_poll::LongPoll, raft::ForwardError};
+use raftmq_replica::long_poll::LongPoll;
 use raftmq_store::Disk;
-use tokio::{sync::Notify, task::JoinSet, time::Instant};
+use tokio::{sync::Notify, task::JoinSet};
 
 /// Everything that services ask the other members.
 pub trait Peers:
-    ClientPeers + MemberPeers + OffsetPeers + ReplyPeers + ReportPeers + SettingsPeers
+    ClientPeers
+    + MemberPeers
+    + OffsetPeers
+    + ReplyPeers
+    + ReportPeers
+    + SettingsPeers
+    + TracePeers
+    + TransactionPeers
 {
-    /// Without these, other members count as having no producers.
-    fn transactions(&self) -> Option<&dyn TransactionPeers> {
-        None
-    }
-
-    /// Without these, other members count as silent in traces.
-    fn traces(&self) -> Option<&dyn TracePeers> {
-        None
-    }
-}
-
-impl TracePeers for dyn Peers {
-    fn sightings<'a>(
-        &'a self,
-        member: u64,
-        asked: &'a AskSightings,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Option<Sightings>> {
-        Box::pin(async move { self.traces()?.sightings(member, asked, deadline).await })
-    }
-}
-
-impl TransactionPeers for dyn Peers {
-    fn check<'a>(
-        &'a self,
-        member: u64,
-        request: &'a CheckForLeader,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<Vec<CheckResult>, ForwardError>> {
-        match self.transactions() {
-            Some(peers) => peers.check(member, request, deadline),
-            None => Box::pin(async { Ok(request.without_producers()) }),
-        }
-    }
 }
 
 /// What the services are built from.
@@ -151,8 +123,6 @@ impl Services {
         let mover = Arc::new(Mover {
             node: Arc::clone(&node),
             commits: Arc::clone(&commits),
-            long_poll: Arc::clone(&long_poll),
-            peers: Arc::clone(&peers) as _,
         });
         let filters = Arc::new(FilterParser::new(Arc::clone(&node)));
         let leader = LeaderRouter::new(Arc::clone(&node), Arc::clone(&budget));
@@ -172,7 +142,6 @@ impl Services {
         let remover = Remover {
             node: Arc::clone(&node),
             commits: Arc::clone(&commits),
-            mover: Arc::clone(&mover),
             sessions: Arc::clone(&sessions),
         };
         let catalog = Arc::new(CatalogService::new(
@@ -202,6 +171,7 @@ impl Services {
             Arc::clone(&clients),
             Arc::clone(&sessions),
             Arc::clone(&starts),
+            Arc::clone(&peers) as _,
         ));
 
         let produce = Arc::new(ProduceService::new(
@@ -219,7 +189,7 @@ impl Services {
             Arc::clone(&in_sync),
             Arc::clone(&sessions),
             Arc::clone(produce.dedup()),
-            Box::new(Arc::clone(&peers)),
+            Arc::clone(&peers) as _,
         ));
 
         let pull = PullService::new(PullParts {
@@ -228,7 +198,6 @@ impl Services {
             filters: Arc::clone(&filters),
             long_poll: Arc::clone(&long_poll),
             sessions: Arc::clone(&sessions),
-            resets: Arc::clone(commits.resets()),
             stats: Arc::clone(&stats),
             quotas: Arc::clone(&quotas),
             commits: Arc::clone(&commits),
@@ -242,7 +211,6 @@ impl Services {
                 long_poll: Arc::clone(&long_poll),
                 clients: Arc::clone(&clients),
                 registry: Arc::clone(&registry),
-                resets: Arc::clone(commits.resets()),
                 stats: Arc::clone(&stats),
                 quotas: Arc::clone(&quotas),
             },
@@ -281,7 +249,7 @@ impl Services {
             Arc::clone(&node),
             Arc::clone(&sessions),
             Arc::clone(&filters),
-            Arc::new(Arc::clone(&peers)),
+            Arc::clone(&peers) as _,
         ));
         let monitoring = Arc::new(MonitoringService::new(
             Arc::clone(&node),
@@ -338,10 +306,7 @@ impl Services {
     /// to do with this configuration, or if Raft has stopped, which ends the process. A panic ends the process too.
     pub fn start(&self, disk: &Arc<dyn Disk>) -> JoinSet<()> {
         let (node, in_sync) = (Arc::clone(&self.node), Arc::clone(&self.in_sync));
-        let set_up = |node: Arc<Node>| async move {
-            formation::write(&node).await;
-            levels::set_initial(&node).await;
-        };
+        let set_up = |node: Arc<Node>| async move { formation::write(&node).await };
         // A future is compiled in the crate that boxes it, and this one is not optimised. So the services that messages
         // pass through box their own.
         let tasks = [

@@ -9,11 +9,9 @@
 //! answer makes the count too high. A record that cannot be stored, for lack of room or of the feature level, stays in
 //! the memory of this node.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_node::{Node, error::Error};
 use raftmq_state::{Command, level::LEVEL_SKIPS};
 use serde::{Deserialize, Serialize};
@@ -153,7 +151,7 @@ pub struct Skips {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 fn key_of(group: &str, topic: &str) -> String {

@@ -1,10 +1,9 @@
 //! Recent activity of this broker for charts: a sample every two seconds, aligned between members
 //! so that consoles can add them up. Also the leaders and repairs since its start.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::VecDeque;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     flows::FlowReading,
@@ -68,7 +67,7 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     pub(super) fn put(&self, sample: Sample) {

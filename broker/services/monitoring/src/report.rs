@@ -64,7 +64,7 @@ pub struct Report {
     pub log_bytes: u64,
     /// Damaged ranges of its log that have not been repaired yet.
     pub damaged_places: u64,
-    /// What is wrong at it, from feature level 7 on.
+    /// What is wrong at it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
     /// Timer messages that are not due yet.

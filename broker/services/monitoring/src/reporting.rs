@@ -5,7 +5,6 @@ use std::{fmt::Debug, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use raftmq_node::access::{Action, Authorized, Operation, Permission, ViewCluster};
 use raftmq_replica::raft::ForwardError;
-use raftmq_state::level::LEVEL_CLOCKS;
 use raftmq_telemetry::status::RaftRole;
 use tokio::time::{Instant, timeout};
 
@@ -186,10 +185,7 @@ impl MonitoringService {
             is_disk_full: !self.node.has_room_for_message(0),
             log_bytes: log.max_physical().saturating_sub(log.min_physical()),
             damaged_places: log.damage().count() as u64,
-            problems: match self.node.machine.level() >= LEVEL_CLOCKS {
-                true => self.node.problems(),
-                false => Vec::new(),
-            },
+            problems: self.node.problems(),
             timers_waiting: u64::try_from(self.node.metrics.timers.waiting.get()).unwrap_or(0),
             broker_address: status.addresses.broker.clone(),
             http_address: status.addresses.http.clone(),

@@ -1,17 +1,16 @@
 //! Tells how this broker is, for the view of the cluster. It waits for no disk and no other broker.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use raftmq_node::{
     access::{Authorized, ViewCluster},
     local::losses::Waiter,
 };
 use raftmq_remoting::version;
 use raftmq_telemetry::{
-    health::{Cause, Entrance, Finding, Verdict, Vitals, Waiting, span},
+    health::{Cause, Entrance, Finding, Verdict, Vitals, Waiting},
+    human::span,
     problem::Reason,
     status::ArchiveStatus,
 };
@@ -33,7 +32,7 @@ pub(super) struct CutOffSlave(Mutex<Option<(i64, Instant)>>);
 
 impl CutOffSlave {
     fn broker_id(&self) -> Option<i64> {
-        let (broker_id, at) = (*self.0.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let (broker_id, at) = (*self.0.lock())?;
         (at.elapsed() < COMPLAINT_TIME).then_some(broker_id)
     }
 }
@@ -42,7 +41,7 @@ impl MonitoringService {
     /// Records that a slave reaches the port for clients, and not that for replication.
     pub fn note_cut_off_slave(&self, broker_id: i64) {
         let last = &self.cut_off_slave.0;
-        *last.lock().unwrap_or_else(PoisonError::into_inner) = Some((broker_id, Instant::now()));
+        *last.lock() = Some((broker_id, Instant::now()));
     }
 
     pub fn vitals(&self, _: Authorized<'_, ViewCluster>) -> Vitals {

@@ -1,11 +1,8 @@
 //! What a leader checks in the background, so that a question for its vitals is answered from memory.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_catalog::cluster::CatalogService;
 use raftmq_groups::offsets::OffsetService;
 use raftmq_maintenance::archive::ArchiveService;
@@ -51,11 +48,11 @@ pub(super) struct LastLook(Mutex<Seen>, Mutex<Trends>);
 
 impl LastLook {
     pub(super) fn trends(&self) -> MutexGuard<'_, Trends> {
-        self.1.lock().unwrap_or_else(PoisonError::into_inner)
+        self.1.lock()
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Seen> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

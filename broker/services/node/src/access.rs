@@ -135,12 +135,10 @@ pub trait Authorizer: Debug + Send + Sync {
     }
 
     /// Reports an administrative change that is about to be made.
-    fn record_change(&self, _: &Caller, _operation: &str, _detail: &str) {}
+    fn record_change(&self, caller: &Caller, operation: &str, detail: &str);
 
     /// Returns a receiver that fires when the rules change, if they can.
-    fn changes(&self) -> Option<watch::Receiver<()>> {
-        None
-    }
+    fn changes(&self) -> Option<watch::Receiver<()>>;
 }
 
 /// The rules of a broker without access control: clients may do everything except speak as a member.
@@ -154,6 +152,12 @@ impl Authorizer for OpenAccess {
 
     fn allows(&self, caller: &Caller, permission: Permission<'_>) -> bool {
         permission.action != Action::Replicate || caller.identity == Identity::Member
+    }
+
+    fn record_change(&self, _: &Caller, _operation: &str, _detail: &str) {}
+
+    fn changes(&self) -> Option<watch::Receiver<()>> {
+        None
     }
 }
 

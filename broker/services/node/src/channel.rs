@@ -17,14 +17,10 @@ pub trait ClientChannel: Debug + Send + Sync {
     fn address(&self) -> SocketAddr;
 
     /// Returns the release of the client's SDK if it speaks gRPC.
-    fn grpc_version(&self) -> Option<&str> {
-        None
-    }
+    fn grpc_version(&self) -> Option<&str>;
 
     /// Whether the client has dialled another member, whose port keeper relays it.
-    fn is_relayed(&self) -> bool {
-        false
-    }
+    fn is_relayed(&self) -> bool;
 
     /// The memory that the client holds.
     fn account(&self) -> &Arc<Account>;

@@ -1,7 +1,8 @@
 //! The circumstances of a call that waits or returns much: who is charged for its memory, and who still listens.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_host::budget::{Account, Holder, NoRoom, Permit};
 use raftmq_telemetry::metrics::Metrics;
 use tokio::{sync::SetOnce, time::Instant};
@@ -110,6 +111,6 @@ impl Context {
     }
 
     fn reserved(&self) -> MutexGuard<'_, Option<Permit>> {
-        self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reserved.lock()
     }
 }

@@ -9,11 +9,12 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_replica::proposer::{Proposer, Reservation};
 use tokio::sync::oneshot;
 
@@ -58,7 +59,7 @@ pub struct Announcement(Vec<(oneshot::Sender<Arrival>, Arrival)>);
 
 impl Arrivals {
     fn topics(&self) -> MutexGuard<'_, HashMap<String, Readers>> {
-        self.topics.lock().unwrap_or_else(PoisonError::into_inner)
+        self.topics.lock()
     }
 
     /// Registers a pop that waits for one queue of a topic, or for all.

@@ -213,9 +213,7 @@ impl State {
                 Err(Reject::InvalidCommand)
             }
             Command::RaiseLevel { level } => self.raise_level(level, (entry, at))?,
-            Command::Waiting(waiting) => {
-                waiting.apply(&mut self.half_messages, &mut self.timers, out)
-            }
+            Command::Waiting(waiting) => waiting.apply(&mut self.half_messages, &mut self.timers),
             Command::Pop(pop) => return Ok(self.apply_pop(pop, entry, out)),
             Command::Lite(lite) => self.apply_lite(lite, out),
             Command::Claim(change) => self.change_claims(change, (entry, at), out),

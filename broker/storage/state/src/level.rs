@@ -27,9 +27,9 @@
 //!
 //! Every command and every version of the checkpoint belongs to a level. The level of a group is part of
 //! its state. It starts at 1 and only rises, by [`Command::RaiseLevel`]. A leader proposes that once
-//! every member has reported that it supports the new level. Until then nothing new is written, and an
-//! older release can still use the data. A replica that reads something beyond its own release stops
-//! with an error that names the level; see [`DecodeError::NeedsLevel`].
+//! every member has reported that it supports the new level, and up to [`LEVEL_FLOOR`] at once.
+//! Until then nothing new is written, and an older release can still use the data. A replica that reads something beyond
+//! its own release stops with an error that names the level; see [`DecodeError::NeedsLevel`].
 //!
 //! A new field in the JSON of a topic, a group or a membership needs a new level, too: a release that does
 //! not know the field ignores it, and its state diverges.
@@ -43,6 +43,12 @@ use crate::output::Reject;
 
 /// Level of a new group.
 pub const LEVEL_MIN: u8 = 1;
+
+/// Lowest level at which a broker serves. Every level is still applied, since old logs and archives are replayed.
+pub const LEVEL_FLOOR: u8 = 18;
+
+/// Lowest level that another member must support: that of release 0.6.0, from which groups roll to this one.
+pub const LEVEL_OF_PEERS: u8 = 21;
 
 /// Highest level that this build supports.
 pub const LEVEL_MAX: u8 = 21;

@@ -119,8 +119,6 @@ pub struct Output {
     pub timers_changed: bool,
     /// Whether the earliest deadline of a popped message has changed.
     pub pops_changed: bool,
-    /// Offsets of half messages to check: every member asks the producers that it knows.
-    pub asked: Vec<u64>,
     /// Number of scheduled messages dropped at delivery because their topic or queue no longer exists.
     pub undeliverable: u32,
     /// Changes of floors and packs.
@@ -135,7 +133,6 @@ impl Output {
         self.removed_queues.clear();
         self.metadata_changed = false;
         self.topics_changed.clear();
-        self.asked.clear();
         self.signals.clear();
         self.timers_changed = false;
         self.pops_changed = false;

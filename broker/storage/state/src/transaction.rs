@@ -197,17 +197,14 @@ impl HalfMessages {
     }
 
     /// Counts a check for each half message whose number of checks is the expected one, and returns those messages.
-    pub(crate) fn count_checks(&mut self, checks: &[(u64, u32)]) -> Vec<u64> {
-        let mut counted = Vec::new();
+    pub(crate) fn count_checks(&mut self, checks: &[(u64, u32)]) {
         for (queue_offset, expected) in checks {
             if let Some(half) = self.pending.get_mut(queue_offset)
                 && half.checks == *expected
             {
                 half.checks = half.checks.saturating_add(1);
-                counted.push(*queue_offset);
             }
         }
-        counted
     }
 
     /// Clears the table if the half topic is deleted, because the offsets of a new one begin at 0.

@@ -10,7 +10,7 @@ use crate::command_body::{
     DeliverTimersBody, EndBody, PrepareBody, RECORD_HEAD_BYTES, put_checks, put_place, put_records,
     read_append, read_checks, read_texts, records_bytes,
 };
-use crate::output::{Output, Reject};
+use crate::output::Reject;
 use crate::timer::{TimerPlace, Timers};
 use crate::transaction::HalfMessages;
 
@@ -37,7 +37,7 @@ pub enum Waiting {
     },
     /// Counts checks of half messages whose producers are asked.
     CheckTransactions {
-        /// Whether every member asks the producers it knows, because the leader knows none.
+        /// Only in logs below feature level 8, whose leaders had every member ask its producers. It has no effect.
         by_anyone: bool,
         /// (half_offset, checks so far). A message that was checked more often in the meantime is skipped.
         checks: Vec<(u64, u32)>,
@@ -132,14 +132,10 @@ impl Waiting {
         self,
         half_messages: &mut HalfMessages,
         timers: &mut Timers,
-        out: &mut Output,
     ) -> Result<(), Reject> {
         match self {
-            Self::CheckTransactions { by_anyone, checks } => {
-                let counted = half_messages.count_checks(&checks);
-                if by_anyone {
-                    out.asked.extend(counted);
-                }
+            Self::CheckTransactions { checks, .. } => {
+                half_messages.count_checks(&checks);
                 Ok(())
             }
             Self::RecallTimer { due_ms, topic, key } => timers.recall(due_ms, topic, key),

@@ -95,14 +95,10 @@ pub trait Disk: Send + Sync + Debug {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>>;
 
     /// Whether the file system that holds `path` can take next to no new files, however many bytes are free.
-    fn is_out_of_inodes(&self, _path: &Path) -> io::Result<bool> {
-        Ok(false)
-    }
+    fn is_out_of_inodes(&self, path: &Path) -> io::Result<bool>;
 
     /// The file to which a path leads now; `None` where the system cannot tell.
-    fn file_id(&self, _path: &Path) -> io::Result<Option<FileId>> {
-        Ok(None)
-    }
+    fn file_id(&self, path: &Path) -> io::Result<Option<FileId>>;
 }
 
 /// An open file. All calls carry their position, so that threads can share a handle.
@@ -145,14 +141,10 @@ pub trait DiskFile: Send + Sync + Debug {
     }
 
     /// Whether the file is known to have no name left, in any folder.
-    fn is_unlinked(&self) -> bool {
-        false
-    }
+    fn is_unlinked(&self) -> bool;
 
     /// See [`Disk::file_id`].
-    fn id(&self) -> io::Result<Option<FileId>> {
-        Ok(None)
-    }
+    fn id(&self) -> io::Result<Option<FileId>>;
 
     /// Reads exactly `buf.len()` bytes at `offset`; fails with `UnexpectedEof` if the file ends before.
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
@@ -390,6 +382,14 @@ impl Disk for ReadOnlyDisk {
             Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
             Err(TryLockError::Error(error)) => Err(error),
         }
+    }
+
+    fn is_out_of_inodes(&self, _path: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    fn file_id(&self, _path: &Path) -> io::Result<Option<FileId>> {
+        Ok(None)
     }
 }
 

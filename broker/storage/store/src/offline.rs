@@ -73,7 +73,8 @@ impl OfflineLog {
         Self::open_on(Arc::new(ReadOnlyDisk), dir)
     }
 
-    pub(crate) fn open_on(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, StoreError> {
+    /// Opens the log on another disk than this machine's.
+    pub fn open_on(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, StoreError> {
         let lock = lock_folder(disk.as_ref(), dir)?;
         let survey = Survey::begin_locked(lock, disk, LogConfig::new(dir), None)?;
         let is_over = survey.vote.marks().resetting;

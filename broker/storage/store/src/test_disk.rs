@@ -5,14 +5,21 @@
 //! trait of this crate as a dependency, which is another crate to the compiler than the one under test. Also, the locks
 //! here are shuttle's in the tests of `interleavings`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
-use crate::disk::{Disk, DiskFile, DiskLock, DiskSpace};
-use crate::sync::Mutex;
-use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::{
+    FileId,
+    disk::{Disk, DiskFile, DiskLock, DiskSpace},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
 
 #[derive(Debug, Default)]
 struct Content {
@@ -284,6 +291,14 @@ impl Disk for MemoryDisk {
             path: path.to_owned(),
         }))
     }
+
+    fn is_out_of_inodes(&self, _path: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    fn file_id(&self, _path: &Path) -> io::Result<Option<FileId>> {
+        Ok(None)
+    }
 }
 
 impl DiskFile for MemoryFile {
@@ -381,6 +396,14 @@ impl DiskFile for MemoryFile {
         let mut bad = self.bad_sectors.lock().unwrap();
         bad.retain(|sector| sector * 4096 < len);
         Ok(())
+    }
+
+    fn is_unlinked(&self) -> bool {
+        false
+    }
+
+    fn id(&self) -> io::Result<Option<FileId>> {
+        Ok(None)
     }
 }
 

@@ -192,7 +192,7 @@ groups:
           description: Nobody reads its standard error, or not fast enough. Messages are not affected.
           runbook: broker/docs/monitoring.md#raftmqloglinesdropped
       # The time of a group's loss is replicated, so a failover or a restart does not hide it. The counters of single
-      # brokers add delayed messages, transactions and pops, and the groups under earlier releases.
+      # brokers add delayed messages, transactions and pops.
       - alert: RaftmqMessagesLost
         expr: >-
           time() - broker_group_topic:raftmq_group_last_loss:timestamp < 1 * 3600
@@ -229,8 +229,7 @@ groups:
           description: The previous files stay in force until the broker stops.
           runbook: broker/docs/monitoring.md#raftmqcertificatereloadfailing
       - alert: RaftmqDiskFull
-        # Brokers of earlier releases have only the second metric.
-        expr: max without (reason) (raftmq_problem{reason="DiskFull"} or raftmq_disk_full) == 1
+        expr: max without (reason) (raftmq_problem{reason="DiskFull"}) == 1
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -1,7 +1,6 @@
-//! The access port: which brokers get it, and the ports of the shared listener.
+//! The access port: its keys, and the ports of the shared listener.
 
 use super::*;
-use crate::brokers::Diagnosis;
 use crate::build;
 
 const PORT: &str = "remotingListenPort=10980";
@@ -19,39 +18,22 @@ fn key(kind: &str, name: &str) -> (String, String) {
 struct Scene {
     status: RaftClusterStatus,
     world: World,
-    diagnostics: Diagnostics,
 }
 
 impl Scene {
-    fn new(spec: &Value, knows_access_port: bool) -> Self {
+    fn new(spec: &Value) -> Self {
         let mut scene = Self {
             status: settled(),
             world: world(&leader_and_followers()),
-            diagnostics: Diagnostics::default(),
         };
         scene.pass(spec);
-        (0..3).for_each(|ordinal| scene.restart(ordinal, knows_access_port));
         scene
-    }
-
-    /// Replaces a pod by one from the newest template.
-    fn restart(&mut self, ordinal: u64, knows_access_port: bool) {
-        let set = &self.world.children[&key("StatefulSet", "orders-broker-a")];
-        let annotations = set["spec"]["template"]["metadata"]["annotations"].clone();
-        let origin = Origin::of(Some(&serde_json::from_value(annotations).unwrap()));
-        let pods = &mut self.world.groups.get_mut("broker-a").unwrap().pods;
-        pods.get_mut(&pod(ordinal)).unwrap().origin = origin;
-        let report = Diagnosis {
-            knows_access_port,
-            ..Diagnosis::default()
-        };
-        self.diagnostics.brokers.insert(pod(ordinal), report);
     }
 
     fn pass(&mut self, spec: &Value) -> Plan {
         let cluster = validated(spec.clone()).unwrap();
         let input = diagnostics::input(&cluster, &self.status, &self.world);
-        let planned = plan_diagnosed(input, &self.diagnostics).unwrap();
+        let planned = plan(input).unwrap();
         self.status.clone_from(&planned.status);
         for object in &planned.apply {
             let mut body = object.body.clone();
@@ -73,14 +55,9 @@ impl Scene {
 }
 
 #[test]
-fn brokers_that_know_the_port_get_it_without_a_restart_and_keep_it_while_they_are_down() {
+fn brokers_get_the_port_unless_it_is_turned_off() {
     let spec = json!({});
-    let mut scene = Scene::new(&spec, true);
-    assert_eq!(
-        kinds(&scene.pass(&spec)),
-        ["ConfigMap/orders-broker-a-nodes"]
-    );
-    scene.diagnostics.brokers.clear();
+    let mut scene = Scene::new(&spec);
     assert_eq!(scene.keys(&spec), [PORT]);
     let given = |port: &str| json!({"config": {"remotingListenPort": port}});
     assert_eq!(scene.keys(&given("8080")), ["remotingListenPort=8080"]);
@@ -88,50 +65,19 @@ fn brokers_that_know_the_port_get_it_without_a_restart_and_keep_it_while_they_ar
 }
 
 #[test]
-fn earlier_brokers_get_no_key_that_would_keep_them_from_starting() {
-    for (spec, is_pending) in [
-        (json!({}), false),
-        (json!({"config": {"remotingListenPort": "0"}}), false),
-        (json!({"config": {"remotingAccessAddr": "mq"}}), true),
-        (json!({"sharedListener": {"host": "mq"}}), true),
-    ] {
-        let mut scene = Scene::new(&spec, false);
-        assert!(scene.keys(&spec).is_empty(), "{spec}");
-        let (.., message) = condition(&scene.status, "Progressing");
-        assert_eq!(message.contains("0.5.0 or later"), is_pending, "{message}");
-    }
-}
-
-#[test]
-fn another_image_gets_the_default_port_only_after_its_roll() {
-    let mut scene = Scene::new(&json!({}), true);
-    assert_eq!(scene.keys(&json!({})), [PORT]);
-    for (image, knows) in [("older", false), ("newer", true)] {
-        let spec = json!({"image": {"name": image}});
-        for ordinal in 0..3 {
-            assert!(scene.keys(&spec).is_empty(), "{image} {ordinal}");
-            scene.restart(ordinal, knows);
-        }
-        assert_eq!(scene.keys(&spec) == [PORT], knows);
-    }
-}
-
-#[test]
 fn a_shared_listener_stays_open_while_the_image_changes() {
     let mut spec = json!({"sharedListener": {"host": "2001:db8::1"}});
-    let mut scene = Scene::new(&spec, true);
+    let mut scene = Scene::new(&spec);
     let keys = [PORT, "remotingAccessAddr=[2001:db8::1]:8080"];
     assert_eq!(scene.keys(&spec), keys);
     spec["image"] = json!({"name": "other"});
     assert_eq!(scene.keys(&spec), keys);
-    // Removing the listener is the way out if that image is too old.
-    assert!(scene.keys(&json!({"image": {"name": "other"}})).is_empty());
 }
 
 #[test]
 fn a_load_balancer_is_waited_for_and_goes_with_its_listener() {
     let spec = json!({"sharedListener": {}});
-    let mut scene = Scene::new(&spec, true);
+    let mut scene = Scene::new(&spec);
     scene.pass(&spec);
     assert_eq!(scene.keys(&spec), [PORT]);
     let (_, reason, message) = condition(&scene.status, "Ready");

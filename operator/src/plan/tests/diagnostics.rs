@@ -30,7 +30,11 @@ fn diagnosed(world: &World, pods: &[u64], diagnosis: &Diagnosis) -> Plan {
             .collect(),
         gaps: vec![],
     };
-    plan_diagnosed(input(&cluster(), &settled(), world), &diagnostics).unwrap()
+    let world = World {
+        diagnostics,
+        ..world.clone()
+    };
+    plan(input(&cluster(), &settled(), &world)).unwrap()
 }
 
 /// Returns status and reason of Ready, Available and Degraded.
@@ -132,7 +136,13 @@ fn a_side_kind_that_is_unknown_is_not_written_and_holds_up_no_other() {
     };
     let side = diagnostics(vec![gap("PodDisruptionBudget")]);
     let world = world(&leader_and_followers());
-    let plan = plan_diagnosed(input(&cluster(), &settled(), &world), &side).unwrap();
+    let plan = pass(
+        &settled(),
+        &World {
+            diagnostics: side.clone(),
+            ..world.clone()
+        },
+    );
     let mut others = kinds(&pass(&settled(), &world));
     others.retain(|name| !name.starts_with("PodDisruptionBudget"));
     assert_eq!(kinds(&plan), others);
@@ -159,7 +169,7 @@ fn a_cluster_with_a_stale_cache_says_so_once_and_recovers() {
                 now,
                 ..input(&cluster, before, &world)
             };
-            let health = is_seen.then(|| plan_health(input, &Diagnostics::default()).unwrap());
+            let health = is_seen.then(|| plan_health(input).unwrap());
             plan_stale(&[gap("Service")], before, health, cluster.generation, now).status
         };
         let status = stale(&settled(), now());
@@ -251,6 +261,33 @@ fn a_new_group_counts_for_availability_once_it_has_served() {
         assert!(
             b == &second || condition(&status, "Ready").0 == "False",
             "{at}"
+        );
+    }
+}
+
+#[test]
+fn a_roll_that_has_skipped_a_release_is_named_with_the_way_out() {
+    use std::cmp::Ordering::{Equal, Greater, Less};
+    for (releases, is_named) in [
+        ([Less, Less, Greater], true),
+        ([Less, Less, Equal], false),
+        ([Equal, Equal, Greater], false),
+    ] {
+        let mut world = world(&leader_and_followers());
+        for (at, release) in (0..).zip(releases) {
+            let diagnosis = Diagnosis {
+                release: Some(release),
+                ..Diagnosis::default()
+            };
+            world.diagnostics.brokers.insert(pod(at), diagnosis);
+        }
+        let plan = pass(&settled(), &world);
+        let (_, reason, message) = condition(&plan.status, "Degraded");
+        assert_eq!(reason == "ReleaseTooOld", is_named, "{message}");
+        assert_eq!(
+            message.contains("set spec.image to 0.6.0"),
+            is_named,
+            "{message}"
         );
     }
 }

@@ -288,6 +288,6 @@ fn a_sidecar_keeps_the_port_that_grpc_would_take() {
     let (mut status, mut world) = (settled(), on_nodes());
     pass_over(&cluster, &mut status, &mut world);
     assert_eq!(status.grpc_endpoint, None);
-    let set = &world.children[&("StatefulSet".to_owned(), "orders-broker-a".to_owned())];
-    assert!(set.to_string().contains("RAFTMQ_GRPC_BY_DEFAULT"));
+    let mut children = world.children.values();
+    assert!(children.any(|child| child["data"].to_string().contains("grpcServerPort=0")));
 }

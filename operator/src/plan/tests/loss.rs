@@ -152,7 +152,7 @@ fn an_operator_without_the_lease_reports_a_failure_and_decides_nothing() {
         now: now(),
     };
     assert_eq!(plan(input).unwrap().status.groups[0].members[2].node_id, 4);
-    let status = plan_health(input, &Diagnostics::default()).unwrap().status;
+    let status = plan_health(input).unwrap().status;
     assert_eq!(condition(&status, "Ready").0, "False");
     let member = &status.groups[0].members[2];
     assert_eq!(

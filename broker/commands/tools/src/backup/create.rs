@@ -123,7 +123,7 @@ async fn run_everywhere(args: &CreateArgs, name_servers: Vec<String>) -> Result<
     let connector = args
         .group
         .connector(name_servers.first().map_or("", String::as_str))?;
-    let name_servers = NameServers::with_connector(connector.clone(), name_servers);
+    let name_servers = NameServers::new(connector.clone(), name_servers);
     let mut cluster = Cluster::new(Arc::new(TcpNet), name_servers, PATIENCE).via(connector.clone());
     let listed = cluster.info().await?.broker_addr_table.clone();
     let (mut addresses, mut down) = (Vec::new(), BTreeSet::new());

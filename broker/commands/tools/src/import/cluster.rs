@@ -6,6 +6,7 @@ use std::{
 };
 
 use futures::future::try_join_all;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use raftmq_client::address_list;
 use raftmq_config::BrokerConfig;
 use raftmq_host::{process::blocking, terminal::harmless_json};
@@ -107,11 +108,10 @@ pub(super) async fn run(
 
 fn config_of(args: &ImportArgs, base: &BrokerConfig, name: &str) -> BrokerConfig {
     // A name comes from the network, and must stay one folder.
-    let escaped = name.bytes().map(|byte| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' => char::from(byte).to_string(),
-        other => format!("%{other:02X}"),
-    });
-    let store_root = args.dir.join(String::from_iter(escaped));
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+    let store_root = args
+        .dir
+        .join(utf8_percent_encode(name, RESERVED).to_string());
     BrokerConfig {
         broker_name: name.to_owned(),
         store_commitlog: store_root.join("commitlog"),

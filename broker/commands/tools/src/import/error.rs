@@ -1,10 +1,11 @@
 //! Why `raftmq import` fails or refuses.
 
+use raftmq_state::level::LEVEL_FLOOR;
 use std::{io, path::PathBuf};
 
 use raftmq_client::{ClientError, Mismatch};
 use raftmq_config::ConfigError;
-use raftmq_import::{ImportError, LEVEL};
+use raftmq_import::ImportError;
 use raftmq_remoting::ResponseCode;
 use raftmq_store::StoreError;
 
@@ -32,7 +33,7 @@ pub(crate) enum CommandError {
         "give with -c the configuration of the new broker; `raftmq config convert` makes it from an old one"
     )]
     NoConfig,
-    #[error("an import needs raftFeatureLevelMax={LEVEL} or more")]
+    #[error("an import needs raftFeatureLevelMax={LEVEL_FLOOR} or more")]
     Level,
     #[error(
         "the name servers have a broker of {0} at {1}, and it takes connections; stop all old members first"

@@ -10,7 +10,7 @@ use raftmq_api::admin::{
     AppendImportRequest, BeginImportRequest, FinishImportRequest, GetImportRequest, ImportStatus,
     LogBoundary, import_client::ImportClient,
 };
-use raftmq_import::{Import, LEVEL, Step};
+use raftmq_import::{Import, Step};
 use raftmq_store::Boundary;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Response, Status};
@@ -56,9 +56,6 @@ pub(super) async fn open_all(
                 "the broker at {address} has the broker name {other}, and the configuration {broker_name}; both need \
                  that of the old brokers"
             )));
-        }
-        if status.feature_level_max < u32::from(LEVEL) {
-            return Err(CommandError::Level);
         }
         feeds.push(feed);
         statuses.push(status);

@@ -1,6 +1,7 @@
 //! One run of the command for one broker name. Of two runs, the one that has locked the data folder copies, and the other
 //! asks it to rehearse and to finish.
 
+use raftmq_state::level::LEVEL_FLOOR;
 use std::{
     collections::BTreeMap,
     io,
@@ -13,7 +14,7 @@ use futures::future::{join_all, try_join_all};
 use raftmq_cli::Moment;
 use raftmq_config::BrokerConfig;
 use raftmq_host::process::{blocking, random_id};
-use raftmq_import::{Import, ImportError, Inventory, LEVEL, Options, Report, Step, Target};
+use raftmq_import::{Import, ImportError, Inventory, Options, Report, Step, Target};
 use raftmq_replica::restore::Destination;
 use raftmq_store::{RealDisk, Restoring, StoreError};
 use tokio::time::sleep;
@@ -94,7 +95,7 @@ impl<'a> Job<'a> {
         };
         let takeover = takeover.unwrap_or_default();
         if receivers.is_empty() {
-            let is_enough = config.raft.feature_level_max >= LEVEL;
+            let is_enough = config.raft.feature_level_max >= LEVEL_FLOOR;
             return is_enough.then_some(Some(job)).ok_or(CommandError::Level);
         }
         if takeover.phase == Phase::Imported {

@@ -125,7 +125,7 @@ impl OldBrokers {
         }
         Ok(Self {
             broker_name: config.broker_name.clone(),
-            name_servers: Arc::new(NameServers::with_connector(
+            name_servers: Arc::new(NameServers::new(
                 connector.clone(),
                 config.namesrv_addrs.clone(),
             )),

@@ -39,7 +39,7 @@ impl Known {
 }
 
 fn read(path: &Path) -> Result<String, InitError> {
-    let text = Text::read(path).map(Text::into_string_or_latin1);
+    let text = Text::read(path).map(Text::into_string_lossy);
     text.map_err(|error| InitError::Needed(path.to_owned(), error))
 }
 
@@ -71,7 +71,7 @@ fn running_file(
     group: Option<&Known>,
 ) -> Result<(Properties, BrokerConfig), InitError> {
     let text = Text::read(path).map_err(|error| InitError::Folder(path.to_owned(), error))?;
-    let text = text.into_string_or_latin1();
+    let text = text.into_string_lossy();
     let name = path.display().to_string();
     let (config, _) = BrokerConfig::parse(&text, &name)?;
     if config.cluster_name != cluster {

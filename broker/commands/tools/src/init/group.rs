@@ -40,10 +40,9 @@ pub(super) struct Group {
     pub days: u32,
 }
 
-/// Escapes a value for a properties file.
+/// Returns a path as the value of a property.
 fn escaped(path: &Path) -> String {
-    let text = path.display().to_string();
-    text.replace('\\', r"\\").replace('\n', r"\n")
+    raftmq_text::escape_property(&path.to_string_lossy())
 }
 
 impl Group {

@@ -533,7 +533,7 @@ impl NodeDescription {
 
 /// Puts the keys of `source` before those of the properties file `target`, which win. They may include secrets.
 pub(super) fn prepend(source: &Path, target: &Path) -> io::Result<()> {
-    let read = |path| Text::read(path).map(Text::into_string_or_latin1);
+    let read = |path| Text::read(path).map(Text::into_string_lossy);
     let text = [read(source)?, read(target)?].join("\n\n");
     fs::remove_file(target)?;
     fs::File::options()
@@ -588,9 +588,9 @@ fn port_of(address: &str) -> &str {
     address.rsplit_once(':').map_or("", |(_, port)| port)
 }
 
-/// Escapes a path for a properties file, where a backslash starts an escape sequence.
+/// Returns a path as the value of a property.
 fn escape(path: &Path) -> String {
-    path.display().to_string().replace('\\', "\\\\")
+    raftmq_text::escape_property(&path.to_string_lossy())
 }
 
 #[cfg(test)]

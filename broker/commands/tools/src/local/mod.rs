@@ -7,16 +7,18 @@ mod nodes;
 mod probe;
 mod watch;
 
-use std::collections::BTreeMap;
-use std::fmt::{Display, Write as _};
-use std::io::{self, IsTerminal, Write as _};
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    fmt::{Display, Write as _},
+    io::{self, IsTerminal, Write as _},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
 
 use clap::{Args, Subcommand};
 use futures::future::{LocalBoxFuture, join_all};
 use raftmq_host::net::TcpNet;
-use raftmq_telemetry::advice::shell_word;
+use raftmq_telemetry::{advice::shell_word, human};
 use tokio::sync::mpsc;
 
 use self::{
@@ -455,14 +457,8 @@ impl Cluster {
             self.started.elapsed().as_secs_f64(),
             self.data_dir.display()
         );
-        let mut row = |cells: [&str; 6]| {
-            let [name, role, remoting, raft, http, pid] = cells;
-            // Writing to a string cannot fail.
-            let _ = writeln!(
-                text,
-                "  {name:<8} {role:<9} {remoting:<16} {raft:<16} {http:<22} {pid}"
-            );
-        };
+        let mut rows = Vec::new();
+        let mut row = |cells: [&str; 6]| rows.push(cells.map(str::to_owned));
         row(["NODE", "ROLE", "REMOTING", "RAFT", "HTTP", "PID"]);
         let pid = |pid: Option<u32>| pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
         let namesrv_pid = pid(description.name_server_pid);
@@ -489,6 +485,11 @@ impl Cluster {
                 &pid(node.pid),
             ]);
         }
+        text.extend(
+            human::columns(&rows, |_| false)
+                .iter()
+                .map(|line| format!("  {line}\n")),
+        );
         let names = description.broker_names();
         for name in names.iter().filter(|_| names.len() > 1) {
             let own = description

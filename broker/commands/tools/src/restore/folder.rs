@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftmq_archive::{DiskLimits, Plan, Progress, Restored, Source, Target, restore_within};
+use raftmq_archive::{DiskLimits, Plan, Progress, Restored, Source, Target};
 use raftmq_cli::Moment;
 use raftmq_config::{AuthMode, BrokerConfig};
 use raftmq_store::RealDisk;
@@ -74,7 +74,8 @@ pub(super) async fn restore(config: &BrokerConfig, source: &Source) -> Result<Do
         shown.show(&progress);
     };
     let limits = DiskLimits::of(&config.retention);
-    let restored = restore_within(source, target(config), limits, Some(PATIENCE), report).await?;
+    let restored =
+        raftmq_archive::restore(source, target(config), limits, Some(PATIENCE), report).await?;
     Ok(restored.into())
 }
 

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftmq_archive::{ArchiveError, DiskLimits, Goal, Outline, Progress, Source, follow_within};
+use raftmq_archive::{ArchiveError, DiskLimits, Goal, Outline, Progress, Source};
 use raftmq_cli::Moment;
 use raftmq_config::BrokerConfig;
 use raftmq_store::{Promotion, RealDisk, Restoring, StoreError};
@@ -50,7 +50,7 @@ async fn follow_with(
         }
     };
     let limits = DiskLimits::of(&config.retention);
-    let restored = follow_within(source, target(config), limits, report).await?;
+    let restored = raftmq_archive::follow(source, target(config), limits, report).await?;
     Ok(restored.into())
 }
 

@@ -291,7 +291,7 @@ pub(super) fn cluster_of(
     let tls = crate::sign_in::tls_of(config);
     Ok(args
         .connect
-        .cluster_at_or(&known.unwrap_or_default(), credentials, tls)?)
+        .cluster_at(&known.unwrap_or_default(), credentials, tls)?)
 }
 
 /// Finds the running broker. Unless the arguments name its cluster, that must be the one of the archive.

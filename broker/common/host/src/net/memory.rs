@@ -1,16 +1,18 @@
 //! An in-memory network for tests: no ports, no kernel.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-use std::fmt::Debug;
-use std::io;
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    fmt::Debug,
+    io,
+    net::SocketAddr,
+    sync::Arc,
+};
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::{Accepted, Listener, Net, Stream};
+use super::{Accepted, Listener, Net, PeerSecurity, Stream};
 
 /// Bytes that a stream buffers before its writer waits.
 const PIPE_BYTES: usize = 64 * 1024;
@@ -34,7 +36,7 @@ struct MemoryListener {
 impl Net for MemoryNet {
     fn bind(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         let (sender, backlog) = mpsc::channel(BACKLOG);
-        let mut backlogs = self.backlogs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut backlogs = self.backlogs.lock();
         let at = backlogs.entry(address.to_string());
         let taken = matches!(&at, Entry::Occupied(other) if !other.get().is_closed());
         if !taken {
@@ -49,12 +51,7 @@ impl Net for MemoryNet {
     }
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        let backlog = self
-            .backlogs
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(address)
-            .cloned();
+        let backlog = self.backlogs.lock().get(address).cloned();
         Box::pin(async move {
             let backlog = backlog.ok_or(io::ErrorKind::ConnectionRefused)?;
             let (near, far) = tokio::io::duplex(PIPE_BYTES);
@@ -69,6 +66,10 @@ impl Net for MemoryNet {
                 .map_err(|_| io::ErrorKind::ConnectionRefused)?;
             Ok(Box::new(near) as Stream)
         })
+    }
+
+    fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
     }
 }
 

@@ -5,15 +5,10 @@
 //! While the name service does not answer, the addresses that it gave last are used. It often fails
 //! together with the leader's machine, and the others must connect to each other to elect the next one.
 
-use std::{
-    collections::HashMap,
-    io,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::OwnedMutexGuard,
     time::{Instant, timeout},
@@ -131,7 +126,7 @@ impl Resolver {
     }
 
     fn name(&self, address: &str) -> Name {
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.lock();
         if names.len() >= NAMES_MAX {
             names.clear();
         }
@@ -141,7 +136,7 @@ impl Resolver {
 
 impl Name {
     fn last(&self) -> MutexGuard<'_, Vec<SocketAddr>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last.lock()
     }
 }
 
@@ -267,7 +262,7 @@ mod tests {
         let lookups = Mutex::new(lookups.into_iter());
         let addresses = found.clone();
         let resolver = Resolver::new(Box::new(move |_| {
-            let (pause_ms, is_found) = lookups.lock().unwrap().next().unwrap();
+            let (pause_ms, is_found) = lookups.lock().next().unwrap();
             let result: io::Result<Vec<SocketAddr>> = match is_found {
                 true => Ok(addresses.clone()),
                 false => Err(io::ErrorKind::NotFound.into()),

@@ -550,8 +550,7 @@ impl<'a> Judge<'a> {
             self.findings.push(self.partly_checked(leader));
         } else if leader.group_troubles.is_none() {
             let message = "has not reported on its consumer groups";
-            let advice =
-                "try again if its leader is new. RocketMQ and earlier releases report less";
+            let advice = "try again if its leader is new. RocketMQ reports less";
             self.findings.push(Finding {
                 scope: Scope::Applications,
                 ..Finding::new(Cause::NotChecked, message, advice)
@@ -565,13 +564,8 @@ impl<'a> Judge<'a> {
             let Some(vitals) = &member.vitals else {
                 continue;
             };
-            let mut problems = vitals.problems.clone();
-            // Earlier releases report a full disk, but no problems.
-            if vitals.disk_full && problems.is_empty() {
-                let message = "the disk is full; free some space, or enlarge it";
-                problems.push(Problem::new(Reason::DiskFull, message));
-            }
-            let problems = problems
+            let problems = vitals
+                .problems
                 .iter()
                 .map(|one| of_problem(one, vitals.has_quorum));
             for finding in problems.chain(vitals.findings.iter().cloned()) {

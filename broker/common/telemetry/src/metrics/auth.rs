@@ -1,11 +1,8 @@
 //! Metrics of authentication and authorization.
 
-use std::{
-    collections::BTreeSet,
-    net::IpAddr,
-    sync::{Mutex, PoisonError},
-};
+use std::{collections::BTreeSet, net::IpAddr};
 
+use parking_lot::Mutex;
 use prometheus::{IntCounterVec, IntGauge, Registry};
 
 use super::{gauge, labelled_counter};
@@ -40,7 +37,7 @@ impl AuthMetrics {
     }
 
     pub fn refused(&self, user: &str, address: IpAddr, reason: &str, is_enforced: bool) {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         let (client, address) = (
             (address, user.to_owned()),
             address.to_canonical().to_string(),

@@ -1,10 +1,8 @@
 //! Metrics of deduplication.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::BTreeSet;
 
+use parking_lot::Mutex;
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Registry};
 
 use super::{counter_by, gauge, gauge_value, labelled_gauge};
@@ -60,7 +58,7 @@ impl DedupMetrics {
             topics.insert(topic.to_owned());
         }
         self.keys.set(gauge_value(all_keys));
-        let mut shown = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = self.topics.lock();
         for gone in shown.difference(&topics) {
             // It was set, so it is there.
             let _ = self.window_seconds.remove_label_values(&[gone]);

@@ -5,7 +5,8 @@
 //! rest would look like traffic there.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::text::{Family, Kind, label};
 
@@ -144,7 +145,7 @@ impl NameMetrics {
     /// Returns the reading in the Prometheus text format.
     pub fn text(&self, reading: &NameReading) -> String {
         let most = reading.most;
-        let mut tables = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tables = self.0.lock();
         let mut text = String::new();
         let topic = &["topic"][..];
         let both = &["group", "topic"][..];
@@ -168,7 +169,7 @@ impl NameMetrics {
     /// Returns the lag under the name and the labels that RocketMQ 5 gives it, for the groups that have series of their
     /// own after [`Self::text`].
     pub fn rocketmq_text(&self, reading: &NameReading) -> String {
-        let tables = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let tables = self.0.lock();
         let mut text = String::new();
         let Some(lags) = &reading.lags else {
             return text;

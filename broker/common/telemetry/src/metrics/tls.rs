@@ -1,14 +1,15 @@
 //! Metrics of certificates and of TLS connections.
 
-use std::{
-    net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{net::IpAddr, sync::Arc};
 
+use parking_lot::Mutex;
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Registry, core::Collector as _};
 
 use super::{OpenConnection, counter_by, gauge, labelled_gauge};
-use crate::health::{Cause, Finding, span};
+use crate::{
+    health::{Cause, Finding},
+    human::span,
+};
 
 /// A certificate is reported in the last fifth of its life, but no earlier than this before its end. Unit: s.
 const EXPIRY_NOTICE_MAX: i64 = 30 * 86_400;
@@ -75,20 +76,14 @@ impl TlsMetrics {
     /// Records the names and addresses that the certificate in a file is for.
     pub fn hosts(&self, key: &str, hosts: &[String]) {
         if key == "tls.server.certPath" {
-            *self
-                .server_hosts
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = Some(hosts.to_vec());
+            *self.server_hosts.lock() = Some(hosts.to_vec());
         }
     }
 
     /// Whether the certificate for clients is valid for a host; `None` without such a certificate.
     #[must_use]
     pub fn certifies(&self, host: &str) -> Option<bool> {
-        let names = self
-            .server_hosts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let names = self.server_hosts.lock();
         Some(names.as_ref()?.iter().any(|name| is_name_of(name, host)))
     }
 

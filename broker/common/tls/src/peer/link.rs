@@ -3,12 +3,13 @@
 use std::{
     io,
     pin::Pin,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, OnceLock},
     task::{Context, Poll},
     time::Duration,
 };
 
 use futures::task::AtomicWaker;
+use parking_lot::Mutex;
 use raftmq_host::net::{Retirement, Stream};
 use rustls::pki_types::CertificateDer;
 use tokio::{

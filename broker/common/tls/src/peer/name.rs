@@ -1,7 +1,6 @@
 //! The name of a member in its certificate: the URI `raftmq://CLUSTER/BROKER_NAME/NODE_ID`, with `*` for any node.
 
-use std::fmt::Write as _;
-
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls::pki_types::CertificateDer;
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
@@ -74,13 +73,10 @@ fn names_in(certificate: &[u8]) -> Option<Vec<String>> {
 
 /// Percent-encodes a segment, so that a `/` in a name cannot make two groups look alike.
 fn escape(name: &str) -> String {
-    let mut escaped = String::new();
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            escaped.push(char::from(byte));
-        } else {
-            let _ = write!(escaped, "%{byte:02X}");
-        }
-    }
-    escaped
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
+    utf8_percent_encode(name, RESERVED).to_string()
 }

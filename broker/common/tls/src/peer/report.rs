@@ -4,9 +4,10 @@ use std::{
     collections::BTreeMap,
     fmt::Display,
     io::{self, ErrorKind},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
+use parking_lot::Mutex;
 use raftmq_host::framing::frame_io::Refusals;
 use raftmq_telemetry::metrics::Metrics;
 use rustls::{AlertDescription, CertificateError, Error};

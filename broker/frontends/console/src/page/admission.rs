@@ -10,26 +10,14 @@ use axum::{
 use raftmq_auth::{Action, Permission};
 
 use super::{Console, Frame, Parts, Problem, download, sign_in};
-use crate::{access::Access, authenticator::Authenticator, guard};
-
-type Decision = dyn Fn(&Request) -> Result<Arc<dyn Access>, String> + Send + Sync;
-
-/// Where a request gets its [`Access`].
-pub(super) enum Admission {
-    Function(Box<Decision>),
-    SignIn(Arc<dyn Authenticator>),
-}
+use crate::guard;
 
 /// Like [`admit`], for what needs no user.
 pub(super) async fn admit_anyone(
     State(shared): State<Arc<Parts>>,
     request: Request,
 ) -> Result<Request, Problem> {
-    let settings = match &shared.admission {
-        Admission::Function(decide) => decide(&request).map_err(Problem::denied)?.settings(),
-        Admission::SignIn(authenticator) => authenticator.settings(),
-    };
-    guard::check_host(&request, &settings.hosts)?;
+    guard::check_host(&request, &shared.authenticator.settings().hosts)?;
     Ok(request)
 }
 
@@ -39,20 +27,11 @@ pub(super) async fn admit(
     mut request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let access = match &shared.admission {
-        Admission::Function(decide) => {
-            let access = decide(&request).map_err(Problem::denied)?;
-            guard::check_host(&request, &access.settings().hosts)?;
-            access
-        }
-        Admission::SignIn(authenticator) => {
-            // First, so that another site cannot try secrets through a browser.
-            guard::check_host(&request, &authenticator.settings().hosts)?;
-            match authenticator.authenticate(&request) {
-                Ok(access) => access,
-                Err(error) => return Ok(sign_in::turn_away(&request, &error)),
-            }
-        }
+    // First, so that another site cannot try secrets through a browser.
+    guard::check_host(&request, &shared.authenticator.settings().hosts)?;
+    let access = match shared.authenticator.authenticate(&request) {
+        Ok(access) => access,
+        Err(error) => return Ok(sign_in::turn_away(&request, &error)),
     };
     let console = Console { access, shared };
     let frame = Frame::default().with_visitor(&console, request.headers());

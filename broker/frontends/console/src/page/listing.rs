@@ -94,10 +94,7 @@ impl Listing {
             listing.notes.push(extent_of_search(&gathered.answers));
         }
         for (broker, list) in gathered.answers {
-            // An earlier release ignores the start of the selection.
-            let is_in_time = |message: &ListedMessage| Some(message.stored_ms) >= selection.from_ms;
-            let older = list.older.filter(|_| list.messages.iter().all(is_in_time));
-            before.0.insert(broker.clone(), older.unwrap_or(0));
+            before.0.insert(broker.clone(), list.older.unwrap_or(0));
             let row = |message| Row {
                 broker: broker.clone(),
                 is_own: broker == names.own,
@@ -108,7 +105,7 @@ impl Listing {
                 selection.tag.is_empty()
                     || !message.tag.is_empty() && selection.tag.starts_with(&message.tag)
             };
-            let wanted = list.messages.into_iter().filter(is_in_time).filter(has_tag);
+            let wanted = list.messages.into_iter().filter(has_tag);
             listing.rows.extend(wanted.map(row));
         }
         // The next page begins with the newest row of each name that has no room here.

@@ -155,7 +155,7 @@ pub(super) async fn list(
     render(&page.frame, &page)
 }
 
-fn suggested(access: &dyn Access) -> Vec<String> {
+fn suggested(access: &Access) -> Vec<String> {
     let settings = access.settings();
     let names = topics::names(access);
     let normal =

@@ -45,7 +45,7 @@ use std::{
 use askama::Template;
 use axum::{
     Router,
-    extract::{DefaultBodyLimit, Request},
+    extract::DefaultBodyLimit,
     http::{HeaderMap, HeaderValue, StatusCode, header},
     middleware,
     response::{Html, IntoResponse, Redirect, Response},
@@ -53,6 +53,7 @@ use axum::{
 };
 use raftmq_auth::Permission;
 use raftmq_host::{budget::Account, process::blocking};
+use raftmq_peers::broker::Broker;
 use raftmq_store::StoreError;
 use raftmq_telemetry::health::{NameView, View};
 use tokio::{
@@ -60,7 +61,6 @@ use tokio::{
     time::timeout,
 };
 
-use self::admission::Admission;
 use crate::{
     access::{Access, Settings},
     authenticator::{Authenticator, Visitor},
@@ -78,32 +78,15 @@ const READS_MAX: usize = 4;
 /// Timeout for a read, including the wait for its turn.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the routes of a console that treats all browsers alike. Event streams end when `stopping` becomes true.
-pub fn router(access: Arc<dyn Access>, stopping: watch::Receiver<bool>) -> Router {
-    router_with_admission(move |_| Ok(Arc::clone(&access)), stopping)
+/// Returns the routes of the console. Event streams end when `stopping` becomes true.
+pub fn router(broker: Arc<Broker>, stopping: watch::Receiver<bool>) -> Router {
+    let authenticator = Arc::new(Authenticator::new(broker));
+    sign_in::routes(Arc::clone(&authenticator)).merge(pages(authenticator, stopping))
 }
 
-/// Like [`router`], but asks `admission` about each request. It returns the access on behalf of that caller, which is
-/// the page's only way to the broker, or the reason for a 403.
-pub fn router_with_admission(
-    admission: impl Fn(&Request) -> Result<Arc<dyn Access>, String> + Send + Sync + 'static,
-    stopping: watch::Receiver<bool>,
-) -> Router {
-    pages(Admission::Function(Box::new(admission)), stopping)
-}
-
-/// Like [`router`], with pages to sign in and out.
-pub fn router_with_sign_in(
-    authenticator: Arc<dyn Authenticator>,
-    stopping: watch::Receiver<bool>,
-) -> Router {
-    sign_in::routes(Arc::clone(&authenticator))
-        .merge(pages(Admission::SignIn(authenticator), stopping))
-}
-
-fn pages(admission: Admission, stopping: watch::Receiver<bool>) -> Router {
+fn pages(authenticator: Arc<Authenticator>, stopping: watch::Receiver<bool>) -> Router {
     let shared = Arc::new(Parts {
-        admission,
+        authenticator,
         overviews: Overviews::default(),
         surveys: Arc::default(),
         streams: Arc::new(Semaphore::new(live::STREAMS_MAX)),
@@ -184,13 +167,13 @@ async fn missing() -> Problem {
 /// The console as one request sees it.
 #[derive(Clone)]
 pub(crate) struct Console {
-    access: Arc<dyn Access>,
+    access: Arc<Access>,
     shared: Arc<Parts>,
 }
 
 /// State shared by all requests. Pages filter what it caches by the permissions of their caller.
 struct Parts {
-    admission: Admission,
+    authenticator: Arc<Authenticator>,
     overviews: Overviews,
     surveys: Arc<Surveys>,
     streams: Arc<Semaphore>,
@@ -201,8 +184,8 @@ struct Parts {
 }
 
 impl Console {
-    pub(crate) fn access(&self) -> &dyn Access {
-        &*self.access
+    pub(crate) fn access(&self) -> &Access {
+        &self.access
     }
 
     /// Fails unless the caller has a permission. Pages ask first, so that a denial does not tell whether a name exists.
@@ -247,13 +230,13 @@ impl Console {
     /// Runs a read of the log or the consume queue, which may block on the disk.
     async fn read<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&dyn Access) -> T + Send + 'static,
+        work: impl FnOnce(&Access) -> T + Send + 'static,
     ) -> Result<T, Problem> {
         let (access, reads) = (Arc::clone(&self.access), Arc::clone(&self.shared.reads));
         let read = async {
             let permit = reads.acquire_owned().await;
             // The permit belongs to the work, which continues even if the page has given up.
-            blocking(move || (work(&*access), permit).0).await
+            blocking(move || (work(&access), permit).0).await
         };
         let Ok(read) = timeout(READ_TIMEOUT, read).await else {
             let text = "The disk of this broker is busy or stalled. Another broker's console reads another disk.";

@@ -1,7 +1,7 @@
 //! Reads a time from a form in which only the past makes sense.
 
 use raftmq_host::clock::{Clock as _, SystemClock, is_future};
-use raftmq_telemetry::health::span;
+use raftmq_telemetry::human::span;
 
 use super::Problem;
 use crate::text::{Time, parse_time};

@@ -19,9 +19,9 @@ use tokio::time::Instant;
 use super::{
     Console, Frame, Problem, done,
     names::{Names, Offsets, json},
-    render, requests, resend,
+    render, requests,
 };
-use crate::{guard::Change, read::groups::remembers_redrives};
+use crate::guard::Change;
 
 /// How long one form works before it shows its progress.
 const ROUND: Duration = Duration::from_millis(700);
@@ -85,14 +85,6 @@ pub(super) async fn send_chosen(
     offsets: BTreeSet<u64>,
     sent: &mut u64,
 ) -> Result<(), Problem> {
-    if name == names.own && !remembers_redrives(console.access()) {
-        // Nothing can remember them yet.
-        for at in offsets {
-            resend::send_copy(console, names, (name, at), Some(group)).await?;
-            *sent += 1;
-        }
-        return Ok(());
-    }
     let mut selection = RedriveSelection::default();
     selection.chosen = Some(Vec::from_iter(offsets));
     // Each request sends one at least, unless another redrive was faster.

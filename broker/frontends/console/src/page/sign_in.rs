@@ -29,9 +29,9 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest address to continue at. Unit: bytes.
 const NEXT_BYTES_MAX: usize = 1 << 10;
 
-type Shared = State<Arc<dyn Authenticator>>;
+type Shared = State<Arc<Authenticator>>;
 
-pub(super) fn routes(authenticator: Arc<dyn Authenticator>) -> Router {
+pub(super) fn routes(authenticator: Arc<Authenticator>) -> Router {
     Router::new()
         .route("/sign-in", get(show).post(sign_in))
         .route("/sign-out", post(sign_out))
@@ -111,7 +111,7 @@ struct SignInPage<'a> {
     error: Option<SignInError>,
 }
 
-fn frame(authenticator: &dyn Authenticator, request: &Request) -> Frame {
+fn frame(authenticator: &Authenticator, request: &Request) -> Frame {
     let mut frame = Frame::bare("Sign in".to_owned());
     frame.visitor.is_tls = authenticator.is_tls(request);
     (frame.token, frame.cookie) = guard::token(request.headers(), frame.visitor.is_tls);
@@ -124,7 +124,7 @@ async fn show(
     request: Request,
 ) -> Result<Response, Problem> {
     let page = SignInPage {
-        frame: frame(&*authenticator, &request).with_notice(options.done.as_deref()),
+        frame: frame(&authenticator, &request).with_notice(options.done.as_deref()),
         next: local_path(&options.next),
         user: "",
         error: None,
@@ -152,7 +152,7 @@ async fn sign_in(State(authenticator): Shared, mut request: Request) -> Result<R
         Err(error) => {
             let status = error.status();
             let page = SignInPage {
-                frame: frame(&*authenticator, &request),
+                frame: frame(&authenticator, &request),
                 next,
                 user,
                 error: Some(error),

@@ -64,7 +64,7 @@ struct Found {
     popped: u64,
 }
 
-fn find(access: &dyn Access) -> Result<Found, StoreError> {
+fn find(access: &Access) -> Result<Found, StoreError> {
     let units = access.next_timers(TIMERS_MAX).unwrap_or_else(|error| {
         // The broker rebuilds the index; the rest can still be shown.
         tracing::warn!(%error, "console: read the due index");

@@ -3,19 +3,13 @@
 use raftmq_monitoring::queue_totals;
 use raftmq_remoting::body::{QueueTotals, SubscriptionGroupConfig};
 use raftmq_replica::lag;
-use raftmq_state::level::LEVEL_TRACE;
 use raftmq_store::StoreError;
 
 use super::topics;
 use crate::{access::Access, text::Time};
 
-/// Whether this broker name can record which dead letters were redriven.
-pub(crate) fn remembers_redrives(access: &dyn Access) -> bool {
-    access.machine().level() >= LEVEL_TRACE
-}
-
 /// Returns the configuration of a group.
-pub(crate) fn config(access: &dyn Access, group: &str) -> Option<SubscriptionGroupConfig> {
+pub(crate) fn config(access: &Access, group: &str) -> Option<SubscriptionGroupConfig> {
     let state = access.machine().state();
     state.group(group).map(|config| (**config).clone())
 }
@@ -113,7 +107,7 @@ impl Move {
 
 /// Previews a reset, by the rules of request 222.
 pub(crate) fn preview(
-    access: &dyn Access,
+    access: &Access,
     group: &str,
     topic: &str,
     target: Target,

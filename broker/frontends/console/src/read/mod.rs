@@ -48,24 +48,24 @@ pub(crate) fn cut(value: &str) -> String {
 }
 
 /// Whether lists name this topic to the caller.
-pub(crate) fn shows_topic(access: &dyn Access, topic: &str) -> bool {
+pub(crate) fn shows_topic(access: &Access, topic: &str) -> bool {
     access.may(Permission::topic(Action::Get, topic))
 }
 
 /// Whether lists name this group to the caller.
-pub(crate) fn shows_group(access: &dyn Access, group: &str) -> bool {
+pub(crate) fn shows_group(access: &Access, group: &str) -> bool {
     access.may(Permission::group(Action::Get, group))
 }
 
 /// Reads the messages of one page.
 pub(crate) struct Records<'a> {
-    access: &'a dyn Access,
+    access: &'a Access,
     /// Bytes that may still be read.
     left: usize,
 }
 
 impl<'a> Records<'a> {
-    pub(crate) fn of(access: &'a dyn Access) -> Self {
+    pub(crate) fn of(access: &'a Access) -> Self {
         Self {
             access,
             left: READ_BYTES_MAX,

@@ -80,7 +80,7 @@ pub(crate) fn permission(perm: &i32) -> &'static str {
 /// Returns one page of the names of a kind that contain `text`, and how many of each kind match. `elsewhere` are the
 /// topics of the other broker names.
 pub(crate) fn list(
-    access: &dyn Access,
+    access: &Access,
     elsewhere: BTreeSet<String>,
     (kind, text): (Kind, &str),
     page: usize,
@@ -103,7 +103,7 @@ pub(crate) fn list(
 
 /// Returns the names of all topics, sorted. Locks the state only for a batch at a time: there may
 /// be a hundred thousand.
-pub(crate) fn names(access: &dyn Access) -> impl Iterator<Item = String> {
+pub(crate) fn names(access: &Access) -> impl Iterator<Item = String> {
     let mut last = String::new();
     let some = from_fn(move || {
         let names: Vec<String> = {
@@ -120,13 +120,13 @@ pub(crate) fn names(access: &dyn Access) -> impl Iterator<Item = String> {
 }
 
 /// Returns the configuration of a topic.
-pub(crate) fn config(access: &dyn Access, topic: &str) -> Option<TopicConfig> {
+pub(crate) fn config(access: &Access, topic: &str) -> Option<TopicConfig> {
     let state = access.machine().state();
     state.topic(topic).map(|topic| topic.config.clone())
 }
 
 /// Returns the exposed queues of a topic by queue id, with their numbers in the consume queue.
-pub(crate) fn numbers(access: &dyn Access, topic: &str) -> BTreeMap<u32, u32> {
+pub(crate) fn numbers(access: &Access, topic: &str) -> BTreeMap<u32, u32> {
     let state = access.machine().state();
     let Some(topic) = state.topic(topic) else {
         return BTreeMap::new();

@@ -27,7 +27,7 @@ pub(crate) struct Level {
 }
 
 /// Returns the delay levels with waiting messages.
-pub(crate) fn levels(access: &dyn Access, delays_ms: &[u64]) -> Result<Vec<Level>, StoreError> {
+pub(crate) fn levels(access: &Access, delays_ms: &[u64]) -> Result<Vec<Level>, StoreError> {
     let machine = access.machine();
     let queues: Vec<(u32, u64, u64)> = {
         let state = machine.state();
@@ -69,7 +69,7 @@ pub(crate) struct Timer {
 }
 
 /// Returns the messages of these units of the due index, in the same order.
-pub(crate) fn timers(access: &dyn Access, units: &[TimerUnit]) -> Vec<Timer> {
+pub(crate) fn timers(access: &Access, units: &[TimerUnit]) -> Vec<Timer> {
     let mut records = Records::of(access);
     let timer = |unit: &TimerUnit| {
         let message = records.read(unit.physical_offset, unit.size);
@@ -112,6 +112,6 @@ fn topic_of(message: &Read) -> String {
 }
 
 /// Returns how many messages were popped and are not acknowledged yet.
-pub(crate) fn popped(access: &dyn Access) -> u64 {
+pub(crate) fn popped(access: &Access) -> u64 {
     access.machine().state().pops.count() as u64
 }

@@ -3,7 +3,7 @@
 use std::{
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -11,6 +11,7 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use h2::{Ping, PingPong};
+use parking_lot::Mutex;
 use raftmq_host::{
     budget::{Account, Holder, NoRoom, Permit},
     limits::CONNECTION_IDLE_TIMEOUT,
@@ -78,7 +79,7 @@ impl Connection {
         let (Some(user), Some(pass)) = (caller.user(), &self.pass) else {
             return Ok(());
         };
-        let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut users = self.users.lock();
         if !users.iter().any(|(known, _)| known == user) {
             let seat = self.gateway.broker.services.quotas.sign_in(user)?;
             users.truncate(USERS_MAX - 1);
@@ -138,13 +139,13 @@ impl Connection {
     }
 
     pub(super) fn hear(&self, now: Instant) {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = now;
+        *self.heard.lock() = now;
     }
 
     /// Waits until a silent client fails to answer a ping.
     pub(super) async fn until_frozen(&self, mut pings: PingPong) {
         loop {
-            let due = *self.heard.lock().unwrap_or_else(PoisonError::into_inner) + PING_TIME;
+            let due = *self.heard.lock() + PING_TIME;
             if Instant::now() < due {
                 sleep_until(due).await;
             } else if let Ok(Ok(_)) = timeout(PING_TIME, pings.ping(Ping::opaque())).await {

@@ -4,14 +4,10 @@
 //! no more requests. They share the frame, the check of the signature and the wait for the answer. The owner serves each
 //! as if it had come alone, so one may fail while the others succeed.
 
-use std::{
-    collections::BTreeMap,
-    future::pending,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use raftmq_node::leadership::router::Attempt;
 use raftmq_peers::grpc_relay::set_attempt;
@@ -24,8 +20,6 @@ use super::{
 };
 use crate::{call::Call, gateway::Gateway, status::Failure};
 
-/// The feature level from which members know bundles.
-const LEVEL: u8 = 18;
 /// A longer request travels alone, since it would save little. Unit: bytes.
 const PART_BYTES_MAX: usize = 8 << 10;
 /// A bundle has the deadline of its first call, which may differ by this much from that of another.
@@ -71,7 +65,7 @@ impl std::fmt::Debug for Bundles {
 
 impl Bundles {
     fn lock(&self) -> MutexGuard<'_, (BTreeMap<u64, Open>, u64)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds a call to a bundle. Returns the id of that if it is new.
@@ -118,10 +112,7 @@ impl Gateway {
         request: &R,
         attempt: Option<Attempt>,
     ) -> Answer {
-        if !R::MAY_BUNDLE
-            || request.encoded_len() > PART_BYTES_MAX
-            || self.broker.node.feature_level() < LEVEL
-        {
+        if !R::MAY_BUNDLE || request.encoded_len() > PART_BYTES_MAX {
             return None;
         }
         let part = (request.encode_to_vec().into(), attempt);

@@ -6,14 +6,10 @@
 //! When TLS is switched on, a plain link takes no new calls, and closes once the others are answered. Breaking it would lose
 //! the messages of a waiting receive until their invisible time is over.
 
-use std::{
-    collections::BTreeMap,
-    io, mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, mem, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_host::{
     framing::frame_io::{self, ConnectionError, FrameReader, FrameWriter},
     net::Net,
@@ -64,7 +60,7 @@ impl Links {
     /// longest.
     pub(super) fn to_any(&self, broker: &Arc<Broker>, addresses: &[String]) -> Option<Arc<Link>> {
         let now = Instant::now();
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         links.retain(|link| {
             let mut state = link.state();
             state
@@ -194,7 +190,7 @@ impl Link {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn is_outdated(&self, broker: &Broker) -> bool {

@@ -4,7 +4,6 @@ use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::raft::{Consensus, ForwardError};
-use raftmq_state::level::LEVEL_GRPC;
 use tokio::{runtime::Handle, time::Instant};
 
 use super::wire;
@@ -24,14 +23,9 @@ impl Gateway {
         ended: impl Future<Output = ()>,
     ) -> Result<RemotingCommand, Failure> {
         let node = &self.broker.node;
-        let level = node.feature_level();
-        if level < LEVEL_GRPC {
-            // Held like any other call: this member may only be behind.
-            return Err(Failure::no_leader(format!(
-                "gRPC calls at a follower need feature level {LEVEL_GRPC}, and the group is at {level}: every member \
-                 must run this release, and raftFeatureLevelMax must allow it"
-            )));
-        }
+        // Held like any other call: this member may only be behind.
+        node.require_floor()
+            .map_err(|error| Failure::no_leader(error.text))?;
         let mut guard = CancelOnDrop {
             consensus: &node.consensus,
             client,

@@ -4,12 +4,13 @@ use std::{
     collections::BTreeMap,
     future::{pending, ready},
     net::SocketAddr,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use raftmq_host::{budget::Account, process::random_number};
 use raftmq_node::{
     access::{Caller, Permission},
@@ -257,5 +258,9 @@ impl ClientChannel for Channel {
 
     fn push_reply(&self, _: &ReplyMessage, _: Duration) -> BoxFuture<'_, Option<bool>> {
         Box::pin(ready(Some(false)))
+    }
+
+    fn is_relayed(&self) -> bool {
+        false
     }
 }

@@ -3,11 +3,12 @@
 use std::{
     collections::BTreeSet,
     future::pending,
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use prost::Message as _;
 use raftmq_groups::clients::session::CLIENT_EXPIRY;
 use raftmq_host::{

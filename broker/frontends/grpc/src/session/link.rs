@@ -1,11 +1,8 @@
 //! The call by which a session makes itself known to a leader, and fetches that leader's commands for its client.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use prost::Message as _;
 use raftmq_consume::pop::ReturnMessages;
 use raftmq_groups::clients::Heartbeat;

@@ -1,11 +1,8 @@
 //! Commands on their way to a client.
 
-use std::{
-    collections::VecDeque,
-    iter,
-    sync::{Arc, Mutex},
-};
+use std::{collections::VecDeque, iter, sync::Arc};
 
+use parking_lot::Mutex;
 use prost::Message as _;
 use raftmq_host::budget::{Account, Holder, Permit, UNSENT_BYTES_MAX};
 use raftmq_proto::v2::TelemetryCommand;

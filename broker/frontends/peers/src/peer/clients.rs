@@ -27,8 +27,6 @@ pub const MEMBER_USED_GROUPS: RequestCode = RequestCode(0x526E);
 
 /// Field of [`MEMBER_CONSUMERS`]: it asks for the answer that a tool gets, and not only for the ids.
 pub const IN_DETAIL: &str = "inDetail";
-/// Feature level from which members know that field.
-const DETAIL_LEVEL: u8 = 18;
 /// Longest wait for a follower. A healthy one answers within milliseconds.
 const DETAIL_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -55,7 +53,7 @@ pub fn at_other_members<'a>(
 ) -> BoxFuture<'a, Vec<ConsumerConnection>> {
     Box::pin(async move {
         let node = &broker.node;
-        if !broker.services.clients.may_know_only_some() || node.feature_level() < DETAIL_LEVEL {
+        if !broker.services.clients.may_know_only_some() {
             return Vec::new();
         }
         let peers = PeerClient::new(Arc::clone(&node.consensus), node.store_host);

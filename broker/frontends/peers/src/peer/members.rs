@@ -31,7 +31,6 @@ const UNKNOWN: &str = "It did not answer in time, and may still make the change.
 /// # Errors
 /// Returns why the change was not made, or that its outcome is unknown.
 pub async fn change(broker: &Broker, caller: &Caller, change: MemberChange) -> Result<(), String> {
-    // Here too: below the feature level that carries callers, the leader does not learn who asks.
     let allowed = caller.require(Permission::cluster(Action::Update));
     allowed.map_err(|error| error.text)?;
     let (own, leader) = {
@@ -45,11 +44,7 @@ pub async fn change(broker: &Broker, caller: &Caller, change: MemberChange) -> R
     }
     let request = RemotingCommand::request(CHANGE_MEMBERS).with_body(body::encode(&change));
     let deadline = Instant::now() + ANSWER_TIMEOUT;
-    let request = forwarding::stamped(
-        &request,
-        (&caller.identity, &caller.listener),
-        broker.node.feature_level(),
-    );
+    let request = forwarding::stamped(&request, (&caller.identity, &caller.listener));
     let peer = (caller.address, &*request);
     match broker.consensus().ask_member(leader, peer, deadline).await {
         Ok(Some(answer)) if ResponseCode(answer.code) == ResponseCode::SUCCESS => Ok(()),

@@ -21,8 +21,6 @@ pub mod transactions;
 
 use std::{net::SocketAddr, sync::Arc};
 
-use raftmq_consume::messages::TracePeers;
-use raftmq_produce::transactions::TransactionPeers;
 use raftmq_remoting::RemotingCommand;
 use raftmq_replica::raft::{Consensus, ForwardError};
 use tokio::time::Instant;
@@ -35,15 +33,7 @@ pub struct PeerClient {
     address: SocketAddr,
 }
 
-impl raftmq_assembly::Peers for PeerClient {
-    fn transactions(&self) -> Option<&dyn TransactionPeers> {
-        Some(self)
-    }
-
-    fn traces(&self) -> Option<&dyn TracePeers> {
-        Some(self)
-    }
-}
+impl raftmq_assembly::Peers for PeerClient {}
 
 impl PeerClient {
     pub fn new(consensus: Arc<Consensus>, address: SocketAddr) -> Self {

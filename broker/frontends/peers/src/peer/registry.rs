@@ -3,15 +3,16 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use futures::future::{BoxFuture, join_all};
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_host::limits::NAMESRV_CONFIRM_TIMEOUT;
 use raftmq_namesrv::{Routes, Told};
 use raftmq_node::{
     Node,
-    names::registry::{ListStarts, Registry, StartList, Untold, exchange::NamePeers},
+    names::registry::{ListStarts, Registry, StartList, Untold},
 };
 use raftmq_remoting::{
     RemotingCommand, RequestCode, ResponseCode,
@@ -37,12 +38,12 @@ pub(crate) struct NameServers {
 
 impl NameServers {
     pub(super) fn seen(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 
     /// Whether a name server that holds no registration should.
     async fn exists(&self, address: &str) -> bool {
-        let absent = || self.absent.lock().unwrap_or_else(PoisonError::into_inner);
+        let absent = || self.absent.lock();
         let was_seen = self.seen().contains(address);
         if address.parse::<SocketAddr>().is_ok() {
             return true;
@@ -94,10 +95,6 @@ impl NameServers {
 }
 
 impl Registry for NameServers {
-    fn name_peers(&self) -> Option<&dyn NamePeers> {
-        Some(self)
-    }
-
     fn missing_name_servers(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
             let addresses = raftmq_config::name_servers(&self.node.config());

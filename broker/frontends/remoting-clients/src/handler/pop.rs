@@ -25,7 +25,7 @@ use super::{Handled, Refusal, Request, success};
 pub(super) async fn pop(broker: &Broker, request: &Request) -> Handled {
     let pop = request.authorize(pop_of(&request.command.ext_fields)?)?;
     let needed = Permission::to_consume(pop.queues.group, pop.queues.topic);
-    let popping = pin!(broker.services.pop.pop_for(pop, &request.context, true));
+    let popping = pin!(broker.services.pop.pop(pop, &request.context));
     Ok(
         match request.caller.while_permitted(&needed, popping).await? {
             Polled::Found(popped) => found(request, &popped),
@@ -96,6 +96,7 @@ fn pop_of(fields: &ExtFields) -> Result<PopMessages<'_>, Refusal> {
         },
         order: is_ordered.then(|| fields.text("attemptId")),
         filter: (!text.is_empty()).then_some(Expression { kind, text }),
+        drops_other_tags: true,
     })
 }
 

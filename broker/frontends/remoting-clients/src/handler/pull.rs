@@ -25,11 +25,11 @@ const COMMITS_OFFSETS: &str = "commitsOffsets";
 const FILTERS: &str = "raftmqFilters";
 
 pub(super) async fn pull(broker: &Broker, request: &Request) -> Handled {
-    let pull = request.authorize(decode(&request.command)?)?;
+    let filters = forwarded_filters(request)?;
+    let pull = request.authorize(decode(&request.command, filters.as_deref())?)?;
     let leader = Forwarder { broker, request };
     let needed = Permission::to_consume(pull.group, pull.topic);
-    let (service, filters) = (&broker.services.pull, forwarded_filters(request)?);
-    let pulling = pin!(service.pull_forwarded(pull, &request.context, &leader, filters.as_deref()));
+    let pulling = pin!(broker.services.pull.pull(pull, &request.context, &leader));
     let pulled = request.caller.while_permitted(&needed, pulling).await?;
     Ok(match pulled {
         Pulled::Here(result) => encode(&request.command, result),
@@ -45,7 +45,10 @@ fn forwarded_filters(request: &Request) -> Result<Option<Box<ForwardedFilters>>,
     Ok(text.map(|text| body::decode(text.as_bytes())).transpose()?)
 }
 
-fn decode(command: &RemotingCommand) -> Result<Pull<'_>, Refusal> {
+fn decode<'a>(
+    command: &'a RemotingCommand,
+    forwarded_filters: Option<&'a ForwardedFilters>,
+) -> Result<Pull<'a>, Refusal> {
     let fields = &command.ext_fields;
     let messages_max = fields.required_i32("maxMsgNums")?;
     let bytes_max = fields.optional_i32("maxMsgBytes")?.unwrap_or(i32::MAX);
@@ -57,6 +60,7 @@ fn decode(command: &RemotingCommand) -> Result<Pull<'_>, Refusal> {
     let version = fields.optional_i64("subVersion")?.unwrap_or(0);
     let (kind, text) = (fields.get("expressionType"), fields.text("subscription"));
     Ok(Pull {
+        forwarded_filters,
         group: fields.required_str("consumerGroup")?,
         topic: fields.required_str("topic")?,
         queue_id: fields.required_i32("queueId")?,
@@ -115,14 +119,6 @@ impl PullForwarder for Forwarder<'_> {
     type Answer = RemotingCommand;
 
     async fn forward(&self, referral: Referral) -> Option<RemotingCommand> {
-        self.forward_with(referral, None).await
-    }
-
-    async fn forward_with(
-        &self,
-        referral: Referral,
-        filters: Option<ForwardedFilters>,
-    ) -> Option<RemotingCommand> {
         let mut command = self.request.command.clone();
         let fields = &mut command.ext_fields;
         // The changed request is signed anew.
@@ -137,7 +133,7 @@ impl PullForwarder for Forwarder<'_> {
         }
         fields.insert("sysFlag", flags);
         while fields.remove(FILTERS) {}
-        if let Some(filters) = filters {
+        if let Some(filters) = &referral.filters {
             fields.insert(FILTERS, String::from_utf8_lossy(&body::encode(&filters)));
         }
         if referral.commits_offsets {

@@ -97,7 +97,7 @@ pub(crate) async fn send_and_wait(
         Ok(message) => message,
         Err(refusal) => return Ok(refusal.response(command)),
     };
-    match broker.services.produce.send_attempt(message, attempt).await {
+    match broker.services.produce.send(message, attempt).await {
         Err(error) if error.cause == Cause::OutcomeUnknown && attempt.is_some() => {
             Err(Tried::Unknown)
         }

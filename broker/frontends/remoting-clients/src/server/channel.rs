@@ -120,6 +120,10 @@ impl ClientChannel for Connection {
             Some(answer.code == ResponseCode::SUCCESS.0)
         })
     }
+
+    fn grpc_version(&self) -> Option<&str> {
+        None
+    }
 }
 
 fn encode_check(check: TransactionCheck<'_>) -> RemotingCommand {

@@ -6,12 +6,13 @@ use std::{
     net::SocketAddr,
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_host::{
     budget::{Account, Holder, NoRoom, Permit, UNSENT_BYTES_MAX},
     framing::{
@@ -173,7 +174,7 @@ impl Connection {
     }
 
     fn out(&self) -> MutexGuard<'_, Outgoing> {
-        self.out.lock().unwrap_or_else(PoisonError::into_inner)
+        self.out.lock()
     }
 
     /// Queues the response to a request with this code, with addresses that the client can reach.
@@ -235,7 +236,7 @@ impl Connection {
     }
 
     fn calls(&self) -> MutexGuard<'_, HashMap<i32, oneshot::Sender<RemotingCommand>>> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.calls.lock()
     }
 
     /// Closes the connection and drops unsent frames.

@@ -1,8 +1,7 @@
 //! Tests of client connections.
 
-use std::sync::Mutex;
-
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use raftmq_host::budget::{BUDGET_BYTES_MIN, Budget, SHARE_BYTES};
 use raftmq_remoting::{RequestCode, ResponseCode, frame};
 use tokio::{io::AsyncWriteExt, task::JoinSet};
@@ -135,7 +134,7 @@ async fn a_client_that_does_not_read_is_not_read() {
     let dispatched = Arc::new(Mutex::new(0));
     let counted = Arc::clone(&dispatched);
     let mut server = Server::new(move |connection: &_, command: RemotingCommand, in_flight| {
-        *counted.lock().unwrap() += 1;
+        *counted.lock() += 1;
         answer(connection, command, in_flight);
     });
     let (mut stream, account) = server.connect();
@@ -144,7 +143,7 @@ async fn a_client_that_does_not_read_is_not_read() {
     let send = async { while stream.write_all(&bytes).await.is_ok() {} };
     assert!(timeout(LONG / 4, send).await.is_err());
     // Unwritten answers of 2 MiB, what the stream holds, and the one that passed the bound.
-    assert!(*dispatched.lock().unwrap() <= 6);
+    assert!(*dispatched.lock() <= 6);
     assert!(account.unsent_bytes() <= UNSENT_BYTES_MAX + MIB);
     // The client reads nothing for a long time, and is disconnected.
     tokio::time::sleep(LONG).await;
@@ -157,7 +156,7 @@ async fn buffers_go_when_there_is_nothing_to_write() {
     let connected = Arc::new(Mutex::new(None));
     let place = Arc::clone(&connected);
     let mut server = Server::new(move |connection: &Arc<Connection>, command, in_flight| {
-        *place.lock().unwrap() = Some(Arc::clone(connection));
+        *place.lock() = Some(Arc::clone(connection));
         answer(connection, command, in_flight);
     });
     let (stream, _account) = server.connect();
@@ -170,7 +169,7 @@ async fn buffers_go_when_there_is_nothing_to_write() {
         reader.next().await.unwrap().unwrap();
     }
     tokio::time::sleep(2 * WRITE_BUFFER_IDLE_TIME).await;
-    let connection = connected.lock().unwrap().take().unwrap();
+    let connection = connected.lock().take().unwrap();
     assert_eq!(connection.out().capacity(), 0);
 }
 

@@ -15,13 +15,11 @@
 //! So where the address leads on to another member, it first answers the next pulls with `GO_AWAY`.
 
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use raftmq_remoting::{LanguageCode, RemotingCommand, RequestCode, ResponseCode, code::version};
 use tokio::{
     sync::Notify,
@@ -94,10 +92,7 @@ impl Farewell {
             }
         }
         if RequestCode(command.code) == RequestCode::HEART_BEAT {
-            let mut heartbeat = self
-                .heartbeat
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut heartbeat = self.heartbeat.lock();
             *heartbeat = Some(Instant::now());
         }
         None
@@ -158,19 +153,13 @@ impl Farewell {
     }
 
     pub(super) fn has_heard_heartbeat(&self) -> bool {
-        self.heartbeat
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_some()
+        self.heartbeat.lock().is_some()
     }
 
     /// Returns the time until shortly before the client's next heartbeat, or `None` if that is now or no
     /// heartbeat was received.
     fn until_heartbeat(&self) -> Option<Duration> {
-        let heartbeat = self
-            .heartbeat
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let heartbeat = self.heartbeat.lock();
         let left = BEFORE_HEARTBEAT.checked_sub((*heartbeat)?.elapsed());
         left.filter(|left| !left.is_zero())
     }

@@ -97,7 +97,7 @@ impl ForwardHandler for ForwardedRequests {
                 broker.metrics.limit_reached("memory_budget");
                 return refused(&command, NoRoom::Busy.into());
             };
-            let attempt = forwarding::attempt_of(&command, &broker.node);
+            let attempt = forwarding::attempt_of(&command);
             let caller = match broker.forwarded_caller(peer, &mut command) {
                 Ok(caller) => caller,
                 Err(error) => return refused(&command, error.into()),

@@ -1,8 +1,7 @@
 //! The users of a connection. Each request is signed by itself, so there can be several. The connection, and with it
 //! every session on it, lasts only as long as their rights.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_node::{
     access::{Action, Caller, Permission, Resource},
     error::Error,
@@ -100,7 +99,7 @@ impl Logins {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Login>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

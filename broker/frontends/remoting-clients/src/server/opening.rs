@@ -6,12 +6,13 @@
 use std::{
     io,
     net::{IpAddr, SocketAddr},
-    sync::{LazyLock, Mutex, PoisonError},
+    sync::LazyLock,
     time::Duration,
 };
 
 use bytes::BytesMut;
 use futures::{StreamExt as _, future::ready, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use raftmq_config::AuthMode;
 use raftmq_host::{
     framing::frame_io::Refusals,
@@ -129,10 +130,7 @@ async fn answer_preamble(
 
 fn refuse_relay(sender: SocketAddr) -> io::Error {
     static REFUSALS: LazyLock<Mutex<Refusals>> = LazyLock::new(Mutex::default);
-    let due = REFUSALS
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .count(Instant::now());
+    let due = REFUSALS.lock().count(Instant::now());
     if let Some(count) = due {
         tracing::warn!(
             %sender, count,

@@ -2,12 +2,13 @@
 
 use std::{
     sync::{
-        Mutex, OnceLock, PoisonError,
+        OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use raftmq_node::error::{Cause, Error};
 use raftmq_peers::refusal::may_follow_a_refusal;
 use raftmq_remoting::{RemotingCommand, RequestCode, ResponseCode};
@@ -65,8 +66,7 @@ impl Throttle {
                 Cause::PermissionDenied,
                 response.remark.clone().unwrap_or_default(),
             );
-            *self.refused.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some((Instant::now(), error));
+            *self.refused.lock() = Some((Instant::now(), error));
         }
     }
 
@@ -77,7 +77,7 @@ impl Throttle {
         request: &RemotingCommand,
         verdict: Result<(), Error>,
     ) -> Result<(), Error> {
-        let refused = || self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = || self.refused.lock();
         if let Err(error) = &verdict
             && RequestCode(request.code) == RequestCode::QUERY_CONSUMER_OFFSET
         {

@@ -9,13 +9,10 @@ mod scrub;
 mod stream;
 mod upkeep;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join;
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_config::BrokerConfig;
 use raftmq_host::clock::Clock;
 use raftmq_replica::{machine::Machine, raft::Consensus};
@@ -207,11 +204,11 @@ impl Archiver {
     }
 
     fn broken(&self) -> MutexGuard<'_, Option<String>> {
-        self.broken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.broken.lock()
     }
 
     fn faults(&self) -> MutexGuard<'_, BTreeMap<Fault, Instant>> {
-        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
+        self.faults.lock()
     }
 
     fn note_fault(&self, fault: Fault, is_there: bool) {

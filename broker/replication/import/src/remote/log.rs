@@ -10,12 +10,13 @@ use std::{
     fs::File,
     ops::Range,
     os::unix::fs::FileExt as _,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     thread::sleep,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use raftmq_remoting::{message::MessageView, request};
 
 use super::Broker;
@@ -256,10 +257,7 @@ impl Records for RemoteLog {
     }
 
     fn record(&self, address: u64, size: u32) -> Result<Vec<u8>, ImportError> {
-        let (mut spool, folder) = (
-            self.spool.lock().unwrap_or_else(PoisonError::into_inner),
-            std::env::temp_dir(),
-        );
+        let (mut spool, folder) = (self.spool.lock(), std::env::temp_dir());
         let Spool {
             file,
             positions,

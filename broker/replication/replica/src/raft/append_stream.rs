@@ -2,7 +2,7 @@
 //!
 //! It works while openraft waits for the next answer, so an entry passes no other task and starts no timer.
 
-use std::{io, pin::Pin, sync::PoisonError, time::Duration};
+use std::{io, pin::Pin, time::Duration};
 
 use futures::{
     FutureExt, Stream, StreamExt,
@@ -123,8 +123,7 @@ impl Exchange {
                     Some((Ok(answer), state))
                 }
                 Ok(None) => {
-                    *slot.lock().unwrap_or_else(PoisonError::into_inner) =
-                        Some(exchange.connection);
+                    *slot.lock() = Some(exchange.connection);
                     None
                 }
                 Err(error) => Some((Err(broken(&error)), None)),

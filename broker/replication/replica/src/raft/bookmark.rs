@@ -8,14 +8,11 @@
 //! for what this process has appended as the leader, and the proposer limits how much of that is not applied yet. It
 //! answers a change of the membership from the entry itself, so it gets those entries whole.
 
-use std::{
-    collections::BTreeSet,
-    ops::Range,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use openraft::EntryPayload;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::types::{Batch, Entry, LogId};
 
@@ -82,7 +79,7 @@ impl Proposed {
     }
 
     fn indexes(&self) -> MutexGuard<'_, Indexes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,10 +1,8 @@
 //! Where the log continues after a snapshot from another node.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::BTreeMap;
 
+use parking_lot::Mutex;
 use raftmq_store::{LogId, LogPosition};
 
 /// Log positions after snapshots: recorded when a snapshot is received or installed, and removed
@@ -22,7 +20,7 @@ fn key(id: &LogId) -> Key {
 
 impl SnapshotBoundaries {
     fn with<T>(&self, work: impl FnOnce(&mut BTreeMap<Key, LogPosition>) -> T) -> T {
-        work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        work(&mut self.0.lock())
     }
 
     pub(super) fn note(&self, position: LogPosition) {

@@ -3,10 +3,9 @@
 //! Several parts of the broker may object, and know nothing of one another. Each withdraws only its
 //! own objection, so that none overrides another.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
 
 /// A reason not to stand for election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,13 +48,13 @@ impl Candidacy {
 
     /// Returns whether this objection is raised.
     pub(super) fn is_objected(&self, objection: Objection) -> bool {
-        let against = self.against.lock().unwrap_or_else(PoisonError::into_inner);
+        let against = self.against.lock();
         against.contains(&objection)
     }
 
     /// Raises an objection or withdraws it.
     pub(super) fn object(&self, objection: Objection, holds: bool) {
-        let mut against = self.against.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut against = self.against.lock();
         if holds {
             against.insert(objection);
         } else {

@@ -7,14 +7,11 @@
 //! refused: the leader has gone on meanwhile, and an election with a shorter log would fail and
 //! cost the group its leader.
 
-use std::{
-    io,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
 use openraft::{Raft, raft::TransferLeaderRequest};
+use parking_lot::Mutex;
 use raftmq_store::CommitLog;
 use raftmq_telemetry::health::node_name;
 use tokio::time::{Instant, timeout};
@@ -25,8 +22,10 @@ use super::{
     types::TypeConfig,
     wire::{self, Kind},
 };
-use crate::disk_guard::RoomLimits;
-use crate::metrics::{ElectionReason, Metrics};
+use crate::{
+    disk_guard::RoomLimits,
+    metrics::{ElectionReason, Metrics},
+};
 
 /// How long an agreement holds. The leader's request follows within a round trip.
 const AGREED_FOR: Duration = Duration::from_secs(1);
@@ -54,7 +53,7 @@ struct Stall {
 
 impl Stalls {
     fn latest(&self) -> Option<Stall> {
-        let latest = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = *self.0.lock();
         latest.filter(|stall| stall.at.elapsed() < STALLS_REMEMBERED)
     }
 
@@ -66,7 +65,7 @@ impl Stalls {
     /// Records the transfer with number `in_a_row`.
     pub fn note(&self, in_a_row: u8, own: bool) {
         let at = Instant::now();
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Stall { at, in_a_row, own });
+        *self.0.lock() = Some(Stall { at, in_a_row, own });
     }
 }
 

@@ -4,11 +4,7 @@
 //!
 //! Concurrent questions share a round, so that a crowd of readers cannot fill the queue by which writes reach Raft.
 
-use std::{
-    future::Future,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{future::Future, sync::Arc, time::Duration};
 
 use futures::{
     FutureExt,
@@ -18,6 +14,7 @@ use openraft::{
     Raft,
     raft::linearizable_read::{Linearizer, LinearizerOption},
 };
+use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{machine::RaftMachine, types::TypeConfig};
@@ -54,7 +51,7 @@ impl Confirmer {
     /// Returns the term in which this node leads, if no other node led at any time between this call and the answer.
     /// This node has then also applied everything that any node had applied at the call.
     pub(super) fn confirm(self: &Arc<Self>) -> impl Future<Output = Option<u64>> + use<> {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next.lock();
         if let Some(round) = &*next {
             return round.clone();
         }
@@ -62,11 +59,7 @@ impl Confirmer {
         let work = self.runtime.spawn(async move {
             let asking = this.asking.lock().await;
             // Later callers may know of something that the answers of this round do not cover.
-            let begun = this
-                .next
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take();
+            let begun = this.next.lock().take();
             drop(begun);
             let confirmed = timeout(ROUND_TIMEOUT, this.ask()).await.ok()??;
             // Released early: the next round need not wait for this node to apply.

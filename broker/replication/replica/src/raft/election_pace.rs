@@ -11,11 +11,9 @@
 //! winner's lease, it believes that it has lost its quorum, and falls silent for [`QUIET_LEASES`]. The others then wait
 //! for the end of that silence as well.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Longest wait for a vote, and for a winner: three votes of 2 s. A disk that takes longer may hang.
@@ -49,12 +47,12 @@ impl ElectionPace {
             wait = wait.saturating_add(self.lease * (1 + QUIET_LEASES));
         }
         let until = Instant::now() + wait.min(VOTE_MAX);
-        *self.until.lock().unwrap_or_else(PoisonError::into_inner) = Some(until);
+        *self.until.lock() = Some(until);
     }
 
     /// Returns whether a node, perhaps this one, may be about to win with the vote last saved here.
     pub(super) fn may_be_won(&self) -> bool {
-        let until = *self.until.lock().unwrap_or_else(PoisonError::into_inner);
+        let until = *self.until.lock();
         until.is_some_and(|until| Instant::now() < until)
     }
 }

@@ -22,40 +22,33 @@ mod serve;
 mod tests;
 mod waiting;
 
-use std::{
-    collections::BTreeMap,
-    future::Future,
-    io,
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, future::Future, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use raftmq_remoting::{RemotingCommand, frame};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::{Instant, sleep_until, timeout},
 };
 
+pub use self::serve::{ForwardHandler, ForwardOutcome};
 use self::{
     clock::LeaderClock,
     frames::{put_command, too_long},
     gather::{Gatherer, joined},
     waiting::Waiting,
 };
-use super::{
-    peer::{self, PeerConnection, PeerReader, PeerWriter},
-    transport::Transport,
-    wire::{ANY_NODE, Channel, Kind, malformed},
-};
-
-pub use self::serve::{ForwardHandler, ForwardOutcome};
 pub(super) use self::{
     frames::{
         decode_answer, decode_clock, decode_request, encode_answer, encode_clock, encode_request,
     },
     serve::serve_on_its_runtime,
+};
+use super::{
+    peer::{self, PeerConnection, PeerReader, PeerWriter},
+    transport::Transport,
+    wire::{ANY_NODE, Channel, Kind, malformed},
 };
 
 /// Maximum number of requests waiting to be written to the leader.
@@ -195,7 +188,7 @@ impl Forwarder {
     /// Returns the link to `leader`. A new link dials in its own task, once for all waiting requests. One that
     /// it replaces ends when its last caller has an answer.
     fn link(&self, leader: u64, address: &str) -> Link {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         if let Some(link) = links.get(&leader)
             && link.waiting.is_usable()
         {

@@ -75,7 +75,7 @@ fn small_frame(kind: Kind, body: &Bytes) -> Option<Bytes> {
             wire::encode_raw(kind, &serde_json::to_vec(&hello).ok()?)
         }
         Kind::HelloResult => {
-            let answer: HelloAnswer = peer::read_answer(body);
+            let answer: HelloAnswer = serde_json::from_slice(body).ok()?;
             wire::encode_raw(kind, &serde_json::to_vec(&answer).ok()?)
         }
         Kind::Vote | Kind::PreVote => {
@@ -210,7 +210,7 @@ fn hello_frame(channel: Channel) -> Bytes {
         incarnation: "disk-2".into(),
         expects: "disk-1".into(),
         address: "a:1".into(),
-        level: 2,
+        level: raftmq_state::level::LEVEL_MAX,
         formation: Some("begin-1".into()),
         first_entry: Some(1),
     };

@@ -47,14 +47,10 @@
 
 mod end;
 
-use std::{
-    collections::BTreeSet,
-    io,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use openraft::{Raft, async_runtime::watch::WatchReceiver, raft::VoteRequest};
+use parking_lot::Mutex;
 use raftmq_store::{CommitLog, FlushPolicy};
 use raftmq_telemetry::health::node_name;
 use tokio::{
@@ -200,7 +196,7 @@ impl VoteGuard {
     }
 
     fn lost(&self) -> Option<Lost> {
-        *self.lost.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.lost.lock()
     }
 
     /// Returns whether this node has yet to get what it has lost, or the log of the recovered group that it joins.
@@ -322,7 +318,7 @@ impl VoteGuard {
             members.note_rejoining(None);
             // A node that knows no members has never had a leader.
             let is_unknown = self.addresses(peer).is_empty();
-            let fitted = self.fitted.lock().unwrap_or_else(PoisonError::into_inner);
+            let fitted = self.fitted.lock();
             if is_unknown || fitted.contains(&disk_of(hello)) {
                 return Ok(Admission::Welcome);
             }
@@ -347,7 +343,7 @@ impl VoteGuard {
             }
             None => self.compare(peer, &told).await?,
         }
-        let mut lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lost = self.lost.lock();
         if let Some(lost) = &mut *lost {
             lost.aim_at(told.last);
             tracing::info!(
@@ -394,7 +390,7 @@ impl VoteGuard {
 
     /// Records that entries of the sender of `hello` follow on this node's log.
     pub(super) fn entries_fit(&self, hello: &Hello) {
-        let mut fitted = self.fitted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fitted = self.fitted.lock();
         fitted.insert(disk_of(hello));
     }
 
@@ -475,7 +471,7 @@ impl VoteGuard {
     }
 
     fn withhold(self: &Arc<Self>, vote: Option<Vote>) {
-        *self.lost.lock().unwrap_or_else(PoisonError::into_inner) = Some(Lost::of(vote));
+        *self.lost.lock() = Some(Lost::of(vote));
         self.candidacy.object(Objection::EndLost, true);
         self.metrics.raft.votes_withheld.set(1);
         if self.log.last_id().is_some() {
@@ -548,7 +544,7 @@ impl VoteGuard {
                 tracing::error!(%error, "failed to save that this node votes again");
                 continue;
             }
-            *self.lost.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.lost.lock() = None;
             self.metrics.raft.votes_withheld.set(0);
             self.candidacy.object(Objection::EndLost, false);
             self.transport.local.members.note_rejoining(None);

@@ -3,13 +3,9 @@
 //! A request that finds no idle connection opens one. With TLS that costs both ends far more than the request, so late
 //! answers would cause handshakes, and those more late answers.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{
@@ -53,6 +49,6 @@ impl Spares {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(u64, String), Slot>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -4,12 +4,13 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
-use raftmq_state::level::{LEVEL_MAX, LEVEL_MIN};
+use parking_lot::Mutex;
+use raftmq_state::level::LEVEL_MAX;
 
 /// Feature levels told on this node's own connections.
 #[derive(Debug, Default)]
@@ -27,12 +28,11 @@ pub(crate) struct Told {
 }
 
 impl Levels {
-    /// Records the level that `node` told on a new connection; 0 = its release tells none.
+    /// Records the level that `node` told on a new connection.
     pub(crate) fn connected(self: &Arc<Self>, node: u64, level: u8) -> Told {
         let connection = self.next_connection.fetch_add(1, Ordering::Relaxed);
         let key = (node, connection);
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let level = level.max(LEVEL_MIN);
+        let mut told = self.told.lock();
         // The node has been upgraded. An idle connection does not notice that its former process has ended.
         told.retain(|(other, _), former| *other != node || *former >= level);
         told.insert(key, level);
@@ -44,13 +44,13 @@ impl Levels {
 
     /// Returns the lowest level among this node and those that are connected.
     pub(crate) fn lowest(&self) -> u8 {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let told = self.told.lock();
         told.values().copied().fold(LEVEL_MAX, u8::min)
     }
 
     /// Returns the highest level that all of `nodes` support; `None` while one of them is not connected.
     pub(crate) fn common(&self, nodes: impl Iterator<Item = u64>) -> Option<u8> {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let told = self.told.lock();
         let mut common = u8::MAX;
         for node in nodes {
             let connections = told.range((node, 0)..=(node, u64::MAX));
@@ -62,9 +62,7 @@ impl Levels {
 
 impl Drop for Told {
     fn drop(&mut self) {
-        let told = self.levels.told.lock();
-        told.unwrap_or_else(PoisonError::into_inner)
-            .remove(&self.key);
+        self.levels.told.lock().remove(&self.key);
     }
 }
 
@@ -79,8 +77,8 @@ mod tests {
         assert_eq!(common(&[]), Some(u8::MAX), "a group of one");
         assert_eq!(common(&[2]), None);
         let _two = levels.connected(2, 3);
-        let three = levels.connected(3, 0);
-        assert_eq!(common(&[2, 3]), Some(LEVEL_MIN), "it tells nothing");
+        let three = levels.connected(3, 1);
+        assert_eq!(common(&[2, 3]), Some(1));
         assert_eq!(common(&[2, 3, 4]), None);
         drop(three);
         assert_eq!(common(&[2, 3]), None, "it may come back as another one");

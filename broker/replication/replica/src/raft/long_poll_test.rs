@@ -27,8 +27,8 @@ use prometheus::{HistogramOpts, HistogramVec};
 use raftmq_remoting::body::TopicConfig;
 use raftmq_state::{Command, PayloadBuilder, State};
 use raftmq_store::{
-    CommitLog, Disk, DiskFile, DiskLock, DiskSpace, EntryKind, FlushOutcome, Flusher, LogConfig,
-    LogId as StoreLogId, NewEntry, RealDisk, index::QueueIndex,
+    CommitLog, Disk, DiskFile, DiskLock, DiskSpace, EntryKind, FileId, FlushOutcome, Flusher,
+    LogConfig, LogId as StoreLogId, NewEntry, RealDisk, index::QueueIndex,
 };
 use tokio::runtime::Handle;
 
@@ -123,6 +123,14 @@ impl Disk for CountingDisk {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
         RealDisk.lock(path)
     }
+
+    fn is_out_of_inodes(&self, _path: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    fn file_id(&self, _path: &Path) -> io::Result<Option<FileId>> {
+        Ok(None)
+    }
 }
 
 #[derive(Debug)]
@@ -155,6 +163,14 @@ impl DiskFile for CountingFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.disk.note();
         self.file.set_len(len)
+    }
+
+    fn is_unlinked(&self) -> bool {
+        false
+    }
+
+    fn id(&self) -> io::Result<Option<FileId>> {
+        Ok(None)
     }
 }
 

@@ -7,12 +7,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use prometheus::IntCounter;
 use raftmq_state::level::LEVEL_MAX;
 use raftmq_telemetry::health::node_name;
@@ -344,8 +345,8 @@ impl Members {
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn locked<T>(mutex: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
+    mutex.lock()
 }
 
 /// Compares the incarnation of node `id` in the membership with the one that the node tells.
@@ -515,6 +516,6 @@ mod tests {
         }
         members.refuse(2, "z", "reason");
         assert_eq!(members.refusals.get(), 4);
-        assert_eq!(members.logged.lock().unwrap().len(), 2);
+        assert_eq!(members.logged.lock().len(), 2);
     }
 }

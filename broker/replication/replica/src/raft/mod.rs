@@ -92,6 +92,7 @@ pub use self::{
     candidate::Stalls,
     error::{ChangeError, ProposeError},
     fence::Location,
+    forward::{ForwardError, ForwardHandler, ForwardOutcome},
     founder::Founder,
     gate::IntakeGate,
     group::MemberChanges,
@@ -101,6 +102,7 @@ pub use self::{
     start::{ConsensusParts, NoteFormation},
     transfer::Ranks,
     visit::{Seen, Visitor, see},
+    watch_role::Role,
 };
 use self::{
     candidate::Candidate,
@@ -123,10 +125,6 @@ use self::{
     transfer::Transfers,
     types::{Batch, Callback, TypeConfig},
     watch_role::Own,
-};
-pub use self::{
-    forward::{ForwardError, ForwardHandler, ForwardOutcome},
-    watch_role::Role,
 };
 use crate::{checkpoint::Checkpoints, machine::Machine, status::RaftStatus};
 
@@ -322,12 +320,9 @@ impl Consensus {
             return done(Err(ProposeError::NotLeader));
         }
         let batch = Batch::new(payload, count);
-        let done = Arc::new(std::sync::Mutex::new(Some(done)));
+        let done = Arc::new(parking_lot::Mutex::new(Some(done)));
         let finish = move |result| {
-            let done = done
-                .lock()
-                .unwrap_or_else(std::sync::PoisonError::into_inner)
-                .take();
+            let done = done.lock().take();
             if let Some(done) = done {
                 done(result);
             }

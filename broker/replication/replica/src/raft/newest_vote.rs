@@ -3,9 +3,10 @@
 //! openraft reports the new role of this node once its vote for the successor is on disk. Until
 //! then this node would count as the leader, and its clients would wait for answers that never come.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use openraft::{RaftMetrics, ServerState};
+use parking_lot::Mutex;
 
 use super::types::{TypeConfig, Vote};
 
@@ -15,13 +16,13 @@ pub(super) struct NewestVote(Arc<Mutex<Option<Vote>>>);
 
 impl NewestVote {
     pub(super) fn note(&self, vote: Vote) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(vote);
+        *self.0.lock() = Some(vote);
     }
 
     /// Returns the metrics as they will be once the vote is on disk, if it ends this node's leadership. Most often
     /// it is for the node that leads then.
     pub(super) fn foresee(&self, mut metrics: RaftMetrics<TypeConfig>) -> RaftMetrics<TypeConfig> {
-        let newest = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let newest = *self.0.lock();
         let replaces = |vote: &Vote| {
             let leader = vote.leader_id;
             leader.term > metrics.current_term && leader.voted_for != metrics.id

@@ -7,12 +7,13 @@
 mod open;
 mod refusal;
 
+use self::refusal::earlier_release;
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
 use openraft::raft::AppendEntriesRequest;
 use prometheus::IntCounter;
-use raftmq_state::level::{LEVEL_DELIVERY, LEVEL_MAX};
+use raftmq_state::level::LEVEL_MAX;
 use raftmq_telemetry::health::node_name;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf},
@@ -538,9 +539,10 @@ async fn introduce(
     let work = async {
         let greeted = greet(net, address, &hello).await;
         let (mut connection, answer) = greeted.map_err(|error| local.counted(error))?;
-        if answer.level >= LEVEL_DELIVERY {
-            connection.check_frames(local);
+        if let Some(reason) = earlier_release(local, to, answer.level) {
+            return Err(io::Error::other(reason));
         }
+        connection.check_frames(local);
         let stranger = (local.members).other_formation(to, answer.formation.as_deref());
         let stranger = stranger.or_else(|| local.other_first_entry(to, answer.first_entry));
         if let Some(reason) = stranger {
@@ -561,18 +563,11 @@ fn timed_out(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, what)
 }
 
-/// Decodes a peer's answer to the hello. Versions without incarnations send nothing or the refusal as text.
-pub(super) fn read_answer(body: &[u8]) -> HelloAnswer {
-    if body.is_empty() {
-        return HelloAnswer::default();
-    }
-    serde_json::from_slice(body).unwrap_or_else(|_| HelloAnswer {
-        incarnation: String::new(),
-        refusal: String::from_utf8_lossy(body).into_owned(),
-        level: 0,
-        formation: None,
-        first_entry: None,
-    })
+/// Decodes a peer's answer to the hello.
+pub(super) fn read_answer(body: &[u8]) -> Result<HelloAnswer, io::Error> {
+    let answer = serde_json::from_slice::<HelloAnswer>(body);
+    checksum::check_field(body, answer.as_ref().map_or(0, |answer| answer.level))?;
+    answer.map_err(|_| wire::malformed("answer to the hello"))
 }
 
 /// Like [`admit`], for a bare stream of a test.
@@ -596,7 +591,7 @@ async fn answer_hello(
         .map_err(|_| timed_out("no hello from a peer"))??;
     let hello = serde_json::from_slice::<Hello>(&body);
     let level = hello.as_ref().map_or(0, |hello| hello.level);
-    let is_checked = checksum::check_field(&body, level).map_err(|error| local.counted(error))?;
+    checksum::check_field(&body, level).map_err(|error| local.counted(error))?;
     let hello = hello.map_err(|_| wire::malformed("hello"))?;
     check(&hello)?;
     let stranger = refusal(&hello, local);
@@ -605,14 +600,12 @@ async fn answer_hello(
         local.members.fence.observe(&hello);
     }
     let refusal = stranger.or_else(|| refuse(&hello));
-    let answer = answer_body(&hello, local, refusal.as_deref())?;
+    let answer = answer_body(local, refusal.as_deref())?;
     connection
         .writer
         .send_within(HELLO_TIMEOUT, &wire::encode_raw(Kind::HelloResult, &answer))
         .await?;
-    if is_checked && !hello.incarnation.is_empty() {
-        connection.check_frames(local);
-    }
+    connection.check_frames(local);
     match refusal {
         None => Ok((connection.introduced(hello.incarnation.clone()), hello)),
         Some(reason) => Err(io::Error::other(format!(
@@ -622,12 +615,9 @@ async fn answer_hello(
     }
 }
 
-/// Encodes the answer to `hello` in the form that its sender understands.
-fn answer_body(hello: &Hello, local: &Local, refusal: Option<&str>) -> Result<Vec<u8>, io::Error> {
+/// Encodes the answer to a hello.
+fn answer_body(local: &Local, refusal: Option<&str>) -> Result<Vec<u8>, io::Error> {
     let refusal = refusal.unwrap_or_default();
-    if hello.incarnation.is_empty() {
-        return Ok(refusal.as_bytes().to_vec());
-    }
     let answer = HelloAnswer {
         incarnation: local.incarnation.clone(),
         refusal: refusal.to_owned(),

@@ -54,7 +54,7 @@ fn hello() -> Hello {
         incarnation: "disk-2".into(),
         expects: String::new(),
         address: "b:2".into(),
-        level: 2,
+        level: LEVEL_MAX,
         formation: None,
         first_entry: None,
     }
@@ -163,46 +163,53 @@ fn a_recovered_group_has_no_leader_that_does_not_tell_where_its_log_began() {
 }
 
 #[test]
-fn an_answer_has_the_form_that_the_sender_of_the_hello_knows() {
-    let old = Hello {
-        incarnation: String::new(),
-        ..hello()
-    };
-    let body = |hello: &Hello, refusal| answer_body(hello, &local(), refusal).unwrap();
-    assert_eq!(body(&old, None), b"");
-    assert_eq!(body(&old, Some("no")), b"no");
+fn an_answer_tells_the_disk_the_level_and_the_refusal() {
     for refusal in [None, Some("no")] {
-        let answer = read_answer(&body(&hello(), refusal));
+        let answer = read_answer(&answer_body(&local(), refusal).unwrap()).unwrap();
         assert_eq!(answer.incarnation, "disk-1");
         assert_eq!(answer.refusal, refusal.unwrap_or_default());
         assert_eq!(answer.level, LEVEL_MAX);
     }
-    assert_eq!(read_answer(b""), HelloAnswer::default());
-    assert_eq!(read_answer(b"no").refusal, "no");
 }
 
-/// A release without feature levels must still be understood, and understand this one.
 #[test]
-fn who_tells_no_level_understands_the_first() {
-    let mut old: serde_json::Value = serde_json::to_value(hello()).unwrap();
-    old.as_object_mut().unwrap().remove("level");
-    let read: Hello = serde_json::from_value(old).unwrap();
+fn a_peer_of_an_earlier_release_is_refused_with_the_way_to_upgrade() {
+    let mut oldest: serde_json::Value = serde_json::to_value(hello()).unwrap();
+    oldest.as_object_mut().unwrap().remove("level");
+    let recent = Hello {
+        level: 20,
+        ..hello()
+    };
+    for old in [serde_json::from_value(oldest).unwrap(), recent] {
+        let local = local();
+        let reason = refusal(&old, &local).unwrap();
+        assert!(
+            reason.contains("to 0.6.0 first, or stop them all"),
+            "{reason}"
+        );
+        assert_eq!(local.members.stranger(), Some(reason));
+    }
     assert_eq!(
-        read,
-        Hello {
-            level: 0,
-            ..hello()
-        }
+        refusal(
+            &Hello {
+                level: 21,
+                ..hello()
+            },
+            &local()
+        ),
+        None
     );
-    let answer = read_answer(br#"{"incarnation":"d","refusal":""}"#);
-    assert_eq!(answer.level, 0);
+}
+
+#[test]
+fn the_common_level_is_that_of_the_oldest_connected_member() {
     let local = local_that_names("disk-2");
     assert_eq!(
         local.members.common_level(1),
         None,
         "node 2 is not connected"
     );
-    let told = local.members.levels().connected(2, answer.level);
+    let told = local.members.levels().connected(2, 1);
     assert_eq!(local.members.common_level(1), Some(1));
     drop(told);
     let _told = local.members.levels().connected(2, LEVEL_MAX + 1);

@@ -1,13 +1,9 @@
 //! Which nodes this one cannot reach, and why. A group without a leader may wait for exactly that to be fixed, and
 //! the other end of the connection may know nothing of it.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_telemetry::health::node_name;
 use tokio::time::Instant;
 
@@ -69,7 +65,7 @@ impl Reach {
     }
 
     fn locked(&self) -> MutexGuard<'_, BTreeMap<u64, Failure>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

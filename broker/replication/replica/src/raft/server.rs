@@ -10,7 +10,6 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendError},
 };
 use raftmq_host::framing::frame_io::Refusals;
-use raftmq_state::level::LEVEL_LAZY_COMMITS;
 use raftmq_store::{CommitLog, HEADER_BYTES, RangeSource};
 use raftmq_telemetry::health::node_name;
 use tokio::{
@@ -235,8 +234,7 @@ impl RaftServer {
         let mut fits = false;
         let mut watched_at = None;
         while let Some(ready) = results.next().await {
-            let is_unwatched =
-                hello.level >= LEVEL_LAZY_COMMITS && !self.is_watched(&mut watched_at);
+            let is_unwatched = !self.is_watched(&mut watched_at);
             for result in ready {
                 drop(answered.try_recv());
                 let result = result.map_err(io::Error::other)?;

@@ -47,6 +47,14 @@ impl ForwardHandler for NeverLeads {
     fn account(&self) -> Option<Arc<Account>> {
         None
     }
+
+    fn may_wait(&self, _: &RemotingCommand) -> bool {
+        false
+    }
+
+    fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        None
+    }
 }
 
 fn address(id: u64) -> String {

@@ -3,12 +3,7 @@
 //! Each peer has three connections: the pipelined append stream, heartbeats, and one for votes,
 //! transfers and snapshots. They are opened on first use and again after an error.
 
-use std::{
-    future::Future,
-    io,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{future::Future, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{
@@ -25,6 +20,7 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
+use parking_lot::Mutex;
 use raftmq_telemetry::health::node_name;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -170,7 +166,7 @@ pub(super) struct Dialer {
 impl Dialer {
     /// Takes a kept connection, unless it is retired or the membership has named another disk for the peer.
     pub(super) fn take(&self, slot: &Slot) -> Option<PeerConnection> {
-        let kept = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let kept = slot.lock().take();
         let kept = kept.filter(|kept| !kept.writer.retirement.is_due());
         let members = &self.transport.local.members;
         kept.filter(|kept| members.check(self.target, &kept.incarnation).is_ok())
@@ -251,7 +247,7 @@ impl PeerClient {
                 .call(frame, answer)
                 .await
                 .map_err(|e| broken(&e))?;
-            *self.control.lock().unwrap_or_else(PoisonError::into_inner) = Some(connection);
+            *self.control.lock() = Some(connection);
             Ok(body)
         };
         let mut request = Unanswered {

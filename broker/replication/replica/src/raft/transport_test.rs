@@ -3,8 +3,10 @@
 use bytes::BytesMut;
 
 use super::{
-    super::append_stream::{APPEND_ANSWER_TIMEOUT, COMMIT_PAUSE, LAZY_COMMIT_PAUSE},
-    super::handshakes::SPARE_MAX,
+    super::{
+        append_stream::{APPEND_ANSWER_TIMEOUT, COMMIT_PAUSE, LAZY_COMMIT_PAUSE},
+        handshakes::SPARE_MAX,
+    },
     *,
 };
 use crate::{
@@ -107,7 +109,7 @@ async fn answers_are_read_while_requests_are_written() {
     let requests: Vec<_> = (0..20_000).map(|index| request(index, 100)).collect();
     assert!(indexes(&mut client, requests).await == (0..20_000).collect::<Vec<_>>());
     // The connection is kept for the next stream.
-    assert!(client.stream.lock().unwrap().is_some());
+    assert!(client.stream.lock().is_some());
     let requests = vec![request(7, 2 << 20), request(8, 10)];
     assert_eq!(indexes(&mut client, requests).await, [7, 8]);
 }
@@ -177,7 +179,7 @@ async fn a_follower_that_does_not_answer_ends_the_stream_in_time() {
     let begin = Instant::now();
     assert_eq!(indexes(&mut client, vec![request(7, 10)]).await, [0; 0]);
     assert_eq!(begin.elapsed(), APPEND_ANSWER_TIMEOUT);
-    assert!(client.stream.lock().unwrap().is_none());
+    assert!(client.stream.lock().is_none());
     // A follower that does not even read is given up during the write.
     let requests = vec![request(7, 10), request(8, 1 << 20)];
     let begin = Instant::now();
@@ -211,7 +213,7 @@ async fn a_heartbeat_keeps_its_connection_if_it_is_answered_within_the_lease() {
         let answered = indexes(&mut client, vec![request(7, 10)]).await;
         assert!(begin.elapsed() <= client.dialer.lease());
         assert_eq!(answered == [7], is_in_time);
-        assert_eq!(client.stream.lock().unwrap().is_some(), is_in_time);
+        assert_eq!(client.stream.lock().is_some(), is_in_time);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Turns openraft's metrics into this node's role and status.
 
+use raftmq_state::level::LEVEL_FLOOR;
 use std::{
     collections::BTreeSet,
     sync::{
@@ -50,6 +51,8 @@ pub struct Role {
     pub term: u64,
     /// Whether this node leads and has applied an entry of its own term: only then does its state
     /// contain everything acknowledged before.
+    pub leading: bool,
+    /// Whether it is `leading`, and its group has reached `LEVEL_FLOOR`. Services rely on all features up to that level.
     pub serving: bool,
     /// Node id and Raft address of the leader, if that is another node.
     pub leader: Option<(u64, String)>,
@@ -108,7 +111,7 @@ pub(super) fn start(
     counters: Arc<Metrics>,
 ) -> Watched {
     let first = raft.metrics().borrow_watched().clone();
-    let (role, role_watch) = watch::channel(role_of(&first));
+    let (role, role_watch) = watch::channel(role_of(&first, own.machine.level()));
     let (status, status_watch) = watch::channel(Arc::new(status_of(
         &first,
         &own,
@@ -161,6 +164,7 @@ impl Follower {
             self.seen.count(&metrics);
             // Asked first, so that a node that is ready tells its peers the formation id.
             let is_new = self.own.machine.is_new();
+            let level = self.own.machine.level();
             self.own.note_group(&metrics);
             let refused = refused_by.borrow_and_update().clone();
             if is_led(&metrics, self.heard.age()) {
@@ -175,7 +179,8 @@ impl Follower {
             let reason = refused
                 .or_else(|| not_ready_reason(&metrics, leader_seen.elapsed(), &self.own.local))
                 .or(lacks)
-                .or_else(|| is_new.then(|| NOTHING_APPLIED.into()));
+                .or_else(|| is_new.then(|| NOTHING_APPLIED.into()))
+                .or_else(|| (level < LEVEL_FLOOR).then(|| below_floor(level)));
             publish(&metrics, &self.own, reason, &self.role, &self.status);
             // A new leader is ready as soon as the state machine has applied an entry of its term,
             // which only the full metrics show; at other times they change with every entry.
@@ -275,7 +280,7 @@ fn publish(
     status: &watch::Sender<Arc<RaftStatus>>,
 ) {
     role.send_if_modified(|current| {
-        let next = role_of(metrics);
+        let next = role_of(metrics, own.machine.level());
         let changed = *current != next;
         if changed {
             tracing::info!(
@@ -296,7 +301,7 @@ fn publish(
     });
 }
 
-fn role_of(metrics: &RaftMetrics<TypeConfig>) -> Role {
+fn role_of(metrics: &RaftMetrics<TypeConfig>, level: u8) -> Role {
     let leads = metrics.state == ServerState::Leader;
     let applied_term = metrics
         .last_applied
@@ -309,9 +314,11 @@ fn role_of(metrics: &RaftMetrics<TypeConfig>) -> Role {
             let node = metrics.membership_config.get_node(&id)?;
             Some((id, node.address.clone()))
         });
+    let leading = leads && applied_term == metrics.current_term;
     Role {
         term: metrics.current_term,
-        serving: leads && applied_term == metrics.current_term,
+        leading,
+        serving: leading && level >= LEVEL_FLOOR,
         leader,
     }
 }
@@ -369,6 +376,13 @@ fn answers(metrics: &RaftMetrics<TypeConfig>, peer: u64) -> bool {
     acked
         .and_then(Option::as_ref)
         .is_some_and(|acked| acked.elapsed() < SILENCE_MAX)
+}
+
+fn below_floor(level: u8) -> String {
+    format!(
+        "its data has feature level {level}, and this release serves from {LEVEL_FLOOR} on; the leader raises the level, \
+         unless raftFeatureLevelMax holds it there"
+    )
 }
 
 fn not_ready_reason(
@@ -443,7 +457,7 @@ fn status_of(
         })
         .collect();
     let role = match metrics.state {
-        ServerState::Leader if role_of(metrics).serving => RaftRole::Leader,
+        ServerState::Leader if role_of(metrics, own.machine.level()).serving => RaftRole::Leader,
         ServerState::Leader | ServerState::Candidate => RaftRole::Candidate,
         ServerState::Learner if !voters.contains(&metrics.id) => RaftRole::Learner,
         ServerState::Learner | ServerState::Follower | ServerState::Shutdown => RaftRole::Follower,
@@ -486,11 +500,13 @@ mod tests {
         metrics.state = ServerState::Leader;
         metrics.last_applied = Some(LogId::new_term_index(4, 90));
         // What its predecessor acknowledged may not be applied yet.
-        assert!(!role_of(&metrics).serving);
+        assert!(!role_of(&metrics, LEVEL_FLOOR).serving);
         metrics.last_applied = Some(LogId::new_term_index(5, 91));
-        assert!(role_of(&metrics).serving);
+        assert!(role_of(&metrics, LEVEL_FLOOR).serving);
+        let below = role_of(&metrics, LEVEL_FLOOR - 1);
+        assert!(below.leading && !below.serving);
         metrics.state = ServerState::Follower;
-        assert!(!role_of(&metrics).serving);
+        assert!(!role_of(&metrics, LEVEL_FLOOR).serving);
     }
 
     #[test]

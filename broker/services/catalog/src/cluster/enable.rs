@@ -118,15 +118,11 @@ impl CatalogService {
             let answer = answer.map_err(|error| {
                 failed(format!("broker name {name} cannot be compared: {error}"))
             })?;
-            let unable = "runs RocketMQ or is below feature level 11";
             match answer.standing {
-                Standing::Unable if *name == self.name => {
-                    return Err(failed(format!("{name} {unable}")));
-                }
                 Standing::Unable => differences.push(difference(
                     "broker",
                     name,
-                    format!("{unable}, and stays outside"),
+                    "runs RocketMQ or is below feature level 11, and stays outside".to_owned(),
                     true,
                 )),
                 Standing::On if !self.is_on() => {

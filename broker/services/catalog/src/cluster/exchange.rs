@@ -42,7 +42,7 @@ use raftmq_node::{
 use raftmq_state::{
     Command, State,
     catalog::{Catalog, CatalogChange, Intent, Kind, Record, Version},
-    level::{LEVEL_CATALOG, LEVEL_LANES},
+    level::{LEVEL_FLOOR, LEVEL_LANES},
 };
 use tokio::time::{Instant, timeout};
 
@@ -221,23 +221,6 @@ impl CatalogService {
         self.known().listed.clone().map(|(_, names)| names)
     }
 
-    /// Fails unless all broker names in service have a feature level.
-    pub(crate) async fn require_level(&self, level: u8, what: &str) -> Result<(), Error> {
-        let names = self.names_in_service();
-        let answers = join_all(names.iter().map(|name| self.ask(name, Exchange::default()))).await;
-        for (name, answer) in names.iter().zip(answers) {
-            let (cause, why) = match answer {
-                Ok(answer) if answer.level >= level => continue,
-                Ok(_) => (Cause::InvalidArgument, "has a lower one".to_owned()),
-                Err(error) => (Cause::Consensus, format!("cannot be asked: {error}")),
-            };
-            let text =
-                format!("{what} feature level {level} under all broker names, and {name} {why}");
-            return Err(Error::new(cause, text));
-        }
-        Ok(())
-    }
-
     /// Like [`Self::list_names`], but a recent list will do if it has all of these.
     pub(super) async fn names_with(&self, wanted: &[&str]) -> Names {
         let kept = self.known().listed.clone();
@@ -276,12 +259,11 @@ impl CatalogService {
         };
         let attempts = async {
             let mut answer = Err(Error::new(Cause::Consensus, "no name server lists it"));
-            let (Some(peers), Some(addresses)) = (self.registry.name_peers(), names.get(name))
-            else {
+            let Some(addresses) = names.get(name) else {
                 return answer;
             };
             for address in addresses {
-                answer = peers.exchange(address, &asked).await;
+                answer = self.registry.exchange(address, &asked).await;
                 if !matches!(&answer, Err(error) if error.cause == Cause::OutcomeUnknown) {
                     break;
                 }
@@ -386,11 +368,7 @@ impl CatalogService {
 /// copied.
 fn standing_of(state: &State, is_own: impl Fn() -> bool) -> Standing {
     match (state.catalog.is_on(), state.catalog.intent()) {
-        // A new group has not raised its level yet.
-        _ if state.level() < LEVEL_CATALOG && state.topics.iter().next().is_none() => {
-            Standing::Undecided
-        }
-        _ if state.level() < LEVEL_CATALOG => Standing::Unable,
+        _ if state.level() < LEVEL_FLOOR => Standing::Undecided,
         (true, _) if is_own() => Standing::On,
         (false, Intent::None) => Standing::Off,
         _ => Standing::Undecided,

@@ -6,9 +6,7 @@ use raftmq_remoting::body::TopicConfig;
 use super::*;
 
 const PROCESS: u64 = 7;
-const RAISE: Command = Command::RaiseLevel {
-    level: LEVEL_CATALOG,
-};
+const RAISE: Command = Command::RaiseLevel { level: LEVEL_FLOOR };
 
 fn merge(kind: Kind, name: &str, number: u64, value: &str) -> Command {
     let record = Record::new(kind, name, [1, 1, number].into(), value.to_owned());
@@ -78,7 +76,7 @@ fn a_name_that_may_still_join_says_neither_on_nor_off() {
     assert_eq!(standing(&[], true), Standing::Undecided);
     assert_eq!(
         standing(std::slice::from_ref(&topic), true),
-        Standing::Unable
+        Standing::Undecided
     );
     assert_eq!(standing(&[topic.clone(), RAISE], true), Standing::Off);
     // A log that is empty when it reaches the level follows by itself.

@@ -32,21 +32,19 @@ mod users;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_groups::{clients::ClientService, offsets::commits::OffsetCommits};
 use raftmq_host::process::random_number;
 use raftmq_node::{
     Node,
     error::Error,
     local::startup::Stage,
-    names::registry::{
-        Registry,
-        exchange::{Cursor, NamePeers},
-    },
+    names::registry::{Registry, exchange::Cursor},
 };
 use raftmq_state::catalog::{Deletion, Intent, Kind, Version};
 use tokio::{
@@ -159,7 +157,7 @@ impl CatalogService {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Whether this broker name has a catalog, as this member has applied it.

@@ -359,7 +359,7 @@ impl CatalogService {
         resize: &Resize,
         timers: &mut Timers,
     ) -> Result<Duration, Error> {
-        let (number, all) = (resize.layout.number, self.served(topic).await);
+        let (number, all) = (resize.layout.number, self.registry.served(topic).await);
         if let Routes::Awaited(waits) = self.check_routes(&all, number)
             && !waits.is_empty()
             && !timers.was_served(number)
@@ -389,14 +389,7 @@ impl CatalogService {
 
     /// Asks the name servers whether they serve a layout.
     pub(super) async fn routes(&self, topic: &str, number: u64) -> Routes {
-        self.check_routes(&self.served(topic).await, number)
-    }
-
-    async fn served(&self, topic: &str) -> Vec<(String, Served)> {
-        match self.registry.name_peers() {
-            Some(peers) => peers.served(topic).await,
-            None => Vec::new(),
-        }
+        self.check_routes(&self.registry.served(topic).await, number)
     }
 
     fn check_routes(&self, all: &[(String, Served)], number: u64) -> Routes {

@@ -7,10 +7,7 @@ use raftmq_node::{
     error::Error,
     local::{findings::Finding, startup::Stage},
 };
-use raftmq_state::{
-    catalog::{Intent, Kind},
-    level::LEVEL_CATALOG,
-};
+use raftmq_state::catalog::{Intent, Kind};
 use tokio::time::{Instant, sleep};
 
 use super::{CatalogService, expiry::Idle, records};
@@ -105,7 +102,7 @@ impl CatalogService {
 
     async fn round(&self, done: &mut Done, is_eager: bool) -> Result<(), Error> {
         let node = &self.node;
-        if node.machine.level() < LEVEL_CATALOG || node.findings.has(Finding::NameTaken) {
+        if node.findings.has(Finding::NameTaken) {
             return Ok(());
         }
         self.leave_original().await?;

@@ -46,11 +46,6 @@ const EXPIRATION_MINUTES_MAX: i32 = 43_200;
 /// A key with its new value, or `None` to remove it.
 pub type AttributeChange = (String, Option<String>);
 
-/// Whether an attribute has a unit that earlier releases cannot read.
-pub(super) fn has_new_unit(key: &str, value: &str) -> bool {
-    [dedup::WINDOW, PAUSE].contains(&key) && value.parse::<u64>().is_err()
-}
-
 /// Converts one row of a table. A key may have a sign; without one its value is set.
 pub(super) fn marked_change((key, value): (String, String)) -> AttributeChange {
     match key.strip_prefix('-') {

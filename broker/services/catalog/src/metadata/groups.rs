@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use raftmq_node::{
-    Node,
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
 };
@@ -12,7 +11,6 @@ use raftmq_remoting::{body::SubscriptionGroupConfig, name};
 use raftmq_state::{
     Command,
     lane::settings::{self, LaneSettings, Phase},
-    level::LEVEL_RETENTION,
     lite::GroupSettings,
     retention::{self, UNREAD},
 };
@@ -90,11 +88,7 @@ impl Operation for ListGroups {
 impl MetadataService {
     /// Validates all groups before it changes the first.
     pub async fn put_groups(&self, request: Authorized<'_, PutGroups>) -> Result<(), Error> {
-        let configs = request
-            .into_inner()
-            .groups
-            .into_iter()
-            .map(|config| checked(&self.node, config));
+        let configs = request.into_inner().groups.into_iter().map(checked);
         let configs = configs.collect::<Result<Vec<_>, _>>()?;
         for config in &configs {
             for (lane, _) in rules::openings(config)? {
@@ -199,10 +193,7 @@ impl MetadataService {
 }
 
 /// Validates a configuration and turns its attributes into changes, as the command needs them.
-fn checked(
-    node: &Node,
-    mut config: SubscriptionGroupConfig,
-) -> Result<SubscriptionGroupConfig, Error> {
+fn checked(mut config: SubscriptionGroupConfig) -> Result<SubscriptionGroupConfig, Error> {
     name::check_group(&config.group_name)
         .map_err(|error| Error::new(Cause::InvalidArgument, error.to_string()))?;
     for (key, value) in &config.attributes {
@@ -214,9 +205,7 @@ fn checked(
             return Err(Error::new(Cause::InvalidArgument, text));
         }
         let of_retention = (key == UNREAD).then(|| retention::expected_instead(key, value));
-        if of_retention.is_some() {
-            node.require_level(LEVEL_RETENTION, "retention.unread needs")?;
-        } else if key.starts_with("retention.") {
+        if of_retention.is_none() && key.starts_with("retention.") {
             let text = format!("{key} is no attribute of a group; it has {UNREAD}");
             return Err(Error::new(Cause::InvalidArgument, text));
         }

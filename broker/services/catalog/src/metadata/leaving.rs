@@ -13,7 +13,7 @@ use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
 };
-use raftmq_state::{ClaimChange, Command, State, level::LEVEL_MOVES};
+use raftmq_state::{ClaimChange, Command, State};
 
 use super::{MetadataService, removal::retry_topics_of_pair};
 
@@ -62,7 +62,6 @@ impl MetadataService {
         request: Authorized<'_, DeleteOffsets<'_>>,
     ) -> Result<bool, Error> {
         let (node, group, topic) = (&self.node, request.group, request.topic);
-        node.require_level(LEVEL_MOVES, "deleting the offsets of one topic needs")?;
         if let Some(base) = base_with(&node.machine.state(), group, topic) {
             let text =
                 format!("group {group} is a lane, and is owed the topics of its base {base}");

@@ -35,9 +35,6 @@ pub use self::{
 };
 use crate::cluster::CatalogService;
 
-/// Begins the refusal of a duration with a unit, below its feature level.
-const UNIT_NEEDS: &str = "give a plain number of seconds for now: a unit needs";
-
 /// Manages topics and consumer groups.
 #[derive(Debug)]
 pub struct MetadataService {

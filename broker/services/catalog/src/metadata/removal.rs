@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use raftmq_groups::{
     clients::{session::Sessions, subscriptions},
     modes::forget_request_modes,
-    offsets::{commits::OffsetCommits, mover::Mover},
+    offsets::commits::OffsetCommits,
 };
 use raftmq_node::{
     Node,
@@ -25,7 +25,6 @@ use crate::cluster::Tables;
 pub struct Remover {
     pub node: Arc<Node>,
     pub commits: Arc<OffsetCommits>,
-    pub mover: Arc<Mover>,
     pub sessions: Arc<Sessions>,
 }
 
@@ -113,7 +112,7 @@ impl Remover {
         for topic in retries {
             node.propose(Command::DeleteTopic { topic }).await?;
         }
-        self.mover.delete_topic(topic, command).await?;
+        node.propose(command).await?;
         forget_request_modes(node, topic).await
     }
 
@@ -140,7 +139,6 @@ impl Remover {
             }
         }
         node.propose(command).await?;
-        self.mover.forget_group(group);
         let retry = name::retry_topic(group);
         let is_own = {
             let state = node.machine.state();

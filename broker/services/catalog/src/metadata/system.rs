@@ -45,7 +45,7 @@ impl MetadataService {
     }
 
     /// Creates the system topics on each new leader, and updates them to its configuration. Waits for `prepare`
-    /// first, because a new group must get its formation id and its feature level before its first topic.
+    /// first, which gives a formation id to a log that has none.
     pub async fn run<F: Future<Output = ()>>(self: Arc<Self>, prepare: impl Fn(Arc<Node>) -> F) {
         let node = &self.node;
         let mut role = node.consensus.role();

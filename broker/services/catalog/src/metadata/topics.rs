@@ -6,18 +6,10 @@ use futures::future::try_join_all;
 use raftmq_node::{
     Node,
     access::{Action, Authorized, Operation, Permission},
-    autocreate::MESSAGE_TYPE,
     error::{Cause, Error},
 };
-use raftmq_produce::dedup;
 use raftmq_remoting::{body::TopicConfig, name};
-use raftmq_state::{
-    Command, State,
-    level::{LEVEL_CATALOG, LEVEL_DEDUP, LEVEL_GRPC, LEVEL_RETENTION, LEVEL_ROUTE_WAIT},
-    limits::QUEUES_PER_TOPIC_MAX,
-    lite::LITE,
-    retention,
-};
+use raftmq_state::{Command, State, limits::QUEUES_PER_TOPIC_MAX};
 
 use super::{
     MetadataService,
@@ -25,7 +17,7 @@ use super::{
     system::{PERM_ALL, refuse_system_topic},
     table::{Listing, Page, ROWS_AT_A_TIME, Table, data_version, read_all},
 };
-use crate::cluster::{PAUSE, WAIT, is_shared_topic, wanted_config};
+use crate::cluster::{is_shared_topic, wanted_config};
 
 /// The wanted settings of a topic, not validated yet. See [`TopicConfig`] for their meaning.
 #[derive(Debug)]
@@ -101,7 +93,6 @@ impl MetadataService {
         let configs = topics.map(|wanted| checked(&self.node, wanted));
         let mut configs = configs.collect::<Result<Vec<_>, _>>()?;
         for config in &mut configs {
-            self.check_other_levels(&config.attributes).await?;
             self.check_retries(caller, config)?;
             self.check_retention(caller, &config.topic_name, &mut config.attributes)
                 .await?;
@@ -171,7 +162,6 @@ pub(super) fn all_topics<F: Fn(&State, &TopicConfig) -> TopicConfig>(
 /// Validates a change, and converts it to the form that the command needs.
 pub(super) fn checked(node: &Node, wanted: TopicChange) -> Result<TopicConfig, Error> {
     check_name(node, &wanted.topic)?;
-    check_level(node, &wanted.attributes)?;
     let config = TopicConfig {
         attributes: checked_changes(wanted.attributes)?,
         order: wanted.order,
@@ -190,24 +180,6 @@ fn check_name(node: &Node, topic: &str) -> Result<(), Error> {
     name::check_topic(topic)
         .map_err(|error| Error::new(Cause::InvalidArgument, error.to_string()))?;
     refuse_system_topic(node, topic)
-}
-
-fn check_level(node: &Node, changes: &[AttributeChange]) -> Result<(), Error> {
-    let needs = |(key, value): &AttributeChange| match (key.as_str(), value.as_deref()?) {
-        (MESSAGE_TYPE, LITE) => Some(("lite topics need", LEVEL_GRPC)),
-        (key, value) if super::attributes::has_new_unit(key, value) => {
-            Some((super::UNIT_NEEDS, LEVEL_ROUTE_WAIT))
-        }
-        (dedup::WINDOW, _) => Some(("dedup.window needs", LEVEL_DEDUP)),
-        (PAUSE, _) => Some(("resize.pause needs", LEVEL_CATALOG)),
-        (WAIT, _) => Some(("resize.wait needs", LEVEL_ROUTE_WAIT)),
-        (key, _) if retention::is_of_topics(key) => {
-            Some(("retention by topic needs", LEVEL_RETENTION))
-        }
-        _ => None,
-    };
-    let mut needed = changes.iter().filter_map(needs);
-    needed.try_for_each(|(what, level)| node.require_level(level, what))
 }
 
 fn check_config(config: &TopicConfig) -> Result<(), Error> {

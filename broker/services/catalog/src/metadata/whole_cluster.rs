@@ -1,7 +1,5 @@
 //! Checks the requests that tools make for all broker names at once, as those for one name are checked.
 
-use std::collections::BTreeMap;
-
 use raftmq_node::{
     access::Authorized,
     autocreate::PERM_READ_WRITE,
@@ -11,12 +9,11 @@ use raftmq_remoting::{
     body::{CatalogAnswer, CatalogRequest, TopicConfig, TopicPatch},
     name,
 };
-use raftmq_state::level::LEVEL_ROUTE_WAIT;
 
 use super::{
     MetadataService, deletion::refuse_system_group, system::refuse_system_topic, topics::checked,
 };
-use crate::cluster::{AskCatalog, WAIT, is_shared_topic};
+use crate::cluster::{AskCatalog, is_shared_topic};
 
 impl MetadataService {
     pub async fn ask_catalog(
@@ -27,7 +24,6 @@ impl MetadataService {
         match &mut request {
             CatalogRequest::PutTopic(patch) => {
                 self.check_patch(patch)?;
-                self.check_other_levels(&patch.attributes).await?;
                 self.check_retention(asked.caller(), &patch.topic, &mut patch.attributes)
                     .await?;
             }
@@ -40,25 +36,6 @@ impl MetadataService {
             _ => {}
         }
         self.catalog.carry_out_request(&asked, &request).await
-    }
-
-    /// Refuses `resize.wait`, and a duration with a unit, while a broker name would ignore it. The attributes are
-    /// marked as changes.
-    pub(super) async fn check_other_levels(
-        &self,
-        changes: &BTreeMap<String, String>,
-    ) -> Result<(), Error> {
-        let mut set = changes
-            .iter()
-            .filter_map(|(key, value)| Some((key.strip_prefix('+')?, value)));
-        let what = match changes.contains_key(&format!("+{WAIT}")) {
-            true => "resize.wait needs",
-            false if set.any(|(key, value)| super::attributes::has_new_unit(key, value)) => {
-                super::UNIT_NEEDS
-            }
-            false => return Ok(()),
-        };
-        self.catalog.require_level(LEVEL_ROUTE_WAIT, what).await
     }
 
     fn check_shared(&self, topic: &str) -> Result<(), Error> {

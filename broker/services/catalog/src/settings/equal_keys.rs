@@ -6,7 +6,6 @@
 use std::{fmt::Debug, future::pending, time::Duration};
 
 use futures::future::BoxFuture;
-use raftmq_auth::Credentials;
 use raftmq_config::{Properties, differences};
 use tokio::time::{Instant, sleep};
 
@@ -29,11 +28,7 @@ pub enum BrokerName {
 /// What this broker asks its leader.
 pub trait SettingsPeers: Debug + Send + Sync {
     /// Returns the leader's configuration; `None` if it does not answer.
-    fn leader_config(
-        &self,
-        credentials: Option<Credentials>,
-        deadline: Instant,
-    ) -> BoxFuture<'_, Option<Properties>>;
+    fn leader_config(&self, deadline: Instant) -> BoxFuture<'_, Option<Properties>>;
 }
 
 impl SettingsService {
@@ -104,8 +99,7 @@ impl SettingsService {
 
     async fn keys_of_leader(&self) -> Option<Properties> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
-        let credentials = self.node.config().auth.credentials();
-        self.peers.leader_config(credentials, deadline).await
+        self.peers.leader_config(deadline).await
     }
 }
 

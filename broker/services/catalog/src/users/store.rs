@@ -42,7 +42,6 @@ impl UserService {
         }
         // A deposed leader must not report that a user is revoked already.
         self.node.confirm_leader().await?;
-        self.auth.check_level()?;
         let bypass = self.catalog.bypass().await;
         self.seed().await?;
         let basis = match bypass {
@@ -189,7 +188,7 @@ impl UserService {
         let mut told = None;
         while self.auth.is_on() {
             self.node.until_serving().await;
-            if self.auth.check_level().is_ok() {
+            {
                 let _one = self.changing.lock().await;
                 let failure = self.seed().await.err();
                 if let Some(error) = failure.as_ref().filter(|_| failure != told) {

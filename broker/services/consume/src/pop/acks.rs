@@ -4,12 +4,9 @@
 //! which is usually when their connection has no more requests. They share one look at the queue and one command, and
 //! are answered together. None waits for another.
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_node::{Node, error::Error};
 use raftmq_replica::proposer::Urgency;
 use raftmq_state::{Places, PopAck};
@@ -78,7 +75,7 @@ impl Acks {
     }
 
     fn open(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     pub(super) fn submit(self: &Arc<Self>, client: SocketAddr, receipt: Receipt<'_>, done: Done) {

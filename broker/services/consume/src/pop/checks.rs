@@ -20,8 +20,6 @@ use tokio::time::Instant;
 use super::{PopMessages, PopParts, Queues, Start, lite::Reader};
 use crate::carried::{Bearing, Carried};
 
-/// Feature level that pops need.
-const LEVEL: u8 = 3;
 /// Most messages of one pop. Source: RocketMQ, which refuses more.
 pub(super) const MESSAGES_MAX: usize = 32;
 /// Longest time a pop is parked. Clients ask for 15 s; a silent connection is closed after 120 s.
@@ -86,7 +84,6 @@ pub(super) async fn check_pop<'a>(
             format!("the broker[{broker_ip}] pop message's num is greater than {MESSAGES_MAX}");
         return Err(Error::new(Cause::InvalidArgument, text));
     }
-    check_level(node)?;
     check_topic(node, caller, queues)?;
     check_group(node, queues.group).await?;
     let filter = match asked.filter {
@@ -164,19 +161,6 @@ pub(super) fn check_broker(node: &Node, reading: &str) -> Result<(), Error> {
     let broker_ip = &node.config().addresses.broker_ip1;
     let text = format!("the broker[{broker_ip}] {reading} message is forbidden");
     Err(Error::new(Cause::Forbidden, text))
-}
-
-/// Refuses pops below the feature level they need.
-pub(super) fn check_level(node: &Node) -> Result<(), Error> {
-    let level = node.machine.level();
-    if level >= LEVEL {
-        return Ok(());
-    }
-    let text = format!(
-        "pop consumption needs feature level {LEVEL}, and the group is at {level}: every member \
-         must run this release, and raftFeatureLevelMax must allow it"
-    );
-    Err(Error::new(Cause::FeatureDisabled, text))
 }
 
 /// Limits the requested invisible time, so that it ends before the log deletes the message.

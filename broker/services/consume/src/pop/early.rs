@@ -121,7 +121,7 @@ impl PopService {
             let source = queues.into_iter().find(|one| one.queue_id == queue_id)?;
             (source, state.consumer_offset(group, topic, queue_id)?)
         };
-        let is_finished = !source.is_hidden && !pop.visits(&self.parts, &source);
+        let is_finished = !source.is_hidden && source.is_consumed;
         is_finished.then_some((source, offset))
     }
 }

@@ -8,20 +8,19 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_node::{
     access::{Action, Authorized, Operation, Permission},
     error::{Cause, Error},
 };
 use raftmq_remoting::pop::ReceiptHandle;
 use raftmq_replica::machine::check_lock_order;
-use raftmq_state::{
-    Command, Pop, PopChange, State, level::LEVEL_GRPC, limits::KEY_VALUES_MAX, lite,
-};
+use raftmq_state::{Command, Pop, PopChange, State, limits::KEY_VALUES_MAX, lite};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Notify,
@@ -201,9 +200,7 @@ impl PopService {
                 node.metrics.limit_reached("metadata");
                 break;
             }
-            // An older leader would never delete it.
-            if node.machine.level() >= LEVEL_GRPC
-                && stored + commands.len() < STORED_MAX
+            if stored + commands.len() < STORED_MAX
                 && let Ok(value) = serde_json::to_string(&lease)
             {
                 commands.push(Command::PutKv {
@@ -372,11 +369,7 @@ impl PopService {
     /// Returns the leases of the present term.
     fn table(&self) -> MutexGuard<'_, Table> {
         check_lock_order();
-        let mut table = self
-            .leases
-            .table
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.leases.table.lock();
         let term = self.parts.node.serving_term();
         if table.term != term {
             let stored: Vec<(String, String)> = {

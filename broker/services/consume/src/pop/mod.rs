@@ -33,10 +33,7 @@ use std::sync::{Arc, atomic::AtomicU64};
 
 use futures::future::BoxFuture;
 use raftmq_groups::{
-    clients::ClientService,
-    filter::FilterParser,
-    modes::ModeStore,
-    offsets::{moves::PendingMoves, starts::Starts},
+    clients::ClientService, filter::FilterParser, modes::ModeStore, offsets::starts::Starts,
 };
 use raftmq_node::{
     Node, access::Authorized, names::registry::Registry, quotas::QuotaService, stats::Stats,
@@ -72,7 +69,6 @@ pub struct PopParts {
     pub long_poll: Arc<LongPoll>,
     pub clients: Arc<ClientService>,
     pub registry: Arc<dyn Registry>,
-    pub resets: Arc<PendingMoves>,
     pub stats: Arc<Stats>,
     pub quotas: Arc<QuotaService>,
 }

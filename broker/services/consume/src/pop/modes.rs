@@ -13,7 +13,7 @@ use raftmq_remoting::{
     name,
 };
 
-use super::{PopService, checks::check_level};
+use super::PopService;
 
 const PULL: &str = "PULL";
 const POP: &str = "POP";
@@ -76,8 +76,7 @@ impl PopService {
         // A consumer sets the mode before its first heartbeat.
         find_or_create_group(node, group).await?;
         match mode.mode.as_str() {
-            POP => check_level(node)?,
-            PULL => {}
+            POP | PULL => {}
             other => {
                 let text = format!("mode must be PULL or POP, not '{other}'");
                 return Err(Error::new(Cause::InvalidArgument, text));
@@ -94,8 +93,7 @@ impl PopService {
     }
 }
 
-/// Returns the mode that was set, or else the configured one. Retry topics are always pulled, and so is everything
-/// while the feature level has no pops.
+/// Returns the mode that was set, or else the configured one. Retry topics are always pulled.
 pub(super) fn mode_of(node: &Node, topic: &str, group: &str) -> RequestMode {
     let stored = {
         let state = node.machine.state();
@@ -103,14 +101,15 @@ pub(super) fn mode_of(node: &Node, topic: &str, group: &str) -> RequestMode {
         text.and_then(decoded)
     };
     let pops = node.config().pops;
-    let can_pop = || !name::is_retry_topic(topic) && check_level(node).is_ok();
     match stored {
         Some(stored) if stored.mode == POP => RequestMode::Pop {
             others: stored.pop_share_queue_num,
         },
-        None if pops.default_mode == ConsumeMode::Pop && can_pop() => RequestMode::Pop {
-            others: pops.default_share,
-        },
+        None if pops.default_mode == ConsumeMode::Pop && !name::is_retry_topic(topic) => {
+            RequestMode::Pop {
+                others: pops.default_share,
+            }
+        }
         _ => RequestMode::Pull,
     }
 }

@@ -48,18 +48,8 @@ impl PopService {
         request: Authorized<'_, PopMessages<'_>>,
         context: &Context,
     ) -> Result<Polled<Popped>, Error> {
-        self.pop_for(request, context, false).await
-    }
-
-    /// Like [`Self::pop`], for a consumer that may drop messages whose tag is not in its filter. It gets no such retry.
-    pub async fn pop_for(
-        &self,
-        request: Authorized<'_, PopMessages<'_>>,
-        context: &Context,
-        drops_other_tags: bool,
-    ) -> Result<Polled<Popped>, Error> {
         let mut pop = check_pop(&self.parts, request.caller(), &request, context).await?;
-        if drops_other_tags {
+        if request.drops_other_tags {
             pop.tag_check = TagCheck::ByClient;
         }
         let Queues { group, topic, .. } = pop.queues;
@@ -247,7 +237,7 @@ impl PopService {
         let node = &self.parts.node;
         check_readable(node, pop)?;
         for source in pop.sources(node) {
-            if !pop.visits(&self.parts, &source) {
+            if source.is_consumed {
                 continue;
             }
             let (_, begin) = begin_of(self, pop, &source).await?;

@@ -19,10 +19,7 @@ use raftmq_replica::proposer::{SubmitError, Urgency};
 use raftmq_state::{Command, Places, Pop as PopCommand, PopAck, PopChange, Reject, Reply, lite};
 use tokio::sync::oneshot;
 
-use super::{
-    PopService,
-    checks::{check_level, invisible_ms_of},
-};
+use super::{PopService, checks::invisible_ms_of};
 
 /// Most acknowledgements in one command. Each covers up to 64 messages.
 const COMMAND_ACKS_MAX: usize = 1_024;
@@ -160,7 +157,6 @@ impl PopService {
     /// Unknown queues and offsets beyond the end of a queue are ignored, as in RocketMQ.
     pub async fn ack_batch(&self, request: Authorized<'_, AckMessages<'_>>) -> Result<(), Error> {
         let node = &self.parts.node;
-        check_level(node)?;
         // A request normally has one group; several are processed one after the other.
         for of_group in request.0.chunk_by(|one, other| one.group == other.group) {
             let urgency = match of_group.iter().any(|ack| ack.is_ordered) {
@@ -308,7 +304,6 @@ impl<'a> Origin<&'a str> {
 
     /// Returns the first and next offset of the queue, for [`Self::check`].
     pub(super) async fn bounds(&self, node: &Node) -> Result<(i64, i64), Error> {
-        check_level(node)?;
         bounds(node, self.topic, self.queue_id).await
     }
 

@@ -1,6 +1,6 @@
 //! Repeats a batch that a group has popped in order and not finished. Like any retry, it is owed whatever the filter is.
 //!
-//! From feature level 18 on, only the first unacknowledged message is charged, so that a message that always fails uses
+//! Only the first unacknowledged message is charged, so that a message that always fails uses
 //! up nobody else's attempts. The batch comes again whole once, for a consumer that has only crashed, and then one
 //! message at a time. A repeat reopens the acknowledged messages behind the first, which must not be the last ones of
 //! their message group to be processed first. The leader spares those of other message groups beforehand.
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use raftmq_node::{Node, error::Error};
 use raftmq_remoting::{message::views, properties::PROPERTY_SHARDING_KEY};
-use raftmq_state::{ClaimChange, Command, OrderedMessage, level::LEVEL_RECEIPTS};
+use raftmq_state::{ClaimChange, Command, OrderedMessage};
 
 use super::{PopParts, checks::Pop, sources::Source};
 use crate::pull::read::Range;
@@ -30,7 +30,7 @@ pub(super) async fn prepare(
 fn offsets(node: &Node, pop: &Pop<'_>, source: &Source) -> Vec<u64> {
     let (state, group) = (node.machine.state(), pop.queues.group);
     let ordered = &state.offsets.ordered;
-    match pop.order.filter(|_| state.level() >= LEVEL_RECEIPTS) {
+    match pop.order {
         Some(attempt_id) => {
             let retries_max = state.group(group).map_or(u32::MAX, |config| {
                 config.retry_max_times.max(0).cast_unsigned()
@@ -56,7 +56,7 @@ async fn spare_independent(
 ) -> Result<(), Error> {
     let (node, group) = (&parts.node, pop.queues.group);
     // All messages of a lite topic are in one order.
-    if pop.order.is_none() || pop.lite.is_some() || node.machine.level() < LEVEL_RECEIPTS {
+    if pop.order.is_none() || pop.lite.is_some() {
         return Ok(());
     }
     let batch: Vec<OrderedMessage> = {

@@ -40,6 +40,8 @@ pub struct PopMessages<'a> {
     /// The attempt id of an orderly pop.
     pub order: Option<&'a str>,
     pub filter: Option<Expression<'a>>,
+    /// Whether the consumer may drop messages whose tag is not in its filter. It gets no such retry.
+    pub drops_other_tags: bool,
 }
 
 impl Operation for PopMessages<'_> {

@@ -12,7 +12,7 @@ use raftmq_remoting::{
 };
 use raftmq_state::State;
 
-use super::{PopParts, PopService, Queues, Start, checks::Pop};
+use super::{PopService, Queues, Start, checks::Pop};
 use crate::pull::read::Found;
 
 /// Group attribute: percentage of pops that go by priority.
@@ -127,16 +127,6 @@ impl Pop<'_> {
             Some(reader) => reader.sources(node, self.order.unwrap_or_default()),
             None => self.repeated_first(node, sources(node, self.queues, self.order.is_some())),
         }
-    }
-
-    /// Whether a queue is worth a look. A pop begins at the committed offset, so it ends a move. One in the log ends when the
-    /// pop is applied.
-    pub(super) fn visits(&self, parts: &PopParts, source: &Source) -> bool {
-        let queue = (self.queues.group, &*source.topic, source.queue_id);
-        if let Some(pending) = parts.resets.unlogged_of(&parts.node, queue) {
-            parts.resets.end_unlogged(&parts.node, queue, pending);
-        }
-        !source.is_consumed
     }
 
     /// Moves the queues that this attempt has taken before to the front. If others filled the answer, these would stay

@@ -5,8 +5,7 @@
 //! | pops, and does not pull its retry topic | `%RETRY%group` | the pop retry topic of each one's origin |
 //! | pulls a topic and its retry topic | the pop retry topics; queues that the topic has hidden | `%RETRY%group` |
 //!
-//! One command stores the copies and moves the group's offset past the originals. Below feature level 13 those are two
-//! commands, in this order, so that a failure in between costs only duplicates.
+//! One command stores the copies and moves the group's offset past the originals.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -32,10 +31,7 @@ use raftmq_remoting::{
     },
     tags::tags_code,
 };
-use raftmq_state::{
-    Command, Pop, PopPart, PopTake, Redrive, State,
-    level::{LEVEL_DELIVERY, LEVEL_TRACE},
-};
+use raftmq_state::{Command, Pop, PopPart, PopTake, Redrive, State};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -102,8 +98,7 @@ impl PopService {
             let term = node.serving_term();
             leading = leading.filter(|(led, _)| Some(*led) == term);
             leading = leading.or(term.map(|term| (term, Instant::now())));
-            let is_settled = leading.is_some_and(|(_, since)| since.elapsed() >= QUIET_TIME);
-            let mut has_more = is_settled && node.machine.level() >= LEVEL_DELIVERY;
+            let mut has_more = leading.is_some_and(|(_, since)| since.elapsed() >= QUIET_TIME);
             while std::mem::take(&mut has_more) && node.accepts_message(BYTES_MAX) {
                 for stranded in self.stranded() {
                     match self.carry(&stranded).await {
@@ -311,14 +306,11 @@ impl PopService {
                 show_as_lag(node, &group, target).await?;
             }
         }
-        if node.machine.level() >= LEVEL_TRACE && !copies.is_empty() {
+        if !copies.is_empty() {
             let records = copies.into_values().flatten().collect();
             node.propose(Command::Redrive(Redrive::passing(pass, records)))
                 .await?;
         } else {
-            for records in copies.into_values() {
-                node.propose(Command::AppendBatch { records }).await?;
-            }
             node.propose(Command::Pop(Pop::Take(pass))).await?;
         }
         for popped in targets

@@ -19,9 +19,7 @@ use raftmq_node::{
 };
 use raftmq_remoting::{name, pop::PopSource};
 use raftmq_replica::proposer::{Reservation, SubmitError, Urgency};
-use raftmq_state::{
-    Command, CommitMode, OffsetCommit, Places, PopPart, PopTake, Reject, Reply, level::LEVEL_TRACE,
-};
+use raftmq_state::{Command, CommitMode, OffsetCommit, Places, PopPart, PopTake, Reject, Reply};
 use tokio::{
     sync::Notify,
     task::yield_now,
@@ -170,7 +168,7 @@ impl PopService {
                 if batch.messages >= pop.messages_max {
                     break;
                 }
-                if !pop.visits(parts, &source) {
+                if source.is_consumed {
                     continue;
                 }
                 let Some(guard) = self.waits.enter(pop.queues.group, source.queue, wake) else {
@@ -400,9 +398,7 @@ pub(super) async fn propose_take<'a>(
         parts: batch.chosen.iter().map(|one| one.part.clone()).collect(),
     };
     let mut command = take.encode();
-    if node.machine.level() >= LEVEL_TRACE {
-        command.set_consumer(pop.caller.address);
-    }
+    command.set_consumer(pop.caller.address);
     let (client, urgency) = (pop.caller.address, batch.urgency(pop));
     let mut unsent = Unsent::new(node, take);
     let outcome = match place {

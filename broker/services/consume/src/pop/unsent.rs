@@ -11,7 +11,7 @@ use raftmq_node::{
     Node,
     access::{Action, Authorized, Operation, Permission},
 };
-use raftmq_state::{Command, Pop, PopChange, PopTake, level::LEVEL_RECEIPTS};
+use raftmq_state::{Command, Pop, PopChange, PopTake};
 use tokio::{
     runtime::Handle,
     time::{Instant, sleep},
@@ -68,12 +68,12 @@ async fn give_back(node: Arc<Node>, take: PopTake) {
         let leader = node.consensus.role_now().leader.as_ref().map(|(id, _)| *id);
         let is_done = match leader {
             _ if node.is_serving() => propose_return(&node, &take).await,
-            Some(leader) if node.machine.level() >= LEVEL_RECEIPTS => {
+            Some(leader) => {
                 let command = Bytes::copy_from_slice(take.encode().as_bytes());
                 let deadline = Instant::now() + ANSWER_TIMEOUT;
                 node.log_peers.give_back(leader, command, deadline).await
             }
-            _ => false,
+            None => false,
         };
         if is_done || Instant::now() >= due {
             return;

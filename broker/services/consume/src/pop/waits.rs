@@ -7,11 +7,12 @@ use std::{
     collections::{BTreeMap, HashMap},
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_replica::long_poll::{LongPoll, Watch};
 use tokio::sync::Notify;
 
@@ -71,7 +72,7 @@ pub(super) struct Waiter<'a> {
 
 impl PopWaits {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Locks a queue for one pop. Returns `None` if another pop of the group is reading it; that one will

@@ -123,9 +123,9 @@ impl<'a> PullFilter<'a> {
         parts: &PullParts,
         pull: &Pull<'a>,
         context: &Context,
-        forwarded: Option<&'a ForwardedFilters>,
     ) -> Result<Self, Error> {
         let asker = asker_of(context);
+        let forwarded = pull.forwarded_filters;
         let (kind, text) = match (forwarded, pull.filter) {
             (Some(ForwardedFilters { own, .. }), _) => {
                 (Some(&*own.expression_type), &*own.sub_string)

@@ -19,10 +19,7 @@ use std::{sync::Arc, time::Duration};
 use raftmq_groups::{
     clients::{activity::Span, session::Sessions},
     filter::FilterParser,
-    offsets::{
-        commits::{Commit, OffsetCommits},
-        moves::PendingMoves,
-    },
+    offsets::commits::{Commit, OffsetCommits},
     skips::Skipping,
 };
 use raftmq_host::{budget::Holder, process::memory_bytes};
@@ -82,8 +79,6 @@ pub struct PullParts {
     pub long_poll: Arc<LongPoll>,
     pub sessions: Arc<Sessions>,
     pub commits: Arc<OffsetCommits>,
-    /// All pending moves, not only those of resets.
-    pub resets: Arc<PendingMoves>,
     pub stats: Arc<Stats>,
     pub quotas: Arc<QuotaService>,
 }
@@ -116,20 +111,10 @@ impl PullService {
         context: &Context,
         leader: &F,
     ) -> Result<Pulled<F::Answer>, Error> {
-        self.pull_forwarded(request, context, leader, None).await
-    }
-
-    /// Like [`Self::pull`], with the filters that a follower has sent along, if any.
-    pub async fn pull_forwarded<F: PullForwarder>(
-        &self,
-        request: Authorized<'_, Pull<'_>>,
-        context: &Context,
-        leader: &F,
-        filters: Option<&ForwardedFilters>,
-    ) -> Result<Pulled<F::Answer>, Error> {
+        self.parts.node.require_floor()?;
         let allowance = self.parts.quotas.allowance(request.caller(), request.topic);
         let mut call = Call::new(self, request.caller(), *request, allowance, context, leader);
-        match Target::of(&self.parts, &request, context, filters).await {
+        match Target::of(&self.parts, &request, context).await {
             Ok(target) => call.run(&target).await,
             Err(error) => call.ask_leader().await.ok_or(error),
         }
@@ -582,8 +567,9 @@ impl<'a, F: PullForwarder> Call<'a, F> {
         let referral = Referral {
             subscription,
             commits_offsets: self.commits_offsets(),
+            filters,
         };
-        let answer = Box::pin(self.leader.forward_with(referral, filters)).await;
+        let answer = Box::pin(self.leader.forward(referral)).await;
         answer.map(Pulled::AtLeader)
     }
 }

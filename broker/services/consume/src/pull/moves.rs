@@ -2,7 +2,8 @@
 //!
 //! Only the leader can end a move, so other members forward these pulls. A slave without its master decides by itself.
 
-use raftmq_groups::offsets::{broadcasts, moves::Pending};
+use raftmq_groups::offsets::broadcasts;
+use raftmq_state::Move;
 use tokio::time::sleep;
 
 use super::{Call, Found, NO_LEADER_PAUSE, PullForwarder, Pulled, Target};
@@ -13,13 +14,21 @@ impl<F: PullForwarder> Call<'_, F> {
     }
 
     /// Includes a move that was followed, but whose end is not in the log yet.
-    pub(super) fn stored_move(&self) -> Option<Pending> {
-        let stored = self.parts.resets.stored(&self.parts.node, self.asked().0);
+    pub(super) fn stored_move(&self) -> Option<Move> {
+        let stored = self
+            .parts
+            .commits
+            .moves
+            .stored(&self.parts.node, self.asked().0);
         stored.filter(|_| self.concerns_it())
     }
 
-    pub(super) fn pending_move(&self) -> Option<Pending> {
-        let pending = self.parts.resets.get(&self.parts.node, self.asked().0);
+    pub(super) fn pending_move(&self) -> Option<Move> {
+        let pending = self
+            .parts
+            .commits
+            .moves
+            .get(&self.parts.node, self.asked().0);
         pending.filter(|_| self.concerns_it())
     }
 
@@ -27,8 +36,8 @@ impl<F: PullForwarder> Call<'_, F> {
         self.parts.node.is_serving() || self.parts.node.has_lost_master()
     }
 
-    fn redirect(&self, target: &Target<'_>, pending: Pending) -> Pulled<F::Answer> {
-        let found = Found::reset(&self.parts.node, target.queue, pending.to.target);
+    fn redirect(&self, target: &Target<'_>, pending: Move) -> Pulled<F::Answer> {
+        let found = Found::reset(&self.parts.node, target.queue, pending.target);
         self.answer(target, found)
     }
 
@@ -36,10 +45,10 @@ impl<F: PullForwarder> Call<'_, F> {
     pub(super) async fn meet_move(
         &mut self,
         target: &Target<'_>,
-        pending: Pending,
+        pending: Move,
     ) -> Option<Pulled<F::Answer>> {
         let (parts, pull) = (self.parts, self.pull);
-        let (node, moves) = (&parts.node, &parts.resets);
+        let (node, moves) = (&parts.node, &parts.commits.moves);
         let queue = (pull.group, pull.topic, self.queue_id());
         let asked = (self.asked().1.offset, pull.commit);
         if !self.decides() {
@@ -47,19 +56,13 @@ impl<F: PullForwarder> Call<'_, F> {
             if answer.is_none() {
                 // The move stays, and the next leader redirects the consumer.
                 sleep(NO_LEADER_PAUSE).await;
-            } else if !pending.is_logged {
-                match moves.redirects.follows(queue, pending, asked) {
-                    true => moves.end_unlogged(node, queue, pending),
-                    // The copy may outlast the leader's move, and a forwarded pull does not wait for messages.
-                    false => sleep(NO_LEADER_PAUSE).await,
-                }
             }
             return answer;
         }
         if !moves.redirects.follows(queue, pending, asked) {
             return Some(self.redirect(target, pending));
         }
-        self.pull.commit = pull.commit.filter(|offset| pending.to.allows(*offset));
+        self.pull.commit = pull.commit.filter(|offset| pending.allows(*offset));
         // The commits that are waiting are from before, so they must meet the move. If its end cannot be logged now, this
         // member serves all the same, and the next pull tries again.
         let can_log = node.is_serving() && !node.is_cut_off() && parts.commits.flush(node).await;
@@ -72,9 +75,9 @@ impl<F: PullForwarder> Call<'_, F> {
     /// Returns the redirect for a pull that was parked when a move came. Such a pull is older than the move, so it ends nothing.
     pub(super) fn redirect_parked(&self, target: &Target<'_>) -> Option<Pulled<F::Answer>> {
         let (pending, (queue, asked)) = (self.pending_move()?, self.asked());
-        let may_stay = !pending.to.kind.is_exact() && pending.to.allows(asked.offset);
+        let may_stay = !pending.kind.is_exact() && pending.allows(asked.offset);
         (self.decides() && !may_stay).then(|| {
-            self.parts.resets.redirects.count(queue, pending);
+            self.parts.commits.moves.redirects.count(queue, pending);
             self.redirect(target, pending)
         })
     }

@@ -30,6 +30,8 @@ pub struct Pull<'a> {
     pub commits_offsets: bool,
     /// Whether it comes from a lite pull consumer.
     pub is_lite: bool,
+    /// The filters of the group that a forwarding member has sent along.
+    pub forwarded_filters: Option<&'a ForwardedFilters>,
 }
 
 impl Operation for Pull<'_> {
@@ -81,6 +83,7 @@ pub enum Pulled<A> {
 pub struct Referral {
     pub subscription: Option<SubscriptionData>,
     pub commits_offsets: bool,
+    pub filters: Option<ForwardedFilters>,
 }
 
 /// Lets the leader answer the current pull, without waiting for messages.
@@ -90,13 +93,4 @@ pub trait PullForwarder: Sync {
 
     /// Returns `None` if there is no leader.
     fn forward(&self, referral: Referral) -> impl Future<Output = Option<Self::Answer>> + Send;
-
-    /// Like [`Self::forward`], and hands the filters to [`super::PullService::pull_forwarded`].
-    fn forward_with(
-        &self,
-        referral: Referral,
-        _filters: Option<ForwardedFilters>,
-    ) -> impl Future<Output = Option<Self::Answer>> + Send {
-        self.forward(referral)
-    }
 }

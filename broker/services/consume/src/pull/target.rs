@@ -12,10 +12,7 @@ use raftmq_node::{
 use raftmq_remoting::body::{PERM_READ, SubscriptionGroupConfig};
 use raftmq_state::State;
 
-use super::{
-    FilterSource, Pull, PullParts,
-    filter::{ForwardedFilters, PullFilter},
-};
+use super::{FilterSource, Pull, PullParts, filter::PullFilter};
 use crate::pop::check_enabled;
 
 /// The queue to read, and the group and filter to read it with.
@@ -82,7 +79,6 @@ impl<'a> Target<'a> {
         parts: &PullParts,
         pull: &Authorized<'_, Pull<'a>>,
         context: &Context,
-        forwarded: Option<&'a ForwardedFilters>,
     ) -> Result<Self, Error> {
         let node = &parts.node;
         let forbidden = |text: String| Err(Error::new(Cause::Forbidden, text));
@@ -116,7 +112,7 @@ impl<'a> Target<'a> {
             );
             return Err(Error::new(Cause::InvalidArgument, text));
         };
-        let filter = PullFilter::of(parts, pull, context, forwarded).await?;
+        let filter = PullFilter::of(parts, pull, context).await?;
         if !group.consume_broadcast_enable
             && matches!(pull.filter, FilterSource::Subscription { .. })
             && parts.sessions.is_broadcasting(pull.group)

@@ -1,11 +1,9 @@
 //! Caches the consume queue units read from files most recently. A consumer of old messages asks for the next ones a
 //! moment later; thanks to read-ahead it is served without waiting for the disk again.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::VecDeque, sync::Arc};
 
+use parking_lot::Mutex;
 use raftmq_store::{
     StoreError,
     index::{IndexUnit, QueueIndex},
@@ -56,7 +54,7 @@ impl KeptUnits {
         if index.is_in_memory(queue, from) {
             return index.read(queue, from, units_max).map(Some);
         }
-        let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parts = self.parts.lock();
         let found = parts.iter().enumerate().rev().find_map(|(at, part)| {
             let units = part.get(queue, from, units_max)?;
             Some((at, units.to_vec()))
@@ -89,7 +87,7 @@ impl KeptUnits {
     }
 
     fn keep(&self, queue: u32, base: u64, units: Arc<[IndexUnit]>) {
-        let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parts = self.parts.lock();
         parts.retain(|part| (part.queue, part.base) != (queue, base));
         if parts.len() >= PARTS_MAX {
             parts.pop_front();
@@ -154,8 +152,8 @@ mod tests {
             kept.keep(queue, 0, [unit(0)].as_slice().into());
             kept.keep(queue, 0, [unit(1)].as_slice().into());
         }
-        assert_eq!(kept.parts.lock().unwrap().len(), PARTS_MAX);
-        let parts = kept.parts.lock().unwrap();
+        assert_eq!(kept.parts.lock().len(), PARTS_MAX);
+        let parts = kept.parts.lock();
         assert!(parts.iter().all(|part| part.queue > 0));
         drop(parts);
         // Queue 7 is in this index.

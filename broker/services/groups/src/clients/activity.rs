@@ -5,13 +5,9 @@
 
 mod spans;
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::time::Instant;
 
 pub use self::spans::Span;
@@ -54,7 +50,7 @@ impl Reader {
 type Shared = Arc<Mutex<Reader>>;
 
 fn lock(reader: &Shared) -> MutexGuard<'_, Reader> {
-    reader.lock().unwrap_or_else(PoisonError::into_inner)
+    reader.lock()
 }
 
 /// The recent pulls, pops and offset requests at this broker, by consumer group and topic.
@@ -86,13 +82,13 @@ impl Drop for Reading {
 
 impl ConsumerActivity {
     fn get(&self, group: &str, topic: &str) -> Option<Shared> {
-        let groups = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.0.read();
         groups.get(group)?.get(topic).cloned()
     }
 
     fn get_or_add(&self, group: &str, topic: &str) -> Shared {
         self.get(group, topic).unwrap_or_else(|| {
-            let mut groups = self.0.write().unwrap_or_else(PoisonError::into_inner);
+            let mut groups = self.0.write();
             if groups.len() >= GROUPS_MAX && !groups.contains_key(group) {
                 return Shared::default();
             }
@@ -150,14 +146,14 @@ impl ConsumerActivity {
 
     /// Like [`Self::reads`], for any topic.
     pub fn reads_any(&self, group: &str, way: Way, within: Duration) -> bool {
-        let groups = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.0.read();
         let mut topics = groups.get(group).into_iter().flat_map(BTreeMap::values);
         topics.any(|reader| lock(reader).reads(way, within))
     }
 
     /// Whether a group has pulled or popped within this time, or has lately read or committed an offset.
     pub fn is_active(&self, group: &str, within: Duration) -> bool {
-        let groups = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.0.read();
         let mut topics = groups.get(group).into_iter().flat_map(BTreeMap::values);
         topics.any(|reader| {
             let reader = lock(reader);
@@ -183,7 +179,7 @@ impl ConsumerActivity {
 
     /// Returns the topics that each group reads in this way, see [`Self::reads`].
     pub fn all(&self, way: Way, within: Duration) -> Vec<(String, Vec<String>)> {
-        let groups = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.0.read();
         let all = groups.iter().filter_map(|(group, topics)| {
             let read = topics
                 .iter()
@@ -204,7 +200,7 @@ impl ConsumerActivity {
                 || reader.reads(Way::Pull, KEPT_FOR)
                 || reader.reads(Way::Pop, KEPT_FOR)
         };
-        let mut groups = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.0.write();
         groups.retain(|_, topics| {
             topics.retain(|_, reader| is_kept(reader));
             !topics.is_empty()

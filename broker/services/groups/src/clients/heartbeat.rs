@@ -15,7 +15,7 @@ use raftmq_remoting::{
     body::{ConsumerData, HeartbeatData, SubscriptionData},
     name,
 };
-use raftmq_state::{ClaimChange, Command, level::LEVEL_DELIVERY};
+use raftmq_state::{ClaimChange, Command};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -151,7 +151,7 @@ impl ClientService {
             let is_on = consumer.message_model == "BROADCASTING"
                 && !self.sessions.has_clustering_member(group);
             let state = self.node.machine.state();
-            let may_be_stored = state.level() >= LEVEL_DELIVERY && state.group(group).is_some();
+            let may_be_stored = state.group(group).is_some();
             if may_be_stored && state.claims.is_broadcasting(group) != is_on {
                 let group = group.clone();
                 changes.push(Command::Claim(ClaimChange::Broadcast { group, is_on }));

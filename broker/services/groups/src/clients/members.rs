@@ -34,22 +34,18 @@ pub trait ClientPeers: Debug + Send + Sync {
     /// Returns `None` if the member is unreachable.
     fn filters<'a>(
         &'a self,
-        _member: u64,
-        _asked: &ListLocalFilters,
-        _deadline: Instant,
-    ) -> BoxFuture<'a, Option<LocalFilters>> {
-        Box::pin(std::future::ready(None))
-    }
+        member: u64,
+        asked: &ListLocalFilters,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Option<LocalFilters>>;
 
     /// Returns `None` if the member is unreachable.
     fn used_groups<'a>(
         &'a self,
-        _member: u64,
-        _asked: &FindUsedGroups,
-        _deadline: Instant,
-    ) -> BoxFuture<'a, Option<Vec<String>>> {
-        Box::pin(std::future::ready(None))
-    }
+        member: u64,
+        asked: &FindUsedGroups,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Option<Vec<String>>>;
 }
 
 /// Lists the client ids of a group, among which consumers divide the queues.

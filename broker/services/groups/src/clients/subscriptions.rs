@@ -13,17 +13,13 @@ use raftmq_remoting::{
     name,
     tags::{TagExpression, tags_code},
 };
-use raftmq_state::{Command, KeyValues, State, limits::KEY_VALUES_MAX};
+use raftmq_state::{Command, KeyValues, State};
 
 use super::{filters::Asker, session::Sessions};
 use crate::filter::Subscription;
 
-/// Feature level from which subscriptions are stored. An older leader would not keep them up to date.
-const LEVEL: u8 = 4;
 /// Namespace in the key-value table. A key is `GROUP@TOPIC`, and a value `VERSION TYPE EXPRESSION`.
 const NAMESPACE: &str = KeyValues::SUBSCRIPTIONS;
-/// Most stored subscriptions at the feature levels at which they take room from the other users of the table.
-const SHARED_MAX: usize = KEY_VALUES_MAX / 4;
 /// Longest value. Unit: bytes.
 const VALUE_BYTES_MAX: usize = 2048;
 /// Most changes for one heartbeat. The next one makes the others.
@@ -60,9 +56,6 @@ fn parse(value: &str) -> Option<(i64, &str, &str)> {
 /// Returns the commands that bring the log up to date with a heartbeat.
 pub(super) fn changes(node: &Node, sessions: &Sessions, data: &HeartbeatData) -> Vec<Command> {
     let mut commands = Vec::new();
-    if node.machine.level() < LEVEL {
-        return commands;
-    }
     for consumer in &data.consumer_data_set {
         let group = consumer.group_name.as_str();
         for said in &consumer.subscription_data_set {
@@ -87,7 +80,10 @@ pub(super) fn changes(node: &Node, sessions: &Sessions, data: &HeartbeatData) ->
                     namespace,
                     key,
                     value,
-                } if !has_room(&state, &key, &value, commands.len()) => {
+                } if !state
+                    .key_values
+                    .has_room(state.level(), NAMESPACE, &key, &value) =>
+                {
                     node.metrics.limit_reached("subscriptions");
                     commands.extend(known.map(|_| Command::DeleteKv { namespace, key }));
                 }
@@ -119,15 +115,6 @@ pub(super) fn changes_after_leaving(node: &Node, sessions: &Sessions) -> Vec<Com
         });
     }
     changes(node, sessions, &data)
-}
-
-/// Whether a subscription can be stored after `earlier` changes of the same heartbeat.
-fn has_room(state: &State, key: &str, value: &str, earlier: usize) -> bool {
-    let (table, level) = (&state.key_values, state.level());
-    let is_within_share = level >= KeyValues::SUBSCRIPTION_LIMITS_LEVEL
-        || table.count(NAMESPACE) + earlier < SHARED_MAX
-        || table.get(NAMESPACE, key).is_some();
-    is_within_share && table.has_room(level, NAMESPACE, key, value)
 }
 
 /// Whether the log has another filter than one that a heartbeat brings. A later one that a member at another broker still
@@ -230,7 +217,6 @@ fn delete(key: &str) -> Command {
 
 #[cfg(test)]
 mod tests {
-    use raftmq_node::testing::state_with;
 
     use super::*;
 
@@ -261,18 +247,5 @@ mod tests {
         let long = "A".repeat(VALUE_BYTES_MAX);
         assert_eq!(after(Some("5 TAG B"), 6, &long).unwrap(), "removed");
         assert_eq!(after(None, 6, &long), None);
-    }
-
-    #[test]
-    fn at_older_feature_levels_subscriptions_leave_room_for_other_keys() {
-        let put = |number: usize| Command::PutKv {
-            namespace: NAMESPACE.to_owned(),
-            key: format!("g{number}@T"),
-            value: String::new(),
-        };
-        let state = state_with(&Vec::from_iter((1..SHARED_MAX).map(put)));
-        assert!(has_room(&state, "new@T", "", 0));
-        assert!(!has_room(&state, "new@T", "", 1));
-        assert!(has_room(&state, "g1@T", "", 1));
     }
 }

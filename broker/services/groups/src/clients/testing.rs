@@ -118,4 +118,12 @@ impl ClientChannel for Idle {
     fn push_reply(&self, _: &ReplyMessage, _: Duration) -> BoxFuture<'_, Option<bool>> {
         Box::pin(ready(None))
     }
+
+    fn grpc_version(&self) -> Option<&str> {
+        None
+    }
+
+    fn is_relayed(&self) -> bool {
+        false
+    }
 }

@@ -1,10 +1,8 @@
 //! Cache of parsed SQL92 selectors.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_filter::{ParseError, Selector};
 
 /// Maximum number of cached selectors. A subscription has one. If more are in use, some are parsed again,
@@ -51,7 +49,7 @@ impl Selectors {
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

@@ -1,7 +1,6 @@
 //! The clock that expires the queue locks of orderly consumers.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// In each term it starts at the time of the newest lock and advances monotonically. So neither a
@@ -21,7 +20,7 @@ struct Beginning {
 impl LockClock {
     /// Returns the current time; `None` if the clock has not started in that term.
     pub(super) fn now_ms(&self, term: u64) -> Option<u64> {
-        let beginning = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let beginning = *self.0.lock();
         let begun = beginning.filter(|begun| begun.term == term)?;
         let passed = u64::try_from(begun.at.elapsed().as_millis()).unwrap_or(u64::MAX);
         Some(begun.time_ms.saturating_add(passed))
@@ -29,7 +28,7 @@ impl LockClock {
 
     /// Starts the clock at `time_ms`, unless it has started in that term.
     pub(super) fn begin(&self, term: u64, time_ms: u64) {
-        let mut beginning = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut beginning = self.0.lock();
         if beginning.is_none_or(|begun| begun.term != term) {
             let at = Instant::now();
             *beginning = Some(Beginning { term, at, time_ms });

@@ -22,13 +22,10 @@
 //! offset that a client has read. A slave whose master is unreachable cannot write to the log, and holds commits
 //! locally instead (`held.rs`).
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_node::{Node, error::Error};
 use raftmq_replica::machine::check_lock_order;
 use raftmq_state::{
@@ -40,7 +37,7 @@ use tokio::{
 };
 
 use super::{
-    epochs::{self, Epochs},
+    epochs::Epochs,
     held::HeldOffsets,
     moves::PendingMoves,
     stale::{GroupQueue, StaleOffsets},
@@ -266,7 +263,7 @@ pub struct OffsetCommits {
     /// Notified when a caller waits, to end the gathering early.
     urgent: Notify,
     ended: watch::Sender<Round>,
-    pub(crate) moves: Arc<PendingMoves>,
+    pub moves: PendingMoves,
     pub(super) held: HeldOffsets,
     pub epochs: Epochs,
     pub stale: StaleOffsets,
@@ -276,20 +273,15 @@ pub struct OffsetCommits {
 }
 
 impl OffsetCommits {
-    /// Returns the pending moves, which make commits void. Those of resets are among them.
-    pub fn resets(&self) -> &Arc<PendingMoves> {
-        &self.moves
-    }
-
     fn gathered(&self) -> MutexGuard<'_, Gathered> {
         check_lock_order();
-        self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
+        self.gathered.lock()
     }
 
     /// Whether a commit contradicts a pending move.
     pub(super) fn contradicts_move(&self, node: &Node, commit: &Commit<'_>) -> bool {
         let pending = self.moves.get(node, commit.queue());
-        pending.is_some_and(|pending| !pending.to.allows(commit.offset))
+        pending.is_some_and(|pending| !pending.allows(commit.offset))
     }
 
     /// Every commit of a client begins here. Returns its outcome, or `None` if it is to be written to the log.
@@ -300,11 +292,7 @@ impl OffsetCommits {
         if !node.has_lost_master() {
             return Ok(None);
         }
-        if node.machine.level() < epochs::LEVEL {
-            return Err(Error::master_away(
-                "it holds offsets only from feature level 4 on",
-            ));
-        }
+        node.require_floor()?;
         self.held.add(&node.machine.state(), commit)?;
         Ok(Some(Committed::Held))
     }
@@ -319,7 +307,7 @@ impl OffsetCommits {
     ) -> Result<Committed, Error> {
         if !is_from_consumer
             && let Some(pending) = self.moves.stored(node, commit.queue())
-            && pending.to.kind.yields_to_tools()
+            && pending.kind.yields_to_tools()
             && node.is_serving()
         {
             self.moves.end(node, commit.queue(), pending).await?;
@@ -418,7 +406,7 @@ impl OffsetCommits {
                 commits.retain(|commit| {
                     let queue = (&*commit.group, &*commit.topic, commit.queue_id);
                     let pending = self.moves.stored(node, queue);
-                    pending.is_none_or(|pending| pending.to.allows(commit.offset))
+                    pending.is_none_or(|pending| pending.allows(commit.offset))
                 });
                 command_of(&node.machine.state(), commits)
             });

@@ -9,8 +9,6 @@ use raftmq_remoting::tags::tags_code;
 use raftmq_state::{Command, State};
 use tokio::sync::{RwLock, RwLockWriteGuard};
 
-/// The feature level from which leaders keep epochs, and adopt held offsets.
-pub(super) const LEVEL: u8 = 4;
 const NAMESPACE: &str = "offset-epochs";
 const KEYS: i64 = 251;
 
@@ -21,7 +19,7 @@ pub struct Epochs(RwLock<()>);
 impl Epochs {
     /// Makes void what slaves hold for a group. Call it before the offsets are changed.
     pub async fn advance(&self, node: &Node, group: &str) -> Result<(), Error> {
-        if node.machine.level() < LEVEL || node.config().enable_dledger_commit_log {
+        if node.config().enable_dledger_commit_log {
             return Ok(());
         }
         let _changing = self.0.read().await;

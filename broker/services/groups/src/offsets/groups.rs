@@ -105,6 +105,7 @@ impl OffsetService {
         &self,
         request: Authorized<'_, QueryOffset<'_>>,
     ) -> Result<Option<u64>, Error> {
+        self.node.require_floor()?;
         let (group, topic) = (request.group, request.topic);
         let Ok(queue_id) = u32::try_from(request.queue_id) else {
             return Ok(None);
@@ -143,7 +144,7 @@ impl OffsetService {
             return Ok(committed);
         }
         let pending = self.commits.moves.get(&self.node, (group, topic, queue_id));
-        if pending.is_some_and(|pending| pending.to.kind == MoveKind::Deletion) {
+        if pending.is_some_and(|pending| pending.kind == MoveKind::Deletion) {
             return Ok(Some(0));
         }
         let Some((owed, oldest)) = self.starts.begin_of(group, topic, queue).await? else {

@@ -11,7 +11,7 @@ use raftmq_state::{Command, OffsetCommit};
 use raftmq_store::Disk;
 use tokio::time::{Instant, sleep};
 
-use super::{HeldOffset, OffsetService, epochs};
+use super::{HeldOffset, OffsetService};
 
 /// Interval between looks for a master, while offsets are held.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -62,7 +62,7 @@ impl OffsetService {
 
     /// Hands over all held offsets, unless there is no master or it fails to answer.
     pub(super) async fn hand_over(&self) {
-        while self.node.consensus.hears_leader() && self.node.machine.level() >= epochs::LEVEL {
+        while self.node.consensus.hears_leader() {
             let some = self.commits.held.first(OFFSETS_AT_A_TIME);
             if some.is_empty() || !self.offer(some.clone()).await {
                 return;
@@ -85,7 +85,7 @@ impl OffsetService {
             .map(|(id, _)| *id);
         let deadline = Instant::now() + MASTER_TIMEOUT;
         match master {
-            Some(master) => self.mover.peers.hand_over(master, &offsets, deadline).await,
+            Some(master) => self.peers.hand_over(master, &offsets, deadline).await,
             None => self.commit_held(offsets).await.is_ok(),
         }
     }

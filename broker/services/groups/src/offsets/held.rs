@@ -4,11 +4,9 @@
 //! A held offset that is dropped makes a consumer get messages twice; one that is wrongly kept makes it skip some. So
 //! each names what it was based on, and counts only where all of that still holds.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_node::error::Error;
 use raftmq_state::{CommitMode, Reject, State};
 use raftmq_store::{StoreError, index::QueueIndex};
@@ -146,7 +144,7 @@ pub(super) struct HeldOffsets {
 
 impl HeldOffsets {
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     fn note_change(&self) {

@@ -37,7 +37,7 @@ pub use self::{
     hand_over::AdoptOffsets,
     held::HeldOffset,
     queues::{Boundary, GetEarliestTime, GetMaxOffset, GetMinOffset, SearchOffset},
-    reset::{AnnounceReset, ResetOffsets, broadcasts},
+    reset::{ResetOffsets, broadcasts},
     skipped::{DescribeFilters, ReplaySkipped, is_replayable, is_reported},
     starts::{ForgetName, ListNames},
     table::{ListOffsets, OffsetRow, OffsetTable},
@@ -47,14 +47,6 @@ use crate::clients::{ClientService, session::Sessions};
 
 /// What [`OffsetService`] asks of other members.
 pub trait OffsetPeers: Debug + Send + Sync {
-    /// A member that is unreachable or runs an older release misses the announcement.
-    fn announce_reset(
-        &self,
-        member: u64,
-        reset: &AnnounceReset<'_>,
-        deadline: Instant,
-    ) -> BoxFuture<'_, ()>;
-
     /// Asks [`AdoptOffsets`]. Returns whether the master has decided on all of them.
     fn hand_over(
         &self,
@@ -73,6 +65,7 @@ pub struct OffsetService {
     sessions: Arc<Sessions>,
     mover: Arc<Mover>,
     starts: Arc<Starts>,
+    peers: Arc<dyn OffsetPeers>,
     /// The version of the held offsets that their file has. Locked while the file is written.
     saved: Mutex<u64>,
 }
@@ -83,6 +76,7 @@ impl OffsetService {
         clients: Arc<ClientService>,
         sessions: Arc<Sessions>,
         starts: Arc<Starts>,
+        peers: Arc<dyn OffsetPeers>,
     ) -> Self {
         Self {
             node: Arc::clone(&mover.node),
@@ -91,6 +85,7 @@ impl OffsetService {
             sessions,
             mover,
             starts,
+            peers,
             saved: Mutex::default(),
         }
     }

@@ -8,7 +8,7 @@
 //!   the consumer pulls from the target, commits of any other offset are dropped.
 //! - A pop consumer has no position of its own: each pop begins at the committed offset. So the next pop begins at the
 //!   target, and the first pop that takes a message from the queue ends the move. Messages that were popped earlier
-//!   and not acknowledged are still retried, unless all queues are reset to their ends at feature level 18 or higher.
+//!   and not acknowledged are still retried, unless all queues are reset to their ends.
 //! - A stopped consumer group queries the committed offset when it starts, and its first pull or pop ends the move. The
 //!   move is stored even if no consumer is known (as `MoveKind::OfflineReset`), because after a broker restart or a
 //!   lost connection, running consumers pull before their next heartbeat. The move of a reset does not expire, but
@@ -16,9 +16,8 @@
 //! - A broadcasting consumer group keeps its offsets in the clients. Nothing is committed: the connected consumers are
 //!   notified, and the reset fails if none is connected.
 //!
-//! The committed offsets are in the log, and from feature level 15 on so are the moves. A reset that has succeeded
-//! then survives a failover; below that level, a running pull consumer can undo it at a new leader. The two writes are
-//! not atomic: after a failure between them, pull consumers follow the move but pop consumers do not, so a reset that
+//! The committed offsets and the moves are in the log, so a reset that has succeeded survives a failover. The two writes
+//! are not atomic: after a failure between them, pull consumers follow the move but pop consumers do not, so a reset that
 //! has failed must be repeated.
 //!
 //! A reset also invalidates the offsets that a slave holds for the consumer group (`epochs.rs`). If another broker name
@@ -39,7 +38,7 @@ use raftmq_node::{
     lookup,
 };
 use raftmq_remoting::{body::MessageQueue, code::version};
-use raftmq_state::{MoveKind, Unfinished, level::LEVEL_RECEIPTS};
+use raftmq_state::{MoveKind, Unfinished};
 
 use super::{OffsetService, mover::queue_offsets};
 use crate::clients::session::Sessions;
@@ -65,21 +64,6 @@ impl Operation for ResetOffsets<'_> {
             Permission::group(Action::Update, self.group),
             Permission::topic(Action::Update, self.topic),
         ]
-    }
-}
-
-/// The leader of `term` tells another member of a move that is not in the log, for the consumers that pull from there.
-#[derive(Debug)]
-pub struct AnnounceReset<'a> {
-    pub group: &'a str,
-    pub topic: &'a str,
-    pub term: u64,
-    pub offsets: &'a [(MessageQueue, i64)],
-}
-
-impl Operation for AnnounceReset<'_> {
-    fn permissions(&self) -> impl IntoIterator<Item = Permission<'_>> {
-        [Permission::cluster(Action::Replicate)]
     }
 }
 
@@ -159,7 +143,7 @@ impl OffsetService {
             self.mover.clear((group, topic), targets).await?;
         }
         let is_skip = request.queue_id.is_none() && request.timestamp_ms.is_none();
-        match is_skip && self.node.machine.level() >= LEVEL_RECEIPTS {
+        match is_skip {
             true => self.mover.skip((group, topic), targets).await?,
             false => self.mover.set((group, topic), targets).await?,
         }
@@ -199,12 +183,7 @@ impl OffsetService {
     pub fn discarded_by_skip(&self, group: &str, topic: &str) -> Option<Unfinished> {
         let state = self.node.machine.state();
         let unfinished = state.unfinished(group, topic);
-        (state.level() >= LEVEL_RECEIPTS && unfinished != Unfinished::default())
-            .then_some(unfinished)
-    }
-
-    pub fn announce_reset(&self, request: Authorized<'_, AnnounceReset<'_>>) {
-        self.mover.hear(&request);
+        (unfinished != Unfinished::default()).then_some(unfinished)
     }
 
     /// Returns the new offset of each queue. Reads the log for a reset by time.

@@ -27,12 +27,9 @@
 
 mod connections;
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_node::{Node, error::Error, lookup};
 use raftmq_replica::{lag, raft::has_ancestor};
 
@@ -81,7 +78,7 @@ pub fn may_be_stale(node: &Node, queue: GroupQueue<'_>, commits: impl FnOnce() -
 impl StaleOffsets {
     fn seen(&self, node: &Node) -> MutexGuard<'_, Seen> {
         let term = node.consensus.role_now().term;
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.0.lock();
         if seen.0 != term {
             *seen = (term, BTreeMap::new());
         }

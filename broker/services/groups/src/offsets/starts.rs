@@ -8,7 +8,7 @@
 //! name. Every message stored since the start is part of the group's backlog (in identifiers, the group is "owed" the
 //! message). The backlog of a queue begins at the earliest of:
 //!
-//! - the log address of the local start, which the state machine records from feature level 9 (`LEVEL_DELIVERY`) on;
+//! - the log address of the local start, which the state machine records;
 //! - the start under other broker names. The leader copies these starts into its log every 30 s (`starts/adoption.rs`).
 //!   Without such a copy, the other broker names are asked at once, and their answers are cached for 3 s
 //!   (`ANSWER_TTL`). Starts are sent as ages, because the clocks of broker names may differ;
@@ -37,13 +37,10 @@ mod plan;
 mod roster;
 mod users;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::{join, join_all};
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_node::{
     Node,
     access::Authorized,
@@ -55,7 +52,6 @@ use raftmq_node::{
     },
 };
 use raftmq_replica::lag;
-use raftmq_state::level::LEVEL_DELIVERY;
 use tokio::{
     sync::{Notify, OnceCell},
     time::Instant,
@@ -149,7 +145,7 @@ impl Starts {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Returns the first offset of a consumer group's backlog in the queue with this internal number; `None` if the
@@ -171,9 +167,6 @@ impl Starts {
         queue: u32,
     ) -> Result<(Option<u64>, Option<u64>), Error> {
         let node = &self.node;
-        if node.machine.level() < LEVEL_DELIVERY {
-            return Ok((None, None));
-        }
         if let Some(first) = self.first_of_lane(group, topic, queue).await? {
             return Ok((Some(first), None));
         }

@@ -13,7 +13,6 @@ use raftmq_node::{
         time::{PeerClock, agree},
     },
 };
-use raftmq_state::level::LEVEL_CLOCKS;
 use raftmq_store::{ClockStep, Disk};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -174,7 +173,7 @@ pub(super) fn witnesses(node: &Node) -> Vec<u64> {
         let has_folder = member.incarnation.is_empty() || member.incarnation == status.incarnation;
         member.id == status.node_id && has_folder
     });
-    match is_member && node.machine.level() >= LEVEL_CLOCKS {
+    match is_member {
         true => node.other_members(),
         false => Vec::new(),
     }

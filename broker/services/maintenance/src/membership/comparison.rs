@@ -16,7 +16,7 @@ use raftmq_node::{
     local::{findings::Finding, members::ask_each},
 };
 use raftmq_remoting::message::MessageView;
-use raftmq_state::{level::LEVEL_DELIVERY, visit_records};
+use raftmq_state::visit_records;
 use raftmq_store::{CommitLog, Disk, EntryKind, begin_to_discard_log};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -128,9 +128,6 @@ pub(super) async fn run(
     loop {
         sleep(node.until_tick(pause)).await;
         pause = SHORT_INTERVAL;
-        if node.machine.level() < LEVEL_DELIVERY {
-            continue;
-        }
         let members = witnesses(node);
         let answers = ask_each(&members, |member| this.relation(member)).await;
         let Some(index) = Comparison::first_difference(&answers.heard) else {

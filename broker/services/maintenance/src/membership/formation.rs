@@ -46,8 +46,8 @@ pub(super) async fn save(node: Arc<Node>, root: PathBuf, disk: Arc<dyn Disk>) {
 pub async fn write(node: &Node) {
     // The same id for all attempts: the first may be committed although its outcome is unknown.
     let own = random_id();
-    // Read the term first: a node that serves in it has applied all entries of earlier terms.
-    while let Some(term) = node.serving_term() {
+    // Read the term first: a node that leads in it has applied all entries of earlier terms.
+    while let Some(term) = node.leading_term() {
         if node.machine.state().formation().is_some() {
             return;
         }

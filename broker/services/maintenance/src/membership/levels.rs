@@ -5,15 +5,21 @@
 //! error that names the level. To keep a downgrade possible, set `raftFeatureLevelMax`.
 //!
 //! A new group has nothing to go back to. It starts at the level of the members that run, before it is ready.
+//!
+//! No broker serves below [`LEVEL_FLOOR`], so a leader raises old data to that level at once. It waits for no member: one
+//! that does not support the floor is refused anyway. Nor does it ask whether the disk is full, or such data would never open.
 
 use std::{sync::Arc, time::Duration};
 
+use raftmq_host::process::end_process;
 use raftmq_node::Node;
 use raftmq_state::{
     Command,
-    level::{LEVEL_MAX, LEVEL_MIN},
+    level::{LEVEL_FLOOR, LEVEL_MAX, LEVEL_MIN},
 };
 use tokio::time::sleep;
+
+use super::formation;
 
 /// Interval between checks while members may support a higher level.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,8 +29,13 @@ const REST_INTERVAL: Duration = Duration::from_secs(2);
 /// Raises the level for as long as the process runs. Idle while this node does not lead.
 pub(super) async fn run(node: Arc<Node>) {
     loop {
-        node.until_serving().await;
+        // An error means that the process is stopping.
+        let _ = node.consensus.role().wait_for(|role| role.leading).await;
         let level = node.machine.level();
+        if level < LEVEL_FLOOR {
+            reach_floor(&node).await;
+            continue;
+        }
         let wanted = node.config().raft.feature_level_max.min(LEVEL_MAX);
         if level >= wanted {
             sleep(node.until_tick(REST_INTERVAL)).await;
@@ -39,15 +50,48 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Gives a new group its first level. Returns when that is done, or this node no longer leads.
-pub async fn set_initial(node: &Node) {
-    while node.is_serving() && node.machine.is_new() {
-        let wanted = node.config().raft.feature_level_max;
-        match next_level(LEVEL_MIN, wanted, Some(node.consensus.connected_level())) {
-            Some(level) => raise(node, level).await,
-            None => return,
+/// Makes one attempt to give a new group its first level, or to bring old data to the floor.
+async fn reach_floor(node: &Node) {
+    let allowed = node.config().raft.feature_level_max;
+    if node.machine.is_new() {
+        formation::write(node).await;
+    }
+    // The term is read first: a node that leads in it has applied all entries of earlier terms.
+    let Some(term) = node.leading_term() else {
+        return sleep(CHECK_INTERVAL).await;
+    };
+    let level = if node.machine.is_new() {
+        allowed
+            .min(node.consensus.connected_level())
+            .max(LEVEL_FLOOR)
+    } else if let Some(reason) = held_below_floor(node.machine.level(), allowed) {
+        // The start has checked the data folder, so this data has come from another member.
+        tracing::error!("{reason}");
+        end_process("raftFeatureLevelMax holds the data below the floor");
+        return sleep(REST_INTERVAL).await;
+    } else {
+        LEVEL_FLOOR
+    };
+    let command = Command::RaiseLevel { level }.encode();
+    match node.proposer.propose_in_term(command, term).await {
+        Ok(_) => tracing::info!(level, "feature level raised"),
+        Err(error) => {
+            tracing::warn!(level, %error, "failed to raise the feature level");
+            sleep(CHECK_INTERVAL).await;
         }
     }
+}
+
+/// Returns why a broker must not go on, if `raftFeatureLevelMax` is `allowed` and its data has `level`. A raise cannot be
+/// undone, so the key is not overruled.
+pub fn held_below_floor(level: u8, allowed: u8) -> Option<String> {
+    (level.max(allowed) < LEVEL_FLOOR).then(|| {
+        format!(
+            "raftFeatureLevelMax={allowed} holds the data at feature level {level}, and this release serves only from level \
+             {LEVEL_FLOOR} on. Remove the key, or set it to {LEVEL_FLOOR} or more; releases before 0.5.0 then no longer \
+             open the data"
+        )
+    })
 }
 
 async fn raise(node: &Node, level: u8) {
@@ -87,6 +131,13 @@ mod tests {
         assert_eq!(next_level(1, 2, Some(1)), None);
         assert_eq!(next_level(1, 2, None), None, "a member is away");
         assert_eq!(next_level(2, 1, Some(2)), None, "it never falls");
+    }
+
+    #[test]
+    fn only_data_below_the_floor_is_held_there() {
+        assert!(held_below_floor(17, 17).unwrap().contains("Remove the key"));
+        assert_eq!(held_below_floor(6, 18), None);
+        assert_eq!(held_below_floor(18, 6), None);
     }
 
     #[test]

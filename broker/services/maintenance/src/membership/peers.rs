@@ -25,19 +25,15 @@ pub trait MemberPeers: Debug + Send + Sync {
     fn condition(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<Condition>>;
 
     /// Returns the time at a member; `None` if it does not tell in time.
-    fn clock(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<ClockReading>> {
-        Box::pin(std::future::ready(None))
-    }
+    fn clock(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<ClockReading>>;
 
     /// Returns a digest of a member's log; `None` if it does not tell in time.
     fn digest(
         &self,
-        _member: u64,
-        _asked: ReadDigest,
-        _deadline: Instant,
-    ) -> BoxFuture<'_, Option<LogDigest>> {
-        Box::pin(std::future::ready(None))
-    }
+        member: u64,
+        asked: ReadDigest,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Option<LogDigest>>;
 
     /// Asks a master to take this slave in. `None` if its release does not know the question.
     fn join<'a>(

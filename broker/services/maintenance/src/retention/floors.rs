@@ -15,7 +15,6 @@ use raftmq_replica::lag;
 use raftmq_state::{
     Command,
     kept::{Keep, QueueName},
-    level::LEVEL_RETENTION,
     retention::{FOREVER, Retention},
 };
 use raftmq_store::StoreError;
@@ -93,7 +92,6 @@ impl StorageService {
                 format!("{topic} is a topic of the broker itself"),
             ));
         }
-        node.require_level(LEVEL_RETENTION, "purging a topic needs")?;
         refuse_owed_retries(&node.machine.state(), topic)?;
         let topic_queues = TopicQueues::of(&node.machine.state(), topic);
         let topic_queues = topic_queues.ok_or_else(|| {
@@ -177,7 +175,7 @@ pub(super) async fn run(node: Arc<Node>) {
     loop {
         node.until_serving().await;
         sleep(node.until_tick(INTERVAL)).await;
-        if !node.is_serving() || node.machine.level() < LEVEL_RETENTION {
+        if !node.is_serving() {
             continue;
         }
         for done in [expire(&node).await, forget_purged_packs(&node).await] {

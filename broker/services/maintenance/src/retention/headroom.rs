@@ -13,8 +13,7 @@
 //!
 //! No early copy is made if it would free too little, if `trim.rs` would cut the backlog anyway (`is_worth_copying`), or
 //! if it does not fit any more. Sends must then reach `diskSpaceCleanForciblyRatio`, where the backlog is cut, so they
-//! leave only as much of the headroom as lies above it. The headroom is 0 if `cleanFileForciblyEnable` is false, or
-//! below feature level 12 (`LEVEL_RETENTION`).
+//! leave only as much of the headroom as lies above it. The headroom is 0 if `cleanFileForciblyEnable` is false.
 //!
 //! A task of its own recomputes the headroom every 10 s (`INTERVAL`), every 1 s while a copy is due
 //! (`INTERVAL_WHILE_DUE`), and when the free space has changed by 1/4 of the margin (`MARGIN_PART`). The task also sets
@@ -31,7 +30,7 @@ use std::{
 use raftmq_node::{Node, error::Error, local::findings::Finding};
 use raftmq_produce::timers::Upcoming;
 use raftmq_replica::{checkpoint::RollPoint, disk_guard::room};
-use raftmq_state::{kept::PackedMessage, level::LEVEL_RETENTION};
+use raftmq_state::kept::PackedMessage;
 use raftmq_store::{CommitLog, DiskSpace, HEADER_BYTES, PAYLOAD_BYTES_MAX, StoreError};
 use tokio::{
     sync::Mutex,
@@ -179,7 +178,7 @@ impl Headroom {
         };
         let rolls = node.consensus.checkpoints().rolls();
         let has_rolls = purges(log.min_physical(), &rolls).next().is_some();
-        if !has_rolls || !retention.clean_forcibly || node.machine.level() < LEVEL_RETENTION {
+        if !has_rolls || !retention.clean_forcibly {
             return Ok(outlook);
         }
         let is_short =

@@ -25,7 +25,6 @@ use raftmq_node::{
 };
 use raftmq_produce::timers::Upcoming;
 use raftmq_replica::raft::ChangeError;
-use raftmq_state::level::LEVEL_RETENTION;
 use raftmq_telemetry::{
     health::{node_name, node_names},
     status::RaftStatus,
@@ -108,7 +107,7 @@ impl LastCopies {
 
     async fn lacks(&self) -> Result<Vec<Lack>, Error> {
         let machine = &self.node.machine;
-        if machine.log().min_physical() == 0 || machine.level() < LEVEL_RETENTION {
+        if machine.log().min_physical() == 0 {
             return Ok(Vec::new());
         }
         let expiry = Expiry::forecast(&self.node);
@@ -203,11 +202,7 @@ impl LastCopies {
         let voters = status.voters.iter().map(|voter| voter.id);
         let leaving = Vec::from_iter(voters.filter(|id| !staying.contains(id)));
         let has_all = own_start == 0 && staying.contains(&own);
-        if leaving.is_empty()
-            || staying.is_empty()
-            || has_all
-            || node.machine.level() < LEVEL_RETENTION
-        {
+        if leaving.is_empty() || staying.is_empty() || has_all {
             return Ok(());
         }
         if !node.is_serving() {

@@ -19,8 +19,7 @@
 //!
 //! A full disk never deletes a message within its topic's `retention.time`, and with `cleanFileForciblyEnable=false`
 //! no unexpired message at all. If such messages fill the log, sends stay refused until they expire or an administrator
-//! acts. Copies, and so `retention.time`, need feature level 12 (`raftmq_state::level`), which a new cluster has. Below
-//! that level, a disk above 85 % loses its oldest segment, consumed or not.
+//! acts.
 //!
 //! Whatever the disk usage, the leader deletes messages beyond a topic's `retention.time` or `retention.bytes`, or at
 //! an administrator's request, by raising the first readable offset of their queues, the floor (`floors.rs`). A damaged

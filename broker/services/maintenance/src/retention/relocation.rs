@@ -14,7 +14,6 @@ use std::{sync::Arc, time::Duration};
 use raftmq_node::{Node, error::Error};
 use raftmq_produce::timers::Upcoming;
 use raftmq_replica::checkpoint::RollPoint;
-use raftmq_state::level::LEVEL_RETENTION;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -68,9 +67,6 @@ impl Relocator {
         rolls: &[RollPoint],
         pressure: Pressure,
     ) -> Option<RollPoint> {
-        if self.node.machine.level() < LEVEL_RETENTION {
-            return rolls.last().copied();
-        }
         if !self.has_replayed().await {
             return None;
         }

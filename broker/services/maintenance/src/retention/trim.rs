@@ -7,10 +7,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use raftmq_node::{Node, error::Error, local::findings::Finding};
 use raftmq_produce::timers::Upcoming;
-use raftmq_state::{
-    kept::{PackedMessage, QueueName},
-    level::LEVEL_RETENTION,
-};
+use raftmq_state::kept::{PackedMessage, QueueName};
 use raftmq_store::{
     StoreError,
     index::{IndexUnit, QueueIndex},
@@ -52,9 +49,7 @@ pub(super) async fn run(node: Arc<Node>, timers: Arc<Upcoming>) {
 }
 
 fn may_delete(node: &Node) -> bool {
-    node.is_serving()
-        && node.config().retention.clean_forcibly
-        && node.machine.level() >= LEVEL_RETENTION
+    node.is_serving() && node.config().retention.clean_forcibly
 }
 
 async fn trim(node: &Arc<Node>, timers: &Arc<Upcoming>) -> Result<(), Error> {

@@ -10,7 +10,6 @@ use raftmq_node::{
     error::{Cause, Error},
 };
 use raftmq_produce::timers::Upcoming;
-use raftmq_state::level::LEVEL_RETENTION;
 use raftmq_telemetry::health::node_names;
 
 use super::{
@@ -27,7 +26,7 @@ pub(crate) async fn check_room(
     timers: &Arc<Upcoming>,
     voters: &BTreeSet<u64>,
 ) -> Result<(), Error> {
-    if !node.is_serving() || node.machine.level() < LEVEL_RETENTION {
+    if !node.is_serving() {
         return Ok(());
     }
     let (present, _) = node.consensus.members();

@@ -7,14 +7,14 @@ mod follow;
 mod rules;
 
 use std::sync::{
-    Arc, Mutex, PoisonError,
+    Arc,
     atomic::{AtomicBool, Ordering},
 };
 
 use arc_swap::{ArcSwap, Guard};
+use parking_lot::Mutex;
 use raftmq_auth::{Credentials, Secret};
 use raftmq_config::AuthMode;
-use raftmq_state::UserTable;
 use raftmq_telemetry::audit::{AuditLog, Event, Verdict};
 use tokio::sync::watch;
 
@@ -155,7 +155,7 @@ impl AuthService {
                 .is_some_and(|own| own.access_key == name)
     }
 
-    /// Fails while this member may not know of a revocation, or its group cannot have users.
+    /// Fails while this member may not know of a revocation.
     pub fn check_ready(&self) -> Result<(), Error> {
         if !self.has_caught_up() || self.node.awaits_catalog() {
             let why = match self.node.consensus.status().borrow().leader_id.is_some() {
@@ -167,21 +167,7 @@ impl AuthService {
             );
             return Err(Error::new(Cause::NotReady, text));
         }
-        self.check_level()
-    }
-
-    pub fn check_level(&self) -> Result<(), Error> {
-        match self.node.machine.level() {
-            UserTable::LEVEL.. => Ok(()),
-            level => Err(Error::new(
-                Cause::NotReady,
-                format!(
-                    "users need feature level {}, and this group has {level}: upgrade and start all members, and check \
-                 raftFeatureLevelMax",
-                    UserTable::LEVEL
-                ),
-            )),
-        }
+        Ok(())
     }
 
     /// Whether this member has been up to date at some time since its start.
@@ -204,7 +190,7 @@ impl AuthService {
     }
 
     fn update_directory(&self) {
-        let _one = self.updating.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.updating.lock();
         let table = self.node.machine.users().borrow().clone();
         let (present, accounts) = (self.directory.load(), self.node.config().auth.accounts());
         if present.revision != table.revision() || !Arc::ptr_eq(&present.accounts, &accounts) {

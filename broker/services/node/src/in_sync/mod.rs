@@ -187,8 +187,9 @@ impl Wanted {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Mutex, atomic::AtomicUsize};
+    use std::sync::atomic::AtomicUsize;
 
+    use parking_lot::Mutex;
     use proptest::prelude::*;
     use raftmq_replica::proposer::{Applied, SubmitError};
     use raftmq_state::Reply;
@@ -287,14 +288,14 @@ mod tests {
                     0 | 1 => {
                         // Acknowledged progress never goes back.
                         matched[step] = matched[step].max(Some(entry));
-                        *truth.lock().unwrap() = matched;
+                        *truth.lock() = matched;
                         in_sync.advance(&replicas(&matched));
                     }
                     _ => {
                         sent += 1;
                         let (truth, count) = (Arc::clone(&truth), answers.count());
                         let done = move |is_in_sync: bool| {
-                            let have = truth.lock().unwrap().iter().filter(|has| **has >= Some(entry)).count();
+                            let have = truth.lock().iter().filter(|has| **has >= Some(entry)).count();
                             assert_eq!(is_in_sync, 1 + have >= brokers);
                             count(is_in_sync);
                         };

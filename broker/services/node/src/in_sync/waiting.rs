@@ -1,11 +1,8 @@
 //! Sends waiting for slaves, and the replication progress of these.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError, atomic::AtomicU32},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::atomic::AtomicU32, time::Duration};
 
+use parking_lot::Mutex;
 use raftmq_replica::raft::Replica;
 use tokio::{
     sync::Notify,
@@ -98,7 +95,7 @@ impl std::fmt::Debug for InSync {
 
 impl InSync {
     fn with<T>(&self, work: impl FnOnce(&mut Progress) -> T) -> T {
-        work(&mut self.progress.lock().unwrap_or_else(PoisonError::into_inner))
+        work(&mut self.progress.lock())
     }
 
     /// Calls `done` once `brokers` brokers have the entry, or the deadline has passed.

@@ -7,8 +7,6 @@
 
 use std::{fmt::Debug, sync::Arc, time::Duration};
 
-use raftmq_replica::raft::ForwardError;
-use raftmq_state::level::LEVEL_RETENTION;
 use raftmq_telemetry::status::RaftStatus;
 use tokio::time::{Instant, sleep};
 
@@ -204,8 +202,6 @@ async fn ask(
         .await
     {
         Ok(offset) => offset,
-        // The followers of early releases do not tell. One of a later release that answers so is starting.
-        Err(ForwardError::NotLeader) if node.machine.level() < LEVEL_RETENTION => Some(u64::MAX),
         Err(_) => {
             let since = node
                 .peer_logs

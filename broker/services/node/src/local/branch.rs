@@ -1,7 +1,8 @@
 //! Where this group has left the history of another one, for as long as that point is in its log.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::MutexGuard;
 use raftmq_replica::{
     branch::{Branch, branches},
     raft::{is_recovered, is_restored},
@@ -14,7 +15,7 @@ pub(super) type KnownBranch = Option<(String, Option<Branch>)>;
 
 impl Node {
     fn known_branch(&self) -> MutexGuard<'_, KnownBranch> {
-        self.branch.lock().unwrap_or_else(PoisonError::into_inner)
+        self.branch.lock()
     }
 
     /// Returns false if [`Self::branch`] certainly finds none. Cheap enough for every pull.

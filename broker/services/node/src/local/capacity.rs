@@ -2,8 +2,7 @@
 //!
 //! After a purge or a snapshot, the log is shorter before its space is free. So other members are told the recent peak.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use raftmq_replica::disk_guard::room;
 use raftmq_store::CommitLog;
 
@@ -26,7 +25,7 @@ impl PeakCapacity {
     /// A peak must show twice in a row. A single measurement may count space as both free and preallocated, and with too
     /// high a peak, a backlog would be neither cut nor copied.
     pub(crate) fn note(&self, bytes: u64, uptime_ms: u64) -> u64 {
-        let mut peaks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peaks = self.0.lock();
         let (period, [present, former, last]) = &mut *peaks;
         if uptime_ms / PERIOD_MS > *period {
             (*period, *former, *present) = (uptime_ms / PERIOD_MS, *present, 0);
@@ -37,7 +36,7 @@ impl PeakCapacity {
 
     /// Returns the peak, if the capacity is this now.
     pub(crate) fn with(&self, bytes: u64) -> u64 {
-        let (_, [present, former, _]) = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (_, [present, former, _]) = *self.0.lock();
         bytes.max(present).max(former)
     }
 }

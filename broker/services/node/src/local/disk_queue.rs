@@ -15,6 +15,7 @@ use tokio::{
 const COLD_READS_MAX: usize = 64;
 /// Concurrent reads of records for consumers. A backlog in many queues keeps all of them running, and each takes as much
 /// of the processor as a thread that serves sends.
+/// With 64, sends lose a quarter of their rate, and the backlog is read hardly faster.
 const BACKLOG_READS_MAX: usize = 16;
 /// Timeout for a read. Clients give up a pull after 10 s.
 const COLD_READ_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,8 +1,9 @@
 //! The configuration of a running broker. Some keys can change while it runs.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
+use parking_lot::Mutex;
 use raftmq_config::{BrokerConfig, ChangeError, Properties};
 use raftmq_host::clock::Clock;
 use tokio::sync::watch;
@@ -65,7 +66,7 @@ impl LiveConfig {
         &self,
         change: impl FnOnce(&BrokerConfig) -> Result<Option<BrokerConfig>, E>,
     ) -> Result<(), E> {
-        let mut shared = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.changing.lock();
         let current = self.current.load_full();
         let own = shared.as_ref().map_or(&*current, |shared| &shared.own);
         if let Some(mut changed) = change(own)? {
@@ -81,7 +82,7 @@ impl LiveConfig {
 
     /// Lets these quotas take the place of the broker's own. May block like [`Self::change`].
     pub fn share(&self, quotas: Properties) -> Result<(), ChangeError> {
-        let mut shared = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.changing.lock();
         let own = shared.as_ref().map(|shared| shared.own.clone());
         let own = own.unwrap_or_else(|| BrokerConfig::clone(&self.current()));
         self.replace(own.with_quotas(&quotas)?);

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Node;
 use crate::{
     access::{Action, Operation, Permission},
-    error::{Cause, Error},
+    error::Error,
 };
 
 /// What a leader asks other members about their logs.
@@ -26,39 +26,27 @@ pub trait LogPeers: Debug + Send + Sync {
     ) -> BoxFuture<'a, Result<Option<u64>, ForwardError>>;
 
     /// Returns the address at which a member's log begins, if it tells.
-    fn log_start(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<u64>> {
-        Box::pin(async { None })
-    }
+    fn log_start(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<u64>>;
 
     /// Returns how full a member's disk is, if it tells.
-    fn disk(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<DiskReport>> {
-        Box::pin(async { None })
-    }
+    fn disk(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<DiskReport>>;
 
     /// Returns what a member's log can still take, if it tells.
-    fn room(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<RoomReport>> {
-        Box::pin(async { None })
-    }
+    fn room(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<RoomReport>>;
 
     /// Returns what decides how well a member would lead, if it tells.
-    fn standing(&self, _member: u64, _deadline: Instant) -> BoxFuture<'_, Option<Standing>> {
-        Box::pin(async { None })
-    }
+    fn standing(&self, member: u64, deadline: Instant) -> BoxFuture<'_, Option<Standing>>;
 
     /// Has the leader give back the messages of an encoded take. Returns whether it has.
-    fn give_back(&self, _leader: u64, _take: Bytes, _deadline: Instant) -> BoxFuture<'_, bool> {
-        Box::pin(async { false })
-    }
+    fn give_back(&self, leader: u64, take: Bytes, deadline: Instant) -> BoxFuture<'_, bool>;
 
     /// Has the leader store a pack. Returns how many entries must be applied to have it.
     fn store_pack<'a>(
         &'a self,
-        _leader: u64,
-        _pack: &'a StorePack,
-        _deadline: Instant,
-    ) -> BoxFuture<'a, Result<u64, Error>> {
-        Box::pin(async { Err(Error::new(Cause::FeatureDisabled, "packs cannot be sent")) })
-    }
+        leader: u64,
+        pack: &'a StorePack,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<u64, Error>>;
 }
 
 /// What a member tells about its disk.

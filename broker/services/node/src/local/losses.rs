@@ -6,15 +6,12 @@
 //! key   := group "@" topic
 //! value := a Loss as JSON
 //! ```
-//! A count that cannot be stored, for lack of room or of the feature level, stays in the memory of this node.
+//! A count that cannot be stored, for lack of room, stays in the memory of this node.
 
-use std::{
-    collections::BTreeMap,
-    ops::Range,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, ops::Range};
 
-use raftmq_state::{Command, level::LEVEL_LOSSES};
+use parking_lot::{Mutex, MutexGuard};
+use raftmq_state::Command;
 use serde::{Deserialize, Serialize};
 
 use crate::Node;
@@ -101,10 +98,7 @@ fn newest(stored: Option<Loss>, unstored: Option<&Loss>) -> Option<Loss> {
 
 impl Node {
     fn unstored_losses(&self) -> MutexGuard<'_, BTreeMap<String, Loss>> {
-        self.losses
-            .unstored
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.losses.unstored.lock()
     }
 
     /// Counts lost messages that belong to no position of a group.
@@ -116,20 +110,14 @@ impl Node {
         };
         if count > 0 {
             counter.inc_by(count);
-            let waiters = self.losses.waiters.lock();
-            waiters
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(kind, self.uptime_ms());
+            let mut waiters = self.losses.waiters.lock();
+            waiters.insert(kind, self.uptime_ms());
         }
     }
 
     /// Returns the kinds of which this process has lost some within [`REPORTED_MS`].
     pub fn lost_waiters(&self) -> Vec<Waiter> {
-        let waiters = self
-            .losses
-            .waiters
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let waiters = self.losses.waiters.lock();
         let recent = waiters
             .iter()
             .filter(|(_, at_ms)| self.uptime_ms() <= **at_ms + REPORTED_MS);
@@ -245,8 +233,9 @@ impl Node {
         let (keys, bytes) = others.fold((1, value.len()), |(keys, bytes), (_, value)| {
             (keys + 1, bytes + value.len())
         });
-        level >= LEVEL_LOSSES
-            && (keys <= KEYS_MAX && bytes <= BYTES_MAX && value.len() <= VALUE_BYTES_MAX)
+        keys <= KEYS_MAX
+            && bytes <= BYTES_MAX
+            && value.len() <= VALUE_BYTES_MAX
             && state.key_values.has_room(level, NAMESPACE, key, value)
     }
 

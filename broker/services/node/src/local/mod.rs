@@ -18,13 +18,10 @@ mod sizes;
 pub mod startup;
 pub mod time;
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use arc_swap::Guard;
+use parking_lot::Mutex;
 use raftmq_config::BrokerConfig;
 use raftmq_host::clock::Clock;
 use raftmq_remoting::body::{PERM_READ, PERM_WRITE};
@@ -180,6 +177,12 @@ impl Node {
     /// Returns the term in which this node serves, or `None` if it does not.
     pub fn serving_term(&self) -> Option<u64> {
         self.consensus.role_now().serving_term()
+    }
+
+    /// Returns the term in which this node leads, even if the feature level is too low for it to serve.
+    pub fn leading_term(&self) -> Option<u64> {
+        let role = self.consensus.role_now();
+        role.leading.then_some(role.term)
     }
 
     /// Whether this node serves and a quorum confirms it. Its applied state then includes everything that any

@@ -1,11 +1,9 @@
 //! The switched layouts of ordered topics that all producers know by now. A broker name opens them by itself, so that its
 //! sends do not wait for an owner of the catalog that is down.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_state::{
     State,
     catalog::{Layout, Phase},
@@ -17,7 +15,7 @@ pub struct Opened(Mutex<BTreeMap<String, u64>>);
 
 impl Opened {
     fn numbers(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn has(&self, topic: &str, layout: &Layout) -> bool {

@@ -1,10 +1,8 @@
 //! What a leader remembers about the logs of the other voters, for `purged.rs`.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use parking_lot::Mutex;
 use raftmq_telemetry::status::RaftStatus;
 use tokio::time::Instant;
 
@@ -34,7 +32,7 @@ impl PeerLogs {
     pub(crate) fn with<T>(&self, status: &RaftStatus, work: impl FnOnce(&mut Known) -> T) -> T {
         let living = status.peers.iter().filter(|peer| peer.answers);
         let living: Vec<u64> = living.map(|peer| peer.id).collect();
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if known.term != status.term || known.living != living {
             let led_since = known.led_since.filter(|_| known.term == status.term);
             let since = |id| {

@@ -4,9 +4,12 @@
 use std::{sync::Arc, time::Duration};
 
 use raftmq_remoting::body::{SubscriptionGroupConfig, TopicConfig};
-use raftmq_state::{level::LEVEL_DEDUP, lite::SubscriberId};
+use raftmq_state::lite::SubscriberId;
 
-use crate::Node;
+use crate::{
+    Node,
+    error::{Cause, Error},
+};
 
 /// Where this member's log begins and ends.
 #[derive(Clone, Copy, Debug)]
@@ -20,13 +23,15 @@ pub struct LogExtent {
 }
 
 impl Node {
-    pub fn feature_level(&self) -> u8 {
-        self.machine.level()
-    }
-
-    /// Whether the group's log may have the tokens by which a repeated send is recognised.
-    pub fn takes_attempts(&self) -> bool {
-        self.machine.level() >= LEVEL_DEDUP
+    /// Refuses a client of a follower or slave whose state is below the floor. A leader does not serve there.
+    pub fn require_floor(&self) -> Result<(), Error> {
+        match self.machine.is_below_floor() {
+            true => Err(Error::new(
+                Cause::NotReady,
+                "this broker waits for a leader to raise the feature level of its data",
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Returns a part of a topic's configuration, which can be large.

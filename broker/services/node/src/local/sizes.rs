@@ -1,11 +1,8 @@
 //! Adds up the sizes of messages from the consume queue, which may wait for the disk. The sums of whole blocks are remembered.
 
-use std::{
-    collections::BTreeMap,
-    ops::Range,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, ops::Range};
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_store::{StoreError, index::QueueIndex};
 
 /// Units that are read at a time, and whose sum is remembered.
@@ -28,7 +25,7 @@ pub struct Sizes(Mutex<BTreeMap<(u32, u64), u64>>);
 
 impl Sizes {
     fn known(&self) -> MutexGuard<'_, BTreeMap<(u32, u64), u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the size of the messages with these offsets. Unit: bytes.

@@ -25,11 +25,12 @@ mod judge;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicI64, Ordering},
     },
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_host::clock::Clock;
 use raftmq_store::ClockStep;
 use tokio::{sync::watch, time::Instant};
@@ -76,7 +77,7 @@ impl GroupTime {
     }
 
     fn judge(&self) -> MutexGuard<'_, Judge> {
-        self.judge.lock().unwrap_or_else(PoisonError::into_inner)
+        self.judge.lock()
     }
 
     fn uptime_ms(&self, at: Instant) -> u64 {
@@ -173,7 +174,7 @@ impl GroupTime {
     }
 
     fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.heard.lock()
     }
 
     /// Takes a step from before the start into account.

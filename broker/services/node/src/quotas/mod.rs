@@ -9,13 +9,9 @@ mod receive;
 mod seats;
 mod streaks;
 
-use std::{
-    fmt::Display,
-    net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{fmt::Display, net::IpAddr, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_host::framing::frame_io::Refusals;
 use raftmq_telemetry::health::QuotaTrouble;
 use tokio::time::Instant;
@@ -176,5 +172,5 @@ impl QuotaService {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -1,9 +1,8 @@
 //! Counts open connections by name. It does so without a limit too, because one may be set at any time.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
 
 use super::lock;
 

@@ -9,19 +9,18 @@ mod summary;
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{
-        Mutex, MutexGuard, PoisonError, RwLock,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
-pub use self::summary::Summary;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use raftmq_remoting::{
     body::{BrokerStatsData, BrokerStatsItem},
     name::SCHEDULE_TOPIC,
 };
 use raftmq_state::limits::NAME_BYTES_MAX;
+
+pub use self::summary::Summary;
 
 /// Interval between samples of the broker's totals.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -185,7 +184,7 @@ struct Table {
 impl Table {
     fn add(&self, key: &str, messages: u64, bytes: u64, now_ms: u64) {
         {
-            let items = self.items.read().unwrap_or_else(PoisonError::into_inner);
+            let items = self.items.read();
             if let Some(item) = items.get(key) {
                 item.counter.add(messages, bytes);
                 return;
@@ -194,7 +193,7 @@ impl Table {
                 return;
             }
         }
-        let mut items = self.items.write().unwrap_or_else(PoisonError::into_inner);
+        let mut items = self.items.write();
         items
             .entry(key.to_owned())
             .or_insert_with(|| Box::new(Item::new(now_ms)))
@@ -203,7 +202,7 @@ impl Table {
     }
 
     fn view(&self, key: &str, now_ms: u64, of: impl Fn(&Counts) -> u64) -> Option<BrokerStatsData> {
-        let items = self.items.read().unwrap_or_else(PoisonError::into_inner);
+        let items = self.items.read();
         items.get(key).map(|item| item.view(now_ms, of))
     }
 
@@ -211,7 +210,7 @@ impl Table {
     fn read(&self, mut note: impl FnMut(&str, [u64; 2])) {
         // `note` runs after the lock is released, because counting a new key needs the lock.
         let read: Vec<(String, Counts)> = {
-            let items = self.items.read().unwrap_or_else(PoisonError::into_inner);
+            let items = self.items.read();
             let read = items.iter();
             let read = read.map(|(key, item)| (key.clone(), item.counter.read()));
             read.collect()
@@ -224,7 +223,7 @@ impl Table {
     fn remove(&self, is_gone: impl Fn(&str) -> bool) {
         self.read(|key, _| {
             if is_gone(key) {
-                let mut items = self.items.write().unwrap_or_else(PoisonError::into_inner);
+                let mut items = self.items.write();
                 items.remove(key);
             }
         });
@@ -232,13 +231,13 @@ impl Table {
 
     fn sample(&self, tick: u64, now_ms: u64) {
         {
-            let items = self.items.read().unwrap_or_else(PoisonError::into_inner);
+            let items = self.items.read();
             for item in items.values() {
                 item.sample(tick, now_ms);
             }
         }
         if tick.is_multiple_of(DAY.every) {
-            let mut items = self.items.write().unwrap_or_else(PoisonError::into_inner);
+            let mut items = self.items.write();
             items.retain(|_, item| !item.is_idle());
         }
     }
@@ -444,11 +443,7 @@ impl Stats {
 
     /// Returns each topic with its messages and bytes, and how many messages were longer than each of [`SIZE_BOUNDS`].
     pub fn sizes_in_topics(&self) -> Vec<(String, [u64; 2], [u64; SIZE_BOUNDS.len()])> {
-        let items = self
-            .stored_by_topic
-            .items
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let items = self.stored_by_topic.items.read();
         let read = items.iter().map(|(topic, item)| {
             let longer = item
                 .counter
@@ -575,7 +570,7 @@ fn rate(sum: u64, from_ms: u64, to_ms: u64) -> f64 {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 #[cfg(test)]

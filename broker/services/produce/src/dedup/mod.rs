@@ -9,12 +9,9 @@ mod indexer;
 mod table;
 mod tokens;
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_node::{
     Node,
     error::{Cause, Error},
@@ -141,7 +138,7 @@ impl Dedup {
     }
 
     fn table(&self) -> MutexGuard<'_, KeyTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Decides without waiting, which is possible for new keys. Otherwise it returns the keys, for [`Self::decide`].

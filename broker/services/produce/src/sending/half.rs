@@ -21,9 +21,6 @@ use super::{
 };
 use crate::timers::delay;
 
-/// Feature level that half messages need.
-const LEVEL: u8 = 2;
-
 /// Whether a message with these properties is a half message. A delayed retry is not, whatever its properties say.
 pub(super) fn is_half(properties: &Properties, reconsume_times: i32) -> bool {
     says_half(properties) && !(reconsume_times > 0 && delay::has_level(properties))
@@ -63,14 +60,6 @@ pub(crate) fn check_is_enabled(node: &Node) -> Result<(), Error> {
             node.config().addresses.broker_ip1
         );
         return Err(Error::new(Cause::Forbidden, text));
-    }
-    let level = node.machine.level();
-    if level < LEVEL {
-        let text = format!(
-            "transactional messages need feature level {LEVEL}, and the group is at {level}: every \
-             member must run this release, and raftFeatureLevelMax must allow it"
-        );
-        return Err(Error::new(Cause::FeatureDisabled, text));
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use raftmq_remoting::{
     tags::tags_code,
 };
 use raftmq_replica::lag;
-use raftmq_state::{Command, Redrive, Reject, Reply, level::LEVEL_TRACE};
+use raftmq_state::{Command, Redrive, Reject, Reply};
 use raftmq_store::StoreError;
 
 use super::{
@@ -92,7 +92,6 @@ impl ProduceService {
             let text = format!("at most {MESSAGES_MAX} dead letters can be chosen");
             return Err(Error::new(Cause::InvalidArgument, text));
         }
-        node.require_level(LEVEL_TRACE, "a redrive needs")?;
         // A deposed leader must not say that nothing is left.
         node.confirm_leader().await?;
         let mut progress = RedriveProgress::default();

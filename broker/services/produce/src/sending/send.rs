@@ -65,12 +65,8 @@ impl Together {
 
 impl ProduceService {
     /// Stores a message. Creates its topic first, if that is missing and auto-creation is allowed.
-    pub async fn send(&self, request: Authorized<'_, SendMessage<'_>>) -> Result<Sent, Error> {
-        self.send_attempt(request, None).await
-    }
-
-    /// Like [`Self::send`], for a send that a member may repeat.
-    pub async fn send_attempt(
+    /// A member that may repeat the send gives its `attempt`.
+    pub async fn send(
         &self,
         request: Authorized<'_, SendMessage<'_>>,
         attempt: Option<Attempt>,

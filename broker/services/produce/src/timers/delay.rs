@@ -15,9 +15,6 @@ use raftmq_remoting::{
     },
 };
 
-/// Feature level that timer messages need.
-const LEVEL: u8 = 2;
-
 /// The properties that request a delivery time, with the meaning of their values. The first one present wins.
 const REQUESTS: [(&str, Meaning); 3] = [
     (PROPERTY_TIMER_DELAY_SEC, Meaning::AfterSeconds),
@@ -153,14 +150,6 @@ fn illegal(why: String) -> Error {
 pub(super) fn check_is_enabled(node: &Node) -> Result<(), Error> {
     if !node.config().timers.enable {
         let text = "accurate timer message is not enabled, timerWheelEnable is false";
-        return Err(Error::new(Cause::FeatureDisabled, text));
-    }
-    let level = node.machine.level();
-    if level < LEVEL {
-        let text = format!(
-            "timer messages need feature level {LEVEL}, and the group is at {level}: every member \
-             must run this release, and raftFeatureLevelMax must allow it"
-        );
         return Err(Error::new(Cause::FeatureDisabled, text));
     }
     Ok(())

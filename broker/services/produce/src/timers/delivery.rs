@@ -9,13 +9,10 @@
 //! The log deletes messages by age. A message that waits longer than the roll window is therefore stored
 //! again each time that window has passed.
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use raftmq_node::{Node, leadership::purged, local::losses::Waiter};
 use raftmq_remoting::{
     message::MessageRecord,
@@ -209,7 +206,7 @@ async fn look(
 ) -> Result<Found, Box<dyn std::error::Error + Send + Sync>> {
     let (reader, due) = (Arc::clone(node), Arc::clone(due));
     let found = node.cold_reads.run(move || {
-        let mut due = due.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut due = due.lock();
         let found = due.look(&reader, serving, messages_max);
         if let Err(StoreError::Corrupt { .. }) = &found {
             // The index is derived data. The next check rebuilds it.

@@ -2,9 +2,10 @@
 
 use std::{
     fmt::Debug,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_replica::machine::check_lock_order;
 use raftmq_store::{StoreError, timer::TimerUnit};
 
@@ -61,5 +62,5 @@ impl Upcoming {
 
 fn lock(due: &Arc<Mutex<dyn Pending>>) -> MutexGuard<'_, dyn Pending + 'static> {
     check_lock_order();
-    due.lock().unwrap_or_else(PoisonError::into_inner)
+    due.lock()
 }

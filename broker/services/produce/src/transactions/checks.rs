@@ -31,7 +31,7 @@ use raftmq_remoting::{
     },
     tags::tags_code,
 };
-use raftmq_state::{Command, HalfMessage, Reply, Waiting, level::LEVEL_DEDUP};
+use raftmq_state::{Command, HalfMessage, Reply, Waiting};
 use raftmq_store::StoreError;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -41,9 +41,6 @@ use super::{
     records::{end_command, read_half, real, real_topic},
 };
 
-/// Feature level from which the state keeps half messages that were given up, so that their
-/// producers can still end them.
-const GIVEN_UP_LEVEL: u8 = 3;
 /// Most half messages that wait for a producer without their checks being counted.
 const WAITING_MAX: usize = 4_096;
 /// Half messages scanned under one state lock, and half messages read and checked in one batch.
@@ -160,27 +157,21 @@ async fn round(service: &TransactionService, ages: &Ages) {
                 }
             }
         }
-        if node.machine.level() >= LEVEL_DEDUP {
-            share_with_members(service, &mut known, busy, &mut silent).await;
-        }
+        share_with_members(service, &mut known, busy, &mut silent).await;
         let asked: Vec<Pending> = known.iter().map(|check| check.pending).collect();
-        if count(node, &asked, false).await {
+        if count(node, &asked).await {
             ask_all(node, known.into_iter().map(Check::next).collect()).await;
         }
-        if node.machine.level() >= LEVEL_DEDUP {
-            let mut results = service
-                .check_at_members(&unknown, &mut silent)
-                .await
-                .into_iter();
-            unknown.retain(|(_, half)| {
-                let result = results.next().unwrap_or(CheckResult::NotSent);
-                // The check of an old one counts in any case, so that the next round gives it up.
-                is_counted(result, &mut waiting) || is_old(node, half)
-            });
-            count(node, &unknown, false).await;
-        } else {
-            count(node, &unknown, true).await;
-        }
+        let mut results = service
+            .check_at_members(&unknown, &mut silent)
+            .await
+            .into_iter();
+        unknown.retain(|(_, half)| {
+            let result = results.next().unwrap_or(CheckResult::NotSent);
+            // The check of an old one counts in any case, so that the next round gives it up.
+            is_counted(result, &mut waiting) || is_old(node, half)
+        });
+        count(node, &unknown).await;
         give_up_all(node, over).await;
     }
 }
@@ -220,7 +211,7 @@ async fn share_with_members(
             }
         }
     }
-    count(&service.node, &sent, false).await;
+    count(&service.node, &sent).await;
     ask_all(&service.node, uncounted).await;
 }
 
@@ -292,13 +283,13 @@ pub(super) async fn read(
 }
 
 /// Counts one more check of each half message. Returns whether that is committed.
-async fn count(node: &Node, halves: &[Pending], by_anyone: bool) -> bool {
+async fn count(node: &Node, halves: &[Pending]) -> bool {
     if halves.is_empty() {
         return false;
     }
     let checks = halves.iter().map(|(at, half)| (*at, half.checks));
     let checks = Command::Waiting(Waiting::CheckTransactions {
-        by_anyone,
+        by_anyone: false,
         checks: checks.collect(),
     });
     let counted = node.propose(checks).await;
@@ -351,10 +342,7 @@ async fn give_up(
         return false;
     }
     // Identifies the half message if an administrator has it checked again.
-    let address = match node.machine.level() >= GIVEN_UP_LEVEL {
-        true => i64::try_from(half.physical_offset).unwrap_or(0),
-        false => 0,
-    };
+    let address = i64::try_from(half.physical_offset).unwrap_or(0);
     let becomes = record.map(|record| {
         let tags_code = tags_code(record.properties.get(PROPERTY_TAGS));
         let record = MessageRecord {

@@ -17,7 +17,6 @@ use raftmq_remoting::{
     name::{TRANSACTION_CHECK_MAX_TOPIC, TRANSACTION_HALF_TOPIC},
     properties::PROPERTY_UNIQ_KEY,
 };
-use raftmq_state::level::LEVEL_DEDUP;
 use tokio::time::Instant;
 
 use super::{
@@ -99,7 +98,7 @@ impl TransactionService {
         let mut numbered = pending;
         numbered.1.checks = pending.1.checks.saturating_add(1);
         let mut results = self.check_here(vec![Some(numbered)]).await;
-        if results != [CheckResult::Sent] && self.node.machine.level() >= LEVEL_DEDUP {
+        if results != [CheckResult::Sent] {
             results = self
                 .check_at_members(&[pending], &mut BTreeSet::new())
                 .await;

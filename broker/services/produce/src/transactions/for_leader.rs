@@ -1,7 +1,7 @@
 //! Checks for which the leader has no producer. Producers stay connected where they are when the leadership moves, so
 //! the other members ask theirs, and tell the leader whether they have.
 
-use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt::Debug, time::Duration};
 
 use futures::future::BoxFuture;
 use raftmq_node::{
@@ -10,7 +10,7 @@ use raftmq_node::{
 };
 use raftmq_replica::raft::ForwardError;
 use serde::{Deserialize, Serialize};
-use tokio::{sync::broadcast::error::RecvError, time::Instant};
+use tokio::time::Instant;
 
 use super::{
     TransactionService,
@@ -63,17 +63,6 @@ pub trait TransactionPeers: Debug + Send + Sync {
     ) -> BoxFuture<'a, Result<Vec<CheckResult>, ForwardError>>;
 }
 
-impl<T: TransactionPeers + ?Sized> TransactionPeers for Arc<T> {
-    fn check<'a>(
-        &'a self,
-        member: u64,
-        request: &'a CheckForLeader,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<Vec<CheckResult>, ForwardError>> {
-        T::check(self, member, request, deadline)
-    }
-}
-
 impl TransactionService {
     /// Has the other members ask their producers. Those that do not answer are added to `silent`, and not waited for again.
     pub(super) async fn check_at_members(
@@ -117,19 +106,6 @@ impl TransactionService {
             half.iter_mut().for_each(|(_, half)| half.checks = *checks);
         }
         self.check_here(known).await
-    }
-
-    /// Sends the checks that a leader announces in the log, as it does below feature level 8.
-    pub async fn run_for_leader(self: Arc<Self>) {
-        let mut announced = self.node.machine.subscribe_checks();
-        loop {
-            match announced.recv().await {
-                Ok(offsets) => drop(self.check_here(self.pending(offsets.into_iter())).await),
-                // The next round repeats the missed checks.
-                Err(RecvError::Lagged(_)) => {}
-                Err(RecvError::Closed) => return,
-            }
-        }
     }
 
     pub(super) fn pending(&self, offsets: impl Iterator<Item = u64>) -> Vec<Option<Pending>> {

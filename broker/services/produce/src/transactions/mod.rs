@@ -39,7 +39,7 @@ pub struct TransactionService {
     in_sync: Arc<InSync>,
     sessions: Arc<Sessions>,
     dedup: Arc<Dedup>,
-    peers: Box<dyn TransactionPeers>,
+    peers: Arc<dyn TransactionPeers>,
 }
 
 impl TransactionService {
@@ -49,7 +49,7 @@ impl TransactionService {
         in_sync: Arc<InSync>,
         sessions: Arc<Sessions>,
         dedup: Arc<Dedup>,
-        peers: Box<dyn TransactionPeers>,
+        peers: Arc<dyn TransactionPeers>,
     ) -> Self {
         Self {
             node,
@@ -63,9 +63,6 @@ impl TransactionService {
 
     /// Returns the background tasks.
     pub fn tasks(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {
-        vec![
-            Box::pin(Arc::clone(self).run()),
-            Box::pin(Arc::clone(self).run_for_leader()),
-        ]
+        vec![Box::pin(Arc::clone(self).run())]
     }
 }

@@ -151,8 +151,7 @@ fn a_check_counts_once() {
             checks: vec![(half_offset, 0), (99, 0)],
         })
     };
-    let out = replica.apply(6, &[check(true), check(true)]);
-    assert_eq!(out.asked, [half_offset], "and is asked for once");
+    replica.apply(6, &[check(true), check(true)]);
     let halves = replica.state.half_messages.iter_from(0);
     let checks: Vec<_> = halves.map(|(_, half)| half.checks).collect();
     assert_eq!(checks, [1, 0]);
@@ -160,9 +159,10 @@ fn a_check_counts_once() {
         by_anyone: false,
         checks: vec![(half_offset, 1)],
     });
-    assert!(
-        replica.apply(7, &[again]).asked.is_empty(),
-        "the leader asks"
+    replica.apply(7, &[again]);
+    assert_eq!(
+        replica.state.half_messages.get(half_offset).unwrap().checks,
+        2
     );
 }
 

@@ -6,11 +6,9 @@
 //! slightly behind, and a deadline becomes slightly earlier, never later. Clocks run at slightly
 //! different speeds, which within [`SILENCE_MAX`] makes no difference.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::raft::peer::WRITE_TIMEOUT;
@@ -35,12 +33,12 @@ impl LeaderClock {
     }
 
     pub(super) fn set(&self, ms: u64) {
-        *self.told.lock().unwrap_or_else(PoisonError::into_inner) = (ms, Instant::now());
+        *self.told.lock() = (ms, Instant::now());
     }
 
     /// Returns what it shows at `time`, or slightly less.
     pub(super) fn at(&self, time: Instant) -> u64 {
-        let (ms, told) = *self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let (ms, told) = *self.told.lock();
         ms.saturating_add(millis(time.saturating_duration_since(told)))
     }
 }

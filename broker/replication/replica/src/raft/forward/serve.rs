@@ -52,15 +52,11 @@ pub trait ForwardHandler: Send + Sync {
     ) -> BoxFuture<'static, ForwardOutcome>;
 
     /// Whether a request may wait for many seconds.
-    fn may_wait(&self, _: &RemotingCommand) -> bool {
-        false
-    }
+    fn may_wait(&self, command: &RemotingCommand) -> bool;
 
     /// Returns the runtime that handles and forwards requests. Links run there, so that a request changes no thread.
     /// By default they run on Raft's.
-    fn runtime(&self) -> Option<Handle> {
-        None
-    }
+    fn runtime(&self) -> Option<Handle>;
 
     /// Returns the account that is charged for answers until they are written, once there is one.
     fn account(&self) -> Option<Arc<Account>>;

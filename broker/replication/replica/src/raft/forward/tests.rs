@@ -7,7 +7,10 @@ use std::{
 };
 
 use futures::future::{BoxFuture, join_all};
-use raftmq_host::budget::{Account, Budget};
+use raftmq_host::{
+    budget::{Account, Budget},
+    net::PeerSecurity,
+};
 use raftmq_remoting::{RequestCode, ResponseCode};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
@@ -65,6 +68,14 @@ impl ForwardHandler for Handler {
     fn account(&self) -> Option<Arc<Account>> {
         Some(Arc::clone(&self.account))
     }
+
+    fn may_wait(&self, _: &RemotingCommand) -> bool {
+        false
+    }
+
+    fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        None
+    }
 }
 
 /// A leader that accepts any number of links.
@@ -102,7 +113,7 @@ async fn forward(forwarder: &Forwarder, command: &RemotingCommand, limit: Durati
 
 /// Returns whether callers have left nothing behind.
 fn is_idle(forwarder: &Forwarder) -> bool {
-    let links = forwarder.links.lock().unwrap();
+    let links = forwarder.links.lock();
     links.values().all(|link| {
         link.waiting.len() == 0
             && link.room.available_permits() == QUEUE_BYTES_MAX
@@ -149,6 +160,10 @@ impl Net for Stopping {
             tokio::spawn(carry(from_far, to_near, self.1.clone()));
             Ok(Box::new(near) as Stream)
         })
+    }
+
+    fn peer_security(&self) -> Option<Arc<dyn PeerSecurity>> {
+        None
     }
 }
 
@@ -262,7 +277,7 @@ async fn a_link_on_which_nothing_comes_is_replaced() {
     let forwarder = forwarder(net);
     let command = request(10);
     assert!(forward(&forwarder, &command, PATIENCE).await.is_ok());
-    let first = Arc::clone(&forwarder.links.lock().unwrap()[&1].waiting);
+    let first = Arc::clone(&forwarder.links.lock()[&1].waiting);
     sleep(Duration::from_secs(3600)).await;
     assert!(first.is_usable(), "an idle link lives");
     stop.send_replace(true);
@@ -297,7 +312,7 @@ async fn a_leader_that_does_not_read_ends_the_link_and_what_was_not_written_was_
             "{answer:?}"
         );
     }
-    let links = forwarder.links.lock().unwrap();
+    let links = forwarder.links.lock();
     assert!(links.values().all(|link| !link.waiting.is_usable()));
 }
 
@@ -312,7 +327,7 @@ async fn a_caller_that_is_dropped_at_any_await_leaves_nothing_behind() {
     for is_open in [false, true] {
         for polls in 1.. {
             if !is_open {
-                forwarder.links.lock().unwrap().clear();
+                forwarder.links.lock().clear();
             }
             let answered = poll_times(forward(&forwarder, &command, PATIENCE), polls).await;
             if let Some(answer) = answered {

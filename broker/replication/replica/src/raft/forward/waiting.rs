@@ -1,11 +1,8 @@
 //! The requests that wait for an answer on a link, and whether they were written.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, io, sync::Arc};
 
+use parking_lot::Mutex;
 use raftmq_host::net::Retirement;
 use tokio::sync::oneshot;
 
@@ -47,7 +44,7 @@ pub(super) struct CloseOnDrop(pub Arc<Waiting>);
 
 impl Waiting {
     fn with<T>(&self, work: impl FnOnce(&mut Table) -> T) -> T {
-        work(&mut self.table.lock().unwrap_or_else(PoisonError::into_inner))
+        work(&mut self.table.lock())
     }
 
     /// Adds a request to the table; returns `None` when the link has ended.

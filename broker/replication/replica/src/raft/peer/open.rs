@@ -33,9 +33,7 @@ pub(in crate::raft) async fn greet(
         }
         _ => error,
     })?;
-    let read = read_answer(&answer);
-    checksum::check_field(&answer, read.level)?;
-    Ok((connection, read))
+    Ok((connection, read_answer(&answer)?))
 }
 
 /// Takes a connection to the Raft port and answers its hello; `refuse` may return a further reason against it. A
@@ -68,7 +66,7 @@ fn check_claim(hello: &Hello, claim: ClaimCheck) -> Result<(), io::Error> {
 }
 
 /// Returns whether a hello only asks, and says nothing that this node would note about its sender.
-fn is_visit(hello: &Hello) -> bool {
+pub(super) fn is_visit(hello: &Hello) -> bool {
     (hello.to, hello.channel) == (ANY_NODE, Channel::Control)
         && hello.address.is_empty()
         && hello.expects.is_empty()

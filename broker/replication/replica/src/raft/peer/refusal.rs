@@ -1,10 +1,12 @@
 //! Reasons to refuse a connection from a peer.
 
 use super::Local;
+use super::open::is_visit;
 use crate::raft::{
     members,
     wire::{ANY_NODE, Channel, Hello, WIRE_VERSION},
 };
+use raftmq_state::level::LEVEL_OF_PEERS;
 use raftmq_telemetry::health::node_name;
 
 /// Returns why a connection introduced with `hello` must be refused; `None` if it may be accepted.
@@ -31,6 +33,12 @@ pub(super) fn refusal(hello: &Hello, local: &Local) -> Option<String> {
     if hello.from == local.id && hello.channel != Channel::Forward {
         return Some(format!("node id {} is used twice", local.id));
     }
+    // A visitor tells no level.
+    if !is_visit(hello)
+        && let Some(reason) = earlier_release(local, hello.from, hello.level)
+    {
+        return Some(reason);
+    }
     let formation = hello.formation.as_deref();
     if let Some(reason) = local.members.other_formation(hello.from, formation) {
         return Some(reason);
@@ -44,6 +52,20 @@ pub(super) fn refusal(hello: &Hello, local: &Local) -> Option<String> {
         return Some(reason);
     }
     disk_refusal(hello, local)
+}
+
+/// Refuses node `id` if `level`, the highest that it supports, is that of a release from which groups do not roll.
+pub(super) fn earlier_release(local: &Local, id: u64, level: u8) -> Option<String> {
+    (level < LEVEL_OF_PEERS).then(|| {
+        let peer = if id == ANY_NODE { "another broker".to_owned() } else { node_name(id) };
+        let reason = format!(
+            "{peer} runs a release before 0.6.0, which cannot be in one Raft group with release {}: roll all its brokers \
+             to 0.6.0 first, or stop them all and upgrade them together",
+            env!("CARGO_PKG_VERSION")
+        );
+        local.members.refuse_log(id, &format!("level {level}"), &reason);
+        reason
+    })
 }
 
 /// Refuses a member that returned with another disk, and a peer that takes this node for one.

@@ -1,7 +1,7 @@
 //! Checksums between brokers. TCP's own miss one error in 65,536, and a proxy or a network card makes them anew.
 //!
-//! A hello and its answer end in the field `checksum`, which earlier releases ignore. If both have it, each further
-//! frame of the connection has this prefix, little endian:
+//! A hello and its answer end in the field `checksum`. Each further frame of the connection has
+//! this prefix, little endian:
 //!
 //! ```text
 //!   CRC-32C of the next 9 bytes u32 | checksum of the body u32 | length u32, kind u8, body
@@ -14,7 +14,7 @@ use std::io;
 
 use bytes::{BufMut, BytesMut};
 use crc32c::{crc32c, crc32c_append};
-use raftmq_state::level::LEVEL_DELIVERY;
+use raftmq_state::level::LEVEL_OF_PEERS;
 
 /// Size of the prefix of a frame.
 pub(crate) const PREFIX_BYTES: usize = 8;
@@ -77,19 +77,16 @@ pub(crate) fn with_field(mut json: Vec<u8>) -> Vec<u8> {
     json
 }
 
-/// Returns whether a hello or an answer that tells this feature level ends in its checksum.
+/// Checks the checksum at the end of a hello or an answer that tells this feature level.
 ///
 /// # Errors
-/// When it has another one, or lacks one although its sender's release makes them.
-pub(crate) fn check_field(json: &[u8], level: u8) -> Result<bool, io::Error> {
+/// When it is wrong or missing. A release that is refused for its level may lack one, so that it is told the real cause.
+pub(crate) fn check_field(json: &[u8], level: u8) -> Result<(), io::Error> {
     let (vouched, field) = json.split_at(json.len().saturating_sub(FIELD_BYTES));
-    if field == field_of(vouched).as_bytes() {
-        return Ok(true);
-    }
-    let has_field = json.windows(10).any(|name| name == br#""checksum""#);
-    match has_field || level >= LEVEL_DELIVERY {
-        true => Err(mismatch()),
-        false => Ok(false),
+    let has_field = || json.windows(10).any(|name| name == br#""checksum""#);
+    match field == field_of(vouched).as_bytes() || level < LEVEL_OF_PEERS && !has_field() {
+        true => Ok(()),
+        false => Err(mismatch()),
     }
 }
 
@@ -99,20 +96,20 @@ mod tests {
 
     #[test]
     fn no_flipped_bit_of_a_hello_passes() {
-        let hello = with_field(br#"{"from":2,"level":9}"#.to_vec());
-        assert!(check_field(&hello, 9).unwrap());
+        let hello = with_field(br#"{"from":2,"level":21}"#.to_vec());
+        check_field(&hello, 21).unwrap();
         assert!(serde_json::from_slice::<serde_json::Value>(&hello).is_ok());
         for bit in 0..8 * hello.len() {
             let mut changed = hello.clone();
             changed[bit / 8] ^= 1 << (bit % 8);
-            let level = if changed[18] == b'9' { 9 } else { 1 };
+            let level = if changed[18..20] == *b"21" { 21 } else { 1 };
             assert!(check_field(&changed, level).is_err(), "bit {bit}");
         }
     }
 
     #[test]
     fn a_hello_of_an_earlier_release_has_no_checksum() {
-        assert!(!check_field(br#"{"from":2,"level":6}"#, 6).unwrap());
-        assert!(!check_field(b"", 0).unwrap());
+        check_field(br#"{"from":2,"level":6}"#, 6).unwrap();
+        assert!(check_field(br#"{"from":2,"level":21}"#, 21).is_err());
     }
 }

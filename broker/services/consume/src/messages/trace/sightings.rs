@@ -1,6 +1,6 @@
 //! What only one member knows: the pulls that it has served, and the consumers that are connected to it.
 
-use std::{collections::BTreeMap, fmt::Debug, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt::Debug, net::SocketAddr, time::Duration};
 
 use futures::future::BoxFuture;
 use raftmq_groups::{clients::activity::Way, filter::Verdict};
@@ -9,7 +9,6 @@ use raftmq_node::{
     local::members::ask_each,
 };
 use raftmq_remoting::{body::SubscriptionData, message::MessageRecord, name};
-use raftmq_state::level::LEVEL_TRACE;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -36,17 +35,6 @@ pub trait TracePeers: Debug + Send + Sync {
         asked: &'a AskSightings,
         deadline: Instant,
     ) -> BoxFuture<'a, Option<Sightings>>;
-}
-
-impl<T: TracePeers + ?Sized> TracePeers for Arc<T> {
-    fn sightings<'a>(
-        &'a self,
-        member: u64,
-        asked: &'a AskSightings,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Option<Sightings>> {
-        T::sightings(self, member, asked, deadline)
-    }
 }
 
 /// Another member asks for [`Sightings`].
@@ -229,12 +217,8 @@ impl MessageService {
                 .collect(),
         };
         let (mut all, deadline) = (self.own_sightings(&asked), Instant::now() + MEMBERS_TIMEOUT);
-        let may_ask = self.node.machine.level() >= LEVEL_TRACE;
         let (asked, members) = (&asked, self.node.other_members());
-        let ask = |member| async move {
-            let peers = may_ask.then_some(&self.peers)?;
-            peers.sightings(member, asked, deadline).await
-        };
+        let ask = |member| self.peers.sightings(member, asked, deadline);
         let answers = ask_each(&members, ask).await;
         for (_, seen) in answers.heard {
             all.add(seen);

@@ -1,10 +1,8 @@
 //! When the leader last heard from each subscriber. A new leader gives all of them their full time again.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_node::Node;
 use raftmq_state::lite::SubscriberId;
 
@@ -65,7 +63,7 @@ impl Activity {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<SubscriberId, Seen>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,16 +3,12 @@
 //! A redirect ends nothing: its answer may be lost, or reach a member that has given up the queue. The counts are in memory,
 //! so a new leader may redirect once more.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
-use raftmq_state::MoveKind;
+use parking_lot::{Mutex, MutexGuard};
+use raftmq_state::{Move, MoveKind};
 use tokio::time::Instant;
 
-use super::Pending;
 use crate::offsets::stale::GroupQueue;
 
 /// A client that has ignored this many redirects, for at least `GIVE_UP_AFTER`, manages its own offsets. The move ends.
@@ -24,7 +20,7 @@ type Key = (String, String, u32);
 /// What pulls have done about one move.
 #[derive(Debug)]
 struct Seen {
-    pending: Pending,
+    pending: Move,
     since: Instant,
     redirects: u32,
     is_followed: bool,
@@ -39,13 +35,13 @@ fn owned((group, topic, queue_id): GroupQueue<'_>) -> Key {
 
 impl Redirects {
     fn all(&self) -> MutexGuard<'_, BTreeMap<Key, Seen>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn with<T>(
         &self,
         queue: GroupQueue<'_>,
-        pending: Pending,
+        pending: Move,
         work: impl FnOnce(&mut Seen) -> T,
     ) -> T {
         let new = || Seen {
@@ -66,14 +62,14 @@ impl Redirects {
     pub fn follows(
         &self,
         queue: GroupQueue<'_>,
-        pending: Pending,
+        pending: Move,
         (offset, commit): (u64, Option<u64>),
     ) -> bool {
         self.with(queue, pending, |seen| {
             // A running consumer may happen to be at the target, with earlier messages in its cache.
             let has_no_earlier = offset == 0 || commit == Some(offset) || seen.redirects > 0;
             let agrees =
-                pending.to.allows(offset) && (has_no_earlier || pending.to.kind != MoveKind::Reset);
+                pending.allows(offset) && (has_no_earlier || pending.kind != MoveKind::Reset);
             let insists = seen.redirects >= REDIRECTS_MAX && seen.since.elapsed() >= GIVE_UP_AFTER;
             seen.is_followed |= agrees || insists;
             seen.redirects = seen.redirects.saturating_add(1);
@@ -82,19 +78,19 @@ impl Redirects {
     }
 
     /// Counts the redirect of a pull that was parked when the move came.
-    pub fn count(&self, queue: GroupQueue<'_>, pending: Pending) {
+    pub fn count(&self, queue: GroupQueue<'_>, pending: Move) {
         self.with(queue, pending, |seen| {
             seen.redirects = seen.redirects.saturating_add(1);
         });
     }
 
-    pub(super) fn is_followed(&self, queue: GroupQueue<'_>, pending: Pending) -> bool {
+    pub(super) fn is_followed(&self, queue: GroupQueue<'_>, pending: Move) -> bool {
         let all = self.all();
         all.get(&owned(queue))
             .is_some_and(|seen| seen.pending == pending && seen.is_followed)
     }
 
-    pub(super) fn forget(&self, queue: GroupQueue<'_>, pending: Pending) {
+    pub(super) fn forget(&self, queue: GroupQueue<'_>, pending: Move) {
         let (mut all, key) = (self.all(), owned(queue));
         if all.get(&key).is_some_and(|seen| seen.pending == pending) {
             all.remove(&key);
@@ -102,7 +98,7 @@ impl Redirects {
     }
 
     /// Forgets the moves that have ended without a pull. `stored` is called without the lock.
-    pub(crate) fn forget_ended(&self, stored: impl Fn(GroupQueue<'_>) -> Option<Pending>) {
+    pub(crate) fn forget_ended(&self, stored: impl Fn(GroupQueue<'_>) -> Option<Move>) {
         let copy = |(key, seen): (&Key, &Seen)| (key.clone(), seen.pending);
         let all = Vec::from_iter(self.all().iter().map(copy));
         for ((group, topic, queue_id), pending) in &all {
@@ -122,7 +118,7 @@ mod tests {
 
     const QUEUE: GroupQueue<'_> = ("g", "T", 0);
 
-    fn pending(kind: MoveKind, target: u64) -> Pending {
+    fn pending(kind: MoveKind, target: u64) -> Move {
         let mut moves = Moves::default();
         let put = MoveChange::Put {
             group: "g".to_owned(),
@@ -131,10 +127,7 @@ mod tests {
             targets: vec![(0, target)],
         };
         moves.apply(&put, 1);
-        Pending {
-            to: moves.get("g", "T", 0).unwrap(),
-            is_logged: true,
-        }
+        moves.get("g", "T", 0).unwrap()
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use raftmq_state::{ClaimChange, Command, Drain, level::LEVEL_DELIVERY};
+use raftmq_state::{ClaimChange, Command, Drain};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -43,17 +43,12 @@ impl Starts {
             }
             node.until_serving().await;
             sleep(PAUSE_MIN).await;
-            if node.machine.level() >= LEVEL_DELIVERY {
-                if std::mem::replace(&mut term, node.serving_term()) != term {
-                    heard.values_mut().for_each(|last| last.versions.0 = None);
-                }
-                let began = Instant::now();
-                let unheard = self.round(offsets, &mut heard).await;
-                self.known().round = Some((began, unheard));
-            } else if Duration::from_millis(node.uptime_ms()) < INTERVAL {
-                // A new group is about to rise to that level.
-                continue;
+            if std::mem::replace(&mut term, node.serving_term()) != term {
+                heard.values_mut().for_each(|last| last.versions.0 = None);
             }
+            let began = Instant::now();
+            let unheard = self.round(offsets, &mut heard).await;
+            self.known().round = Some((began, unheard));
             // A timeout is a reason for the next round, too.
             let _ = timeout(node.until_tick(INTERVAL), self.wanted.notified()).await;
         }
@@ -61,9 +56,6 @@ impl Starts {
 
     /// Describes the broker names that have not reported their starts within this time, and asks them again.
     pub fn unheard_within(&self, time: Duration) -> Vec<String> {
-        if self.node.machine.level() < LEVEL_DELIVERY {
-            return Vec::new();
-        }
         let unheard = match &self.known().round {
             Some((began, unheard)) if began.elapsed() <= time => unheard.clone(),
             _ => vec!["the other broker names".to_owned()],

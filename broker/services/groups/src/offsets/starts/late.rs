@@ -9,7 +9,7 @@ use raftmq_node::{
     error::Error,
     names::registry::{StartList, start_list::has_shared_start},
 };
-use raftmq_state::{MoveKind, level::LEVEL_LATE_STARTS};
+use raftmq_state::MoveKind;
 
 use super::{
     Starts,
@@ -22,8 +22,10 @@ impl Starts {
     /// can read from a broker whose log is full.
     pub(super) async fn note_beginning(&self, group: &str, topic: &str, start_ms: Option<u64>) {
         let node = &self.node;
-        let is_wanted = node.machine.level() >= LEVEL_LATE_STARTS && has_shared_start(group, topic);
-        if !is_wanted || !node.is_serving() || self.beginning(group, topic).is_some() {
+        if !has_shared_start(group, topic)
+            || !node.is_serving()
+            || self.beginning(group, topic).is_some()
+        {
             return;
         }
         let record = if let Some(start_ms) = start_ms {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftmq_node::names::registry::{ListStarts, StartList, start_list::has_shared_start};
-use raftmq_state::{Drain, State, level::LEVEL_DELIVERY};
+use raftmq_state::{Drain, State};
 
 /// Most starts in one answer.
 const STARTS_MAX: usize = 10_000;
@@ -48,7 +48,7 @@ impl Listing<'_> {
         let adopted = adopted.filter_map(|(group, topic, _)| self.passed_on(group, topic, false));
         let adopted = Vec::from_iter(adopted.take(STARTS_MAX));
         list.version = Some(format!("{} {}", version_of(state), adopted.len()));
-        if asked.known != list.version || state.level() < LEVEL_DELIVERY {
+        if asked.known != list.version {
             if asked.is_for_all() {
                 list.starts = adopted;
             }
@@ -82,9 +82,6 @@ impl Listing<'_> {
 /// Changes when a start is recorded, and when a consumer group is created or deleted.
 fn version_of(state: &State) -> String {
     let (formation, groups) = (state.formation(), state.groups.version().counter);
-    let revision = match state.level() < LEVEL_DELIVERY {
-        true => state.applied_index(),
-        false => state.claims.revision(),
-    };
+    let revision = state.claims.revision();
     format!("{} {revision} {groups}", formation.unwrap_or_default())
 }

@@ -8,7 +8,7 @@ use raftmq_node::{
     error::Error,
     names::records::roster::{Met, NAMESPACE, parse, recorded},
 };
-use raftmq_state::{Command, catalog::Kind, level::LEVEL_LATE_STARTS};
+use raftmq_state::{Command, catalog::Kind};
 
 use super::Starts;
 use crate::offsets::OffsetService;
@@ -43,7 +43,7 @@ impl Starts {
     /// Logs the last contact with a name, unless the table says nearly the same.
     pub(super) async fn record(&self, name: &str, formation: Option<&str>) -> Result<(), Error> {
         let (node, met) = (&self.node, self.known().met.get(name).copied());
-        let Some(met) = met.filter(|_| node.machine.level() >= LEVEL_LATE_STARTS) else {
+        let Some(met) = met else {
             return Ok(());
         };
         let fresh_ms = node.message_life_ms() / RENEWALS;

@@ -9,10 +9,11 @@ use std::{
     fmt::{self, Display, Formatter},
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use raftmq_config::{BrokerConfig, BrokerRole, slave_of_node};
 use raftmq_host::process::blocking;
 use raftmq_store::{Disk, Recovery, SavedRole, StoreError, begin_to_set_aside};
@@ -127,7 +128,7 @@ impl Turn {
     /// # Errors
     /// The node that has the turn already.
     pub(super) fn take(&self, node: u64, now: Instant) -> Result<(), u64> {
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.lock();
         let holder = *held;
         match holder {
             Some((other, until)) if other != node && now < until => Err(other),
@@ -140,13 +141,13 @@ impl Turn {
 
     /// Returns the node that has the turn.
     pub(super) fn holder(&self, now: Instant) -> Option<u64> {
-        let held = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = *self.0.lock();
         held.filter(|(_, until)| now < *until).map(|(node, _)| node)
     }
 
     /// Ends the turn of a node, if it has it.
     pub(super) fn end(&self, node: u64) {
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.lock();
         if matches!(*held, Some((holder, _)) if holder == node) {
             *held = None;
         }
@@ -222,7 +223,7 @@ impl RoleKeeper {
 
     /// Returns the role of this broker when node `master` is the only voter.
     pub fn role_under(&self, config: &BrokerConfig, master: u64) -> HaRole {
-        let told = *self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let told = *self.told.lock();
         let nodes = (config.raft.self_id, master);
         HaRole::of(config).under(self.configured, nodes, told)
     }
@@ -244,7 +245,7 @@ impl RoleKeeper {
     pub(crate) fn hear(&self, role: &str) {
         let role = BrokerRole::of_name(role).filter(|role| *role != BrokerRole::Slave);
         if let Some(role) = role {
-            *self.told.lock().unwrap_or_else(PoisonError::into_inner) = Some(role);
+            *self.told.lock() = Some(role);
         }
     }
 

@@ -32,7 +32,7 @@ impl Attempt {
         if let Some(last) = last {
             return Some(Self { term, ..last });
         }
-        (!is_serving && node.takes_attempts()).then(|| Self {
+        (!is_serving).then(|| Self {
             token: u128::from(random_number()) << 64 | u128::from(random_number()),
             term,
             first_index: node.machine.state().applied_index(),

@@ -3,7 +3,7 @@
 pub mod exchange;
 pub mod start_list;
 
-use std::{collections::BTreeMap, fmt::Debug, future::ready, sync::Arc};
+use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
 
 use futures::future::BoxFuture;
 use raftmq_remoting::body::QueueData;
@@ -12,7 +12,7 @@ use self::exchange::NamePeers;
 pub use self::start_list::{ListStarts, StartList, Untold};
 
 /// The name servers with which this broker registers, and also the way to call other broker names.
-pub trait Registry: Debug + Send + Sync {
+pub trait Registry: NamePeers + Debug + Send + Sync {
     /// Waits, for a limited time, until the name servers know the newest topic: clients in some languages fail to
     /// start without a route, and RocketMQ responds only then, too.
     fn await_routes(&self) -> BoxFuture<'_, ()>;
@@ -27,34 +27,21 @@ pub trait Registry: Debug + Send + Sync {
 
     /// Returns the other broker names of the cluster, with the addresses of their members, the leader's first. `None`
     /// means that no name server answers.
-    fn other_names(&self) -> BoxFuture<'_, Option<BTreeMap<String, Vec<String>>>> {
-        Box::pin(ready(Some(BTreeMap::new())))
-    }
+    fn other_names(&self) -> BoxFuture<'_, Option<BTreeMap<String, Vec<String>>>>;
 
     /// Like [`Self::other_names`], for those that have a topic, in any cluster.
     fn other_names_with<'a>(
         &'a self,
-        _topic: &'a str,
-    ) -> BoxFuture<'a, BTreeMap<String, Vec<String>>> {
-        Box::pin(ready(BTreeMap::new()))
-    }
+        topic: &'a str,
+    ) -> BoxFuture<'a, BTreeMap<String, Vec<String>>>;
 
     /// Returns the addresses of the name servers that exist, and hold no registration of this broker.
-    fn missing_name_servers(&self) -> BoxFuture<'_, Vec<String>> {
-        Box::pin(ready(Vec::new()))
-    }
-
-    /// Without these, no other broker name answers.
-    fn name_peers(&self) -> Option<&dyn NamePeers> {
-        None
-    }
+    fn missing_name_servers(&self) -> BoxFuture<'_, Vec<String>>;
 
     /// Asks a broker of another name.
     fn list_starts<'a>(
         &'a self,
-        _address: &'a str,
-        _asked: &'a ListStarts,
-    ) -> BoxFuture<'a, Result<StartList, Untold>> {
-        Box::pin(ready(Err(Untold::Silent)))
-    }
+        address: &'a str,
+        asked: &'a ListStarts,
+    ) -> BoxFuture<'a, Result<StartList, Untold>>;
 }

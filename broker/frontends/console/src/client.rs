@@ -8,7 +8,6 @@ use axum::{
 };
 use raftmq_auth::Credentials;
 use raftmq_config::AuthMode;
-use raftmq_console::SignInError;
 use raftmq_host::lobby::Pass;
 use raftmq_node::{
     access::{Caller, Identity, Listener},
@@ -16,18 +15,21 @@ use raftmq_node::{
 };
 use raftmq_peers::broker::Broker;
 
+use crate::SignInError;
+
 /// A generated secret of this length needs no protection from guessing. Unit: bytes.
 const STRONG_SECRET_BYTES: usize = 32;
 
 /// The sender of one request.
-pub(crate) struct Client<'a> {
+#[derive(Debug)]
+pub struct Client<'a> {
     broker: &'a Broker,
     request: &'a Request,
     anonymous: Caller,
 }
 
 impl<'a> Client<'a> {
-    pub(crate) fn new(
+    pub fn new(
         broker: &'a Broker,
         request: &'a Request,
         listener: Listener,
@@ -41,7 +43,7 @@ impl<'a> Client<'a> {
     }
 
     /// Returns the user of the `authorization` header, or an anonymous caller where no user is needed.
-    pub(crate) fn by_header(&self) -> Result<Caller, SignInError> {
+    pub fn by_header(&self) -> Result<Caller, SignInError> {
         let auth = &self.broker.services.auth;
         let header = self
             .request
@@ -113,7 +115,8 @@ impl<'a> Client<'a> {
     }
 }
 
-pub(crate) fn address_of(request: &Request) -> Result<SocketAddr, SignInError> {
+/// Returns the address from which a request has come.
+pub fn address_of(request: &Request) -> Result<SocketAddr, SignInError> {
     let peer = request
         .extensions()
         .get::<ConnectInfo<SocketAddr>>()

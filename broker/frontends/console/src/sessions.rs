@@ -1,11 +1,8 @@
 //! The sessions of signed-in browsers. They exist only in the memory of one broker.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use raftmq_auth::Credentials;
 use tokio::{
     sync::watch,
@@ -18,10 +15,10 @@ const LIFETIME: Duration = Duration::from_secs(8 * 3600);
 const SESSIONS_MAX: usize = 1024;
 
 /// The hash of a cookie: the time that a look-up takes tells nothing about the cookies of others.
-pub(super) type Key = Vec<u8>;
+pub(crate) type Key = Vec<u8>;
 
 #[derive(Default)]
-pub(super) struct Sessions(Mutex<BTreeMap<Key, Entry>>);
+pub(crate) struct Sessions(Mutex<BTreeMap<Key, Entry>>);
 
 struct Entry {
     expires: Instant,
@@ -31,21 +28,21 @@ struct Entry {
 
 /// Refers to a session, which may end at any time.
 #[derive(Clone)]
-pub(super) struct Session(watch::Receiver<Credentials>);
+pub(crate) struct Session(watch::Receiver<Credentials>);
 
 impl Session {
-    pub(super) fn credentials(&self) -> Credentials {
+    pub(crate) fn credentials(&self) -> Credentials {
         self.0.borrow().clone()
     }
 
-    pub(super) async fn ended(mut self) {
+    pub(crate) async fn ended(mut self) {
         while self.0.changed().await.is_ok() {}
     }
 }
 
 impl Sessions {
     /// Begins a session. Once it is `revoked` it is over, even if its user is enabled again.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         self: &Arc<Self>,
         key: Key,
         credentials: Credentials,
@@ -80,18 +77,18 @@ impl Sessions {
         });
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<Session> {
+    pub(crate) fn get(&self, key: &Key) -> Option<Session> {
         self.entries()
             .get(key)
             .map(|entry| Session(entry.credentials.subscribe()))
     }
 
-    pub(super) fn end(&self, key: &Key) {
+    pub(crate) fn end(&self, key: &Key) {
         self.entries().remove(key);
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Key, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

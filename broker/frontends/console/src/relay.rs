@@ -100,7 +100,7 @@ fn is_view(code: RequestCode) -> bool {
     )
 }
 
-pub(super) fn timeout_of(request: &RemotingCommand) -> Duration {
+pub(crate) fn timeout_of(request: &RemotingCommand) -> Duration {
     match RequestCode(request.code) {
         // Pages that refresh themselves ask for it.
         RequestCode::RAFTMQ_LIST_GROUP_TOTALS
@@ -116,7 +116,7 @@ pub(super) fn timeout_of(request: &RemotingCommand) -> Duration {
 }
 
 /// Returns the response to a request that must not be sent for this caller.
-pub(super) fn refusal(caller: &Caller, request: &RemotingCommand) -> Option<RemotingCommand> {
+pub(crate) fn refusal(caller: &Caller, request: &RemotingCommand) -> Option<RemotingCommand> {
     let (code, fields) = (RequestCode(request.code), &request.ext_fields);
     let dead_letters = name::dlq_topic(fields.text("group"));
     let asked = match caller.authorize(Relay {
@@ -141,7 +141,7 @@ pub(super) fn refusal(caller: &Caller, request: &RemotingCommand) -> Option<Remo
 }
 
 /// Signs a request to a broker as the user, because each broker name may have policies of its own.
-pub(super) fn signed(caller: &Caller, mut request: RemotingCommand) -> RemotingCommand {
+pub(crate) fn signed(caller: &Caller, mut request: RemotingCommand) -> RemotingCommand {
     if let Identity::User(credentials) = &caller.identity
         && !is_view(RequestCode(request.code))
     {
