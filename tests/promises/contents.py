@@ -114,6 +114,13 @@ def moves_and_losses(client: Client) -> Iterator[str]:
     yield from leaves(f"lost {client.name}", client.losses())
 
 
+def skips_and_lanes(client: Client) -> Iterator[str]:
+    for skip in client.filters()["skipped"]:
+        yield from leaves(f"skip {client.name}", skip)
+    for kind in ("base", "lane"):
+        yield f"{kind} {client.name} gets {client.pulled(kind, 'base')}"
+
+
 def of_leader(deployment: Deployment, group: str) -> Iterator[str]:
     """Yields what only a leader tells."""
     clients = [Client(deployment, group, run) for run in RUNS]
@@ -125,6 +132,9 @@ def of_leader(deployment: Deployment, group: str) -> Iterator[str]:
     # Releases before 0.4.0 stored neither moves nor losses.
     for client in (one for one in clients if f"{one.name}_moved" in topics):
         yield from moves_and_losses(client)
+    # Releases before 0.6.0 had neither skips nor lanes.
+    for client in (one for one in clients if f"{one.name}_base" in topics):
+        yield from skips_and_lanes(client)
 
 
 def of_replica(broker: Broker) -> Iterator[str]:

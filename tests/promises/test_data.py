@@ -34,6 +34,7 @@ since_level_6 = pytest.mark.parametrize("release", releases(since="0.2.0"))
 since_level_14 = pytest.mark.parametrize("release", releases(since="0.3.0"))
 since_level_17 = pytest.mark.parametrize("release", releases(since="0.4.0"))
 since_level_18 = pytest.mark.parametrize("release", releases(since="0.5.0"))
+since_level_21 = pytest.mark.parametrize("release", releases(since="0.6.0"))
 
 
 @pytest.fixture
@@ -246,3 +247,15 @@ def test_skipped_and_finished_messages_do_not_return(deployment, clients):
             for kind in ("skipped", "failing"):
                 lag = json.loads(deployment.run(f"group lag {client.name}_{kind} --output json"))["lag"]
                 assert lag == (kind == "skipped")
+
+
+@since_level_21
+def test_a_lane_is_still_open_and_skipped_messages_can_be_replayed(deployment, clients):
+    with deployment.running(JUST_AFTER):
+        for client in clients:
+            client.send("marked after the start", {"env": "gray"}, topic=f"{client.name}_base")
+            assert client.pulled("lane", "base") == [b"marked", b"marked after the start"]
+            assert client.pulled("base", "base") == [b"marked before the lane", b"not marked"]
+            name = f"{client.name}_differing"
+            deployment.run(f"group reset {name} {name} --to skipped --yes")
+            assert remoting.committed_offset(deployment.leader(client.group), name, name, 0) == 1

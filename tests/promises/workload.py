@@ -18,6 +18,7 @@ import grpc
 import cluster as e2e
 import messaging
 import remoting
+from delivery import decode
 from promises.deployment import BROKERS, ENCRYPTED, FIRST_RUN, GROUPS, PREPARATION, SECOND_RUN, Deployment, request
 from support.admin import generated_modules
 
@@ -35,7 +36,7 @@ SUBSCRIPTION_VERSION = 1767268800000
 HELD_OFFSET = 2
 QUOTA = "quotaSendMessagesPerUser=1000000"
 # The newest feature level that the workload uses.
-LEVEL = 18
+LEVEL = 21
 # For each kind of pending move, the offset at which its consumer group must continue. The queue ends at `MOVED_END`.
 MOVES = {"reset": 1, "offline": 1, "started": 2, "recreated": 0}
 MOVED_END = 3
@@ -65,6 +66,7 @@ class Code(enum.IntEnum):
     LITE_TOPIC = 200076
     LITE_CLIENT = 200077
     LITE_GROUP = 200078
+    DESCRIBE_FILTERS = 21122
 
 
 class Client:
@@ -143,6 +145,16 @@ class Client:
         text = request(self.deployment.leading(self.group).http, "/metrics")[1]
         series = rf'^raftmq_group_lost_messages_total{{.*group="{self.name}_(\w+)".*}} (\d+)$'
         return {kind: int(count) for kind, count in re.findall(series, text, re.MULTILINE)}
+
+    def pulled(self, kind: str, topic: str) -> list[bytes]:
+        """Returns the bodies that a consumer group gets from the start of queue 0. It commits nothing."""
+        fields = {"queueOffset": 0, "maxMsgNums": 32, "sysFlag": WITH_EXPRESSION, "subscription": "*"}
+        fields |= {"consumerGroup": f"{self.name}_{kind}", "topic": f"{self.name}_{topic}", "queueId": 0}
+        return [message.body for message in decode(self.ask(remoting.PULL_MESSAGE, b"", **fields)[1])]
+
+    def filters(self) -> Any:
+        """Returns what the leader knows of the group whose members had different filters."""
+        return json.loads(self.ask(Code.DESCRIBE_FILTERS, group=f"{self.name}_differing")[1])
 
     def await_topic(self, topic: str) -> None:
         e2e.await_that(topic, e2e.LEADER_TIMEOUT, lambda: self.deployment.registered(topic))
@@ -427,6 +439,44 @@ def store_receipts(client: Client) -> None:
     assert b"fifo first" in e2e.await_that("the repeat", e2e.LEADER_TIMEOUT, repeated)
 
 
+def prepare_releases(client: Client) -> None:
+    """Creates the topics and consumer groups of `store_skips` and `store_lane`."""
+    for kind in ("differing", "base"):
+        client.run(f"topic create {client.name}_{kind} --queues 1")
+        client.deployment.run(f"group create {client.name}_{kind} --attribute expiry=never")
+
+
+def store_skips(client: Client) -> None:
+    """One member passes a message that only the other subscribes to."""
+    name, leader = f"{client.name}_differing", client.deployment.leader(client.group)
+    with (
+        remoting.Connection(leader, e2e.LEADER_TIMEOUT) as old,
+        remoting.Connection(leader, e2e.LEADER_TIMEOUT) as new,
+    ):
+        old.call(remoting.HEART_BEAT, {}, heartbeat("old", name, name, "A"))
+        new.call(remoting.HEART_BEAT, {}, heartbeat("new", name, name, "A || B"))
+        for tag in "ABA":
+            client.send(f"tagged {tag}", {"TAGS": tag}, topic=name)
+        fields = {"queueId": 0, "queueOffset": 0, "maxMsgNums": 32, "sysFlag": 0, "subVersion": 0}
+
+        def is_counted() -> bool:
+            old.call(remoting.PULL_MESSAGE, client.pair("differing") | fields)
+            return bool(client.filters()["skipped"])
+
+        e2e.await_that("the skip to be counted", e2e.LEADER_TIMEOUT, is_counted)
+    client.commit(name, name, 3)
+
+
+def store_lane(client: Client) -> None:
+    """Leaves an open lane. A marked message from before its opening belongs to the base."""
+    base = f"{client.name}_base"
+    client.commit(base, base, 0)
+    client.send("marked before the lane", {"env": "gray"}, topic=base)
+    client.deployment.run(f"lane open {base} {client.name}_lane --mark env=gray")
+    client.send("marked", {"env": "gray"}, topic=base)
+    client.send("not marked", topic=base)
+
+
 def store_redrive(client: Client) -> None:
     """Leaves two dead letters, of which the first was redriven."""
     name = f"{client.name}_redriven"
@@ -522,10 +572,16 @@ def store_everything(deployment: Deployment) -> None:
     def statuses(field: str) -> list[int]:
         return [json.loads(request(broker.http, "/status")[1])[field] for broker in BROKERS]
 
-    def store(run: str, *steps: Callable[[Client], object]) -> None:
-        # Side by side, because the steps mostly wait.
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(lambda group: [step(Client(deployment, group, run)) for step in steps], GROUPS))
+    def store(run: str, *strands: list[Callable[[Client], object]]) -> None:
+        """Takes the steps of each strand in order. Strands and broker names run side by side, as they mostly wait."""
+
+        def take(group: str, steps: list[Callable[[Client], object]]) -> None:
+            for step in steps:
+                step(Client(deployment, group, run))
+
+        with ThreadPoolExecutor(len(GROUPS) * len(strands)) as pool:
+            for task in [pool.submit(take, group, steps) for group in GROUPS for steps in strands]:
+                task.result()
         time.sleep(e2e.STATUS_AGE_MAX)
         deployment.settle()
 
@@ -536,31 +592,32 @@ def store_everything(deployment: Deployment) -> None:
             yield
         assert time.monotonic() - begin < RUN_SECONDS_MAX, "the clocks of two runs overlap: record on an idle machine"
 
-    every_kind = [store_metadata, store_messages, store_pops, store_timers, store_transactions]
-    every_kind += [store_subscription, store_epoch, store_users, store_lite_topics]
-    every_kind += [store_dedup_key, store_redrive, store_catalog, store_units, store_moves, store_losses]
-    every_kind += [store_receipts]
+    every_kind: list[list[Callable[[Client], object]]] = [
+        [store_metadata, store_messages, store_pops, store_timers, store_transactions, store_subscription],
+        [store_epoch, store_users, store_lite_topics, store_dedup_key, store_redrive, store_catalog, store_units],
+        [store_moves, store_losses, store_receipts, store_skips, store_lane],
+    ]
     (deployment.folder / "bucket").mkdir()
     with deployment.running(PREPARATION, f"{CALM} archiveIntervalMillis=200 minLiteTTl=0"):
         e2e.await_that("the feature level", e2e.START_TIMEOUT, lambda: min(statuses("featureLevel")) >= LEVEL)
         deployment.await_catalog()
         for run in RUNS:
-            store(run, prepare_expiry, prepare_readers)
+            store(run, [prepare_expiry, prepare_readers, prepare_releases])
         # Downtime makes nothing older, so this takes a minute, which the timed runs do not have.
         for run in RUNS:
-            store(run, store_expiry)
+            store(run, [store_expiry])
         # The archive gets these users from a checkpoint.
-        store("large", store_users, store_kept_messages, fill_segments, purge_segments)
+        store("large", [store_users, store_kept_messages, fill_segments, purge_segments])
     # With many small slices, the next run would merge them with a large one, and encrypt that.
     with timed_run(FIRST_RUN, "archiveIntervalMillis=600000"):
         store("checkpointed", *every_kind)
         ends = statuses("lastIndex")
-        store("large", fill_segments)
-        store("checkpointed", store_backup)
+        store("large", [fill_segments])
+        store("checkpointed", [store_backup])
         deployment.stop(signal.SIGTERM)
     with timed_run(SECOND_RUN, ENCRYPTED):
         store("logged", *every_kind)
-        store("logged", store_backup)
+        store("logged", [store_backup])
         hold_offsets(deployment)
     for broker, end in zip(BROKERS, ends, strict=True):
         (start,) = re.findall(r"a start begins at entry (\d+)", deployment.run(f"log verify data/{broker.name}"))
