@@ -1,11 +1,18 @@
-"""Tests of the two promises: what a release offered stays, and its data keeps opening.
+"""Tests of the two promises: what the manual shows keeps working, and stored data keeps opening.
 
-Each folder in `recorded` belongs to a release, and its files never change. `record.py` adds one.
+`recorded` has the data of each release, which never changes. `offered` has the interface of the last release.
+`record.py` writes both.
 """
 
 from pathlib import Path
 
 RECORDED = Path(__file__).resolve().parent / "recorded"
+OFFERED = RECORDED.with_name("offered")
+
+
+def offered(name: str) -> list[str]:
+    """Returns a list of the interface of the last release."""
+    return (OFFERED / f"{name}.txt").read_text().splitlines()
 
 
 def numbers(release: str) -> list[int]:

@@ -1,4 +1,4 @@
-"""The command lines of `scripting.py`. Recorded lines quote them, so add new ones and change none.
+"""The command lines of `scripting.py`. The lines in `offered` quote them.
 
 They run in order, on the broker name `a`, which owns the catalog, and on `b`. Routes take a moment to spread, so no
 line uses a topic that another one has created. A comment tells a repetition apart.
@@ -172,6 +172,15 @@ FLAGS = [
     "log verify missing",
     "health --only brokers --cluster Missing",
     "cluster config * brokerName",
+    "lane open g gray --mark env=gray --force",
+    "lane list",
+    "lane remove gray",
+    "lane remove gray --yes --wait 30s",
+    "lane close missing",
+    "transaction list --all --max 1 --topic T --producer-group p --key k --broker a --output json",
+    "transaction check --topic T --producer-group p --key k --broker a --yes --output json",
+    "transaction commit --topic T --producer-group p --key k --broker a --yes --output json",
+    "transaction rollback --topic T --producer-group p --key k --broker a --yes --output json",
 ]
 
 # Changes that warn of a loss, or that set a value which stays. `rights.py` runs them before `FLAGS`.
@@ -223,55 +232,4 @@ WHILE_DOWN = [
     "group delete deleted --yes",
     "user create new",
     "acl grant u --producer --topic A",
-]
-
-# These print tables.
-TABLES = [
-    "cluster list",
-    "cluster catalog",
-    "cluster replicas a",
-    "cluster producers",
-    "cluster balance",
-    "cluster kv list space",
-    "cluster kv get space key",
-    "cluster config a brokerName",
-    "cluster diff",
-    "top",
-    "topic list",
-    "topic show T",
-    "topic stats",
-    "topic stats T",
-    "topic usage T",
-    "topic purge T",
-    "topic delete T",
-    "group list",
-    "group show g",
-    "group lag",
-    "group lag g",
-    "group reset g T --to earliest",
-    "group clone-offsets g changed",
-    "group delete-offsets g T",
-    "group redrive g",
-    "group delete g",
-    "message find T --key k",
-    "message trace T {message}",
-    "user list",
-    "user show u",
-    "acl list",
-    "topic create New",
-    "topic update Changed --queues 3",
-    "group create new",
-    "group update changed --retries 3",
-    "group mode changed T pop",
-    "message resend T {message} --to Changed",
-]
-# These print lines without a heading.
-LINES = [
-    "status --address {address}",
-    "admin status --address {address}",
-    "consume T --max 1 --queue 0 --broker a",
-    "consume T --max 1 --queue 0 --broker a --verbose",
-    "message show T {message}",
-    "produce T --body x --queue 0 --broker a",
-    "user create new",
 ]

@@ -1,4 +1,4 @@
-"""Applies `corrections.yaml`, the list of wrong results of releases, to their recordings."""
+"""Applies `corrections.yaml`, the list of wrong results of releases with their data, to their recordings."""
 
 from pathlib import Path
 from typing import Any
@@ -17,5 +17,5 @@ def promised(release: str, name: str, occasion: str) -> set[str]:
         if correction["release"] == release and correction.get("occasion") == occasion:
             wrong = correction["lines"]
             assert lines >= set(wrong), f"{release} did not record {set(wrong) - lines}"
-            lines = lines - set(wrong) | {right for right in wrong.values() if right is not None}
+            lines = lines - set(wrong) | set(wrong.values())
     return lines

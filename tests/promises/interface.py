@@ -1,4 +1,7 @@
-"""Observes what a version offers. Each observer yields one line for each thing that a user may rely on."""
+"""Observes what a version offers. Each observer yields one line for each thing that a user may rely on.
+
+`documented.py` says which of those lines are promised.
+"""
 
 import contextlib
 import json
@@ -19,23 +22,19 @@ from grpc_tools import protoc
 import cluster as e2e
 import messaging
 import remoting
-from promises import RECORDED, samples
-from promises.deployment import AUDITED, BROKERS, ENCRYPTED, HOST, NAME_SERVER, SECOND_RUN, Deployment, answers, request
+from promises import offered, samples
+from promises.deployment import BROKERS, HOST, NAME_SERVER, SECOND_RUN, Deployment, answers, request
 
 NOT_SUPPORTED = 3
 
 
 @dataclass(frozen=True)
 class Version:
-    """`deployment` has recorded data and is not running; `source` is the checkout of the programs.
-
-    `failing` has the sample commands with which a release exits with 1 by mistake. Only its recording names any.
-    """
+    """`deployment` has recorded data and is not running; `source` is the checkout of the programs."""
 
     deployment: Deployment
     operator: str
     source: Path
-    failing: frozenset[str] = frozenset()
 
 
 def help_tree(program: str, name: str, words: list[str]) -> Iterator[str]:
@@ -61,17 +60,14 @@ def help_tree(program: str, name: str, words: list[str]) -> Iterator[str]:
 def commands(version: Version) -> Iterator[str]:
     yield from help_tree(version.deployment.program, "raftmq", [])
     yield from help_tree(version.operator, "raftmq-operator", [])
-    for command in samples.HIDDEN_ALIASES:
-        if version.deployment.run(f"{command} --timeout 1s -h", check=False):
-            yield f"raftmq {command}"
 
 
 def keys(version: Version) -> Iterator[str]:
-    """The manual and the recordings supply names, and the program says which of them are keys."""
+    """The manual and the recorded list supply names, and the program says which of them are keys."""
     deployment = version.deployment
     manual = "".join(page.read_text() for page in version.source.glob("broker/docs/*.md"))
     names = set(re.findall(r"`([a-z][a-zA-Z\d.]+)[`=]", manual))
-    names.update(*(recorded.read_text().split() for recorded in RECORDED.glob("*/keys.txt")))
+    names.update(line.split()[-1] for line in offered("keys"))
     (deployment.folder / "empty.conf").touch()
     for server, flags in (("broker", []), ("namesrv", ["--namesrv"])):
         for line in deployment.run(f"{server} -c empty.conf -p").splitlines():
@@ -105,7 +101,7 @@ def json_fields_in(command: str, text: str) -> Iterator[str]:
 def printed_fields(version: Version, command: str) -> Iterator[str]:
     option = "--format" if command.startswith("bench") else "--output"
     # The exit code of doctor depends on the machine. The recorded broker names have different topics, and losses.
-    may_fail = command.startswith(("doctor", "cluster diff", "health")) or command in version.failing
+    may_fail = command.startswith(("doctor", "cluster diff", "health"))
     text = version.deployment.run(f"{command} {option} json", check=not may_fail).strip()
     assert text, f"{command} printed nothing"
     return json_fields_in(command, text)
@@ -174,18 +170,15 @@ def routes(version: Version) -> Iterator[str]:
                 yield from methods("operator", address, samples.OPERATOR_PATHS)
             finally:
                 operator.kill()
-    with version.deployment.running(SECOND_RUN, f"{ENCRYPTED} {AUDITED}"):
-        yield from methods("secured broker", BROKERS[0].http, samples.SECURED_BROKER_PATHS)
 
 
-def crate(version: Version, name: str) -> Path:
-    """Returns the folder of a crate. Releases differ in how deep it lies."""
-    (manifest,) = version.source.glob(f"broker/**/{name}/Cargo.toml")
-    return manifest.parent
+def protocol(version: Version, name: str) -> Path:
+    return version.source / "broker/protocols" / name
 
 
 def remoting_requests(version: Version) -> Iterator[str]:
-    codes = re.findall(r"= (\d+), \w+;", (crate(version, "remoting") / "src/code.rs").read_text())
+    """Yields RocketMQ's requests. Those that RaftMQ has added are between its own programs."""
+    codes = re.findall(r" (?!RAFTMQ_)\w+ = (\d+), \w+;", (protocol(version, "remoting") / "src/code.rs").read_text())
     with version.deployment.running(SECOND_RUN):
         for server, address in (("broker", version.deployment.leader("pair")), ("namesrv", NAME_SERVER)):
             with contextlib.closing(remoting.Connection(address, e2e.LEADER_TIMEOUT)) as connection:
@@ -213,18 +206,9 @@ def is_served(channel: grpc.Channel, path: str) -> bool:
 
 def definition(version: Version, name: str) -> Any:
     compiled = version.deployment.folder / f"{name}.pb"
-    protoc.main(["protoc", f"-I{crate(version, 'api')}/proto", f"-o{compiled}", f"raftmq/admin/v1/{name}.proto"])
+    protoc.main(["protoc", f"-I{protocol(version, 'api')}/proto", f"-o{compiled}", f"raftmq/admin/v1/{name}.proto"])
     (file,) = FileDescriptorSet.FromString(compiled.read_bytes()).file
     return file
-
-
-def import_calls(version: Version) -> Iterator[str]:
-    """Only a broker that waits for an import serves these, so the definition stands for it."""
-    file = definition(version, "import")
-    yield from protobuf_types("", file.message_type, file.enum_type)
-    for service in file.service:
-        for call in service.method:
-            yield f"/{file.package}.{service.name}/{call.name}({call.input_type}) returns {call.output_type}"
 
 
 def grpc_calls(version: Version) -> Iterator[str]:
@@ -244,17 +228,18 @@ def grpc_calls(version: Version) -> Iterator[str]:
 
 
 def admin_calls(version: Version) -> Iterator[str]:
-    file = definition(version, "admin")
-    yield from protobuf_types("", file.message_type, file.enum_type)
+    files = [definition(version, name) for name in ("admin", "catalog", "lanes")]
     options = [("grpc.enable_http_proxy", 0)]
     with version.deployment.running(SECOND_RUN), grpc.insecure_channel(BROKERS[0].http, options) as channel:
-        for service in file.service:
-            prefix = f"/{file.package}.{service.name}/"
-            assert not is_served(channel, prefix + "ThereIsNoSuchCall")
-            for call in service.method:
-                if is_served(channel, prefix + call.name):
-                    stream = "stream " if call.server_streaming else ""
-                    yield f"{prefix}{call.name}({call.input_type}) returns {stream}{call.output_type}"
+        for file in files:
+            yield from protobuf_types("", file.message_type, file.enum_type)
+            for service in file.service:
+                prefix = f"/{file.package}.{service.name}/"
+                assert not is_served(channel, prefix + "ThereIsNoSuchCall")
+                for call in service.method:
+                    if is_served(channel, prefix + call.name):
+                        stream = "stream " if call.server_streaming else ""
+                        yield f"{prefix}{call.name}({call.input_type}) returns {stream}{call.output_type}"
 
 
 def schema_fields(path: str, schema: dict[str, Any], definitions: dict[str, Any]) -> Iterator[str]:
@@ -313,7 +298,6 @@ OBSERVERS: list[Callable[[Version], Iterator[str]]] = [
     routes,
     remoting_requests,
     admin_calls,
-    import_calls,
     grpc_calls,
     crd_fields,
     chart_values,

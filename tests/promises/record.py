@@ -1,8 +1,8 @@
-"""Records the data, the archive and the interface of a release in a new folder of `recorded`.
+"""Records a release: its data and archive in a new folder of `recorded`, and its interface in `offered`.
 
 tests/python tests/promises/record.py target/release/raftmq target/release/raftmq-operator
 
-For a release that has its folder already, it adds the lists of `scripting.py` and `rights.py` that the folder lacks.
+The data of a release that has its folder already stays as it is.
 """
 
 import argparse
@@ -19,7 +19,7 @@ sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in (""
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 import cluster as e2e
-from promises import RECORDED, rights, scripting
+from promises import OFFERED, RECORDED, documented, rights, scripting
 from promises.contents import contents, contents_after_restore, only_archive, restored
 from promises.deployment import JUST_AFTER, Deployment
 from promises.interface import OBSERVERS, Version
@@ -32,7 +32,7 @@ def write_lines(path: Path, lines: Iterable[str]) -> None:
     path.write_text("".join(f"{line}\n" for line in sorted(set(lines))))
 
 
-def record(program: str, operator: str, source: Path, failing: frozenset[str], scratch: Path) -> Path:
+def record_data(program: str, scratch: Path) -> Path:
     recording = scratch / "recording"
     recording.mkdir()
     store_everything(Deployment(program, scratch))
@@ -41,17 +41,21 @@ def record(program: str, operator: str, source: Path, failing: frozenset[str], s
         subprocess.run([*pack, "-cJf", recording / file, "-C", scratch, folder], check=True)
         assert (recording / file).stat().st_size < PACKED_BYTES_MAX, f"{file} is too large for the repository"
 
-    def copy() -> Deployment:
-        return restored(recording, program, Path(tempfile.mkdtemp(dir=scratch)))
-
-    deployment = copy()
+    deployment = restored(recording, program, Path(tempfile.mkdtemp(dir=scratch)))
     with deployment.running(JUST_AFTER):
         write_lines(recording / "contents.txt", contents(deployment))
     empty = only_archive(recording, program, Path(tempfile.mkdtemp(dir=scratch)))
     write_lines(recording / "restored.txt", contents_after_restore(empty))
-    for observe in OBSERVERS:
-        write_lines(recording / f"{observe.__name__}.txt", observe(Version(copy(), operator, source, failing)))
     return recording
+
+
+def record_interface(program: str, operator: str, source: Path, recording: Path) -> None:
+    for observe in OBSERVERS:
+        with e2e.temporary_folder() as scratch:
+            lines = observe(Version(restored(recording, program, scratch), operator, source))
+            write_lines(OFFERED / f"{observe.__name__}.txt", documented.only(observe.__name__, lines, source))
+    for of_scripts in [*scripting.OBSERVERS, rights.least_rights]:
+        write_lines(OFFERED / f"{of_scripts.__name__}.txt", of_scripts(program))
 
 
 def main() -> None:
@@ -60,19 +64,13 @@ def main() -> None:
     parser.add_argument("operator", type=Path)
     parser.add_argument("--source", type=Path, default=e2e.REPOSITORY, help="the checkout of the programs")
     parser.add_argument("--release", help="its number, if the program tells another")
-    parser.add_argument("--failing", action="append", default=[], help="a sample command that exits with 1 by mistake")
     arguments = parser.parse_args()
     program, operator = str(arguments.raftmq.resolve()), str(arguments.operator.resolve())
     folder = RECORDED / (arguments.release or subprocess.check_output([program, "--version"], text=True).split()[1])
-    observers = [*scripting.OBSERVERS, rights.least_rights]
-    missing = [observe for observe in observers if not (folder / f"{observe.__name__}.txt").exists()]
-    if not missing:
-        parser.error(f"{folder} is complete, and a recorded file never changes")
     if not folder.exists():
         with e2e.temporary_folder() as scratch:
-            shutil.copytree(record(program, operator, arguments.source, frozenset(arguments.failing), scratch), folder)
-    for observe in missing:
-        write_lines(folder / f"{observe.__name__}.txt", observe(program))
+            shutil.copytree(record_data(program, scratch), folder)
+    record_interface(program, operator, arguments.source, folder)
 
 
 if __name__ == "__main__":

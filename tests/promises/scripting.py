@@ -1,4 +1,4 @@
-"""Observes what scripts rely on: exit codes, JSON while a broker name is down, and the columns of piped output.
+"""Observes what scripts rely on: exit codes, JSON while a broker name is down, and the line of `status` in a pipe.
 
 Each broker name has one broker, so no result depends on who leads.
 """
@@ -108,18 +108,15 @@ def shape(line: str) -> str:
     return re.sub(r"[\w-]{32,}|\b[\da-fA-F]{8,}\b|\b\d[\d.:-]*", "N", " ".join(line.split()))
 
 
-def piped_columns(program: str) -> Iterator[str]:
-    with prepared(program, "a", "b") as shell:
-        for line, done in shell.run_offered(command_lines.TABLES):
-            for heading in filter(str.isupper, (table.split("\n")[0] for table in done.stdout.split("\n\n"))):
-                yield f"{line}: {' | '.join(re.split('  +', heading.strip()))}"
-        for line, done in shell.run_offered(command_lines.LINES):
-            yield from (f"{line}: {shape(row)}" for row in done.stdout.splitlines() if row)
+def piped_status(program: str) -> Iterator[str]:
+    """The only text for people that the manual also shows to scripts."""
+    with e2e.other_binary(program), names.running("a") as cluster:
+        yield shape(Shell(program, cluster).run("status --address {address}").stdout)
 
 
 OBSERVERS: list[Callable[[str], Iterator[str]]] = [
     exit_codes_of_one_name,
     exit_codes_of_two_names,
     json_fields_while_down,
-    piped_columns,
+    piped_status,
 ]

@@ -1,17 +1,16 @@
-"""A user who could run a command at a release needs no further right."""
+"""A user who could run a command at the last release needs no further right."""
 
 import pytest
 
 import cluster as e2e
-from promises import RECORDED, releases, rights
+from promises import offered, rights
 
 pytestmark = pytest.mark.e2e
 
 
 @pytest.mark.parametrize("beginning", rights.BEGINNINGS)
-@pytest.mark.parametrize("release", releases(since="0.4.0"))
-def test_the_least_rights_of_a_release_suffice(release, beginning):
-    rows = [row.split(" | ") for row in (RECORDED / release / "least_rights.txt").read_text().splitlines()]
+def test_the_least_rights_of_the_last_release_suffice(beginning):
+    rows = [row.split(" | ") for row in offered("least_rights")]
     needed = {line: frozenset(filter(None, listed.split(", "))) for name, line, listed in rows if name == beginning}
     assert len(needed) > 80
     refused = []

@@ -1,12 +1,11 @@
-"""A script that was written for a release gets the same exit codes, fields and columns."""
+"""A script that was written for the last release gets the same exit codes, fields and columns."""
 
 import re
 
 import pytest
 
 import cluster as e2e
-from promises import RECORDED, releases, scripting
-from promises.corrections import promised
+from promises import offered, scripting
 
 pytestmark = pytest.mark.e2e
 
@@ -20,26 +19,24 @@ LEFT_OUT = ("backup", "restore", "bench")
 
 @pytest.mark.parametrize("observe", scripting.OBSERVERS)
 def test_scripts_get_what_they_got(observe):
-    name = observe.__name__
-    offered = set(observe(e2e.binary()))
+    found = set(observe(e2e.binary()))
 
     def is_kept(line):
         # More columns may follow.
-        may_grow = observe is scripting.piped_columns
-        return line in offered or (may_grow and any(one.startswith((f"{line} ", f"{line},")) for one in offered))
+        may_grow = observe is scripting.piped_status
+        return line in found or (may_grow and any(one.startswith((f"{line} ", f"{line},")) for one in found))
 
-    recorded = [(release, line) for release in releases(since="0.3.0") for line in promised(release, name, name)]
+    recorded = offered(observe.__name__)
     assert recorded
-    changed = sorted(f"{release} offered: {line}" for release, line in recorded if not is_kept(line))
+    changed = [line for line in recorded if not is_kept(line)]
     assert not changed, "\n".join(changed)
 
 
 def test_each_flag_of_a_command_for_a_cluster_has_a_line():
-    newest = RECORDED / releases()[-1]
-    listed = (newest / "commands.txt").read_text()
+    listed = "\n".join(offered("commands"))
     flags = set(re.findall(r"^raftmq ([a-z -]+?) (--[\w-]+)(?: VALUE)?$", listed, re.MULTILINE))
     commands = {command for command, flag in flags if flag == "--namesrv" and not command.startswith(LEFT_OUT)}
-    lines = (newest / "exit_codes_of_two_names.txt").read_text().replace("message send", "produce").splitlines()
+    lines = [line.replace("message send", "produce") for line in offered("exit_codes_of_two_names")]
 
     def is_used(command, flag):
         start = "" if SHARED.fullmatch(flag) else f"{command.replace('message send', 'produce')} "
