@@ -113,6 +113,8 @@ class Deployment:
         self.program = program
         self.folder = folder
         self.brokers = BROKERS
+        # Takes the place of variables that the servers get.
+        self.environment: dict[str, str] = {}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def configure(self, more_keys: str = ENCRYPTED) -> None:
@@ -133,6 +135,13 @@ class Deployment:
     @contextlib.contextmanager
     def running(self, clock: str, more_keys: str = ENCRYPTED) -> Iterator[None]:
         """Starts the servers and waits until they serve. In the end it kills those that still run."""
+        with self.started(clock, more_keys):
+            self.settle()
+            yield
+
+    @contextlib.contextmanager
+    def started(self, clock: str, more_keys: str = ENCRYPTED) -> Iterator[None]:
+        """Does the same without waiting."""
         with Path(tempfile.gettempdir(), f"raftmq-test-promises-{os.getuid()}").open("w") as ports:
             fcntl.flock(ports, fcntl.LOCK_EX)
             try:
@@ -140,7 +149,6 @@ class Deployment:
                 self.start("namesrv", "namesrv", clock)
                 for broker in self.brokers:
                     self.start(broker.name, "broker", clock)
-                self.settle()
                 yield
             finally:
                 self.stop(signal.SIGKILL)
@@ -150,7 +158,7 @@ class Deployment:
             self.processes[name] = subprocess.Popen(
                 [self.program, command, "-c", f"{name}.conf"],
                 cwd=self.folder,
-                env=clock_environment(clock),
+                env=clock_environment(clock) | self.environment,
                 stdout=log,
                 stderr=log,
                 preexec_fn=e2e.end_with_parent,
