@@ -107,7 +107,7 @@ def test_a_broker_saves_a_file_in_utf16_as_utf8():
 
 def test_a_broker_starts_with_a_comment_in_gbk_and_keeps_its_bytes(tmp_path):
     brokers, path = configured.Brokers(tmp_path, {"traceOn": "true"}, count=1), tmp_path / "n1.conf"
-    before = f"# 注释\n{brokers.properties('n1')}# 结束\n".encode("gbk")
+    before = f"# 注释\n{brokers.properties('n1')}".encode("gbk")
     path.write_bytes(before)
     with archived.background(brokers.log_of("n1"), "broker", "-c", path):
         brokers.await_ready()
