@@ -47,11 +47,13 @@ def test_settings_are_the_same_in_every_encoding(tmp_path, encoding):
     assert wanted <= set(found)
 
 
-@pytest.mark.parametrize("encodings", [("utf-8", "utf-16-le"), ("utf-16", "utf-8")])
-def test_a_key_that_was_appended_in_another_encoding_stops_the_start(tmp_path, encodings):
+@pytest.mark.parametrize(
+    ("encodings", "cause"), [(("utf-8", "utf-16-le"), "zero bytes"), (("utf-16", "utf-8"), "another encoding")]
+)
+def test_a_key_that_was_appended_in_another_encoding_stops_the_start(tmp_path, encodings, cause):
     path = tmp_path / "broker.conf"
     path.write_bytes("brokerName=a\n".encode(encodings[0]) + "authenticationEnabled=true\r\n".encode(encodings[1]))
-    assert "zero bytes" in Shell(HOME=tmp_path).error(f"broker -c {path} -p")
+    assert cause in Shell(HOME=tmp_path).error(f"broker -c {path} -p")
 
 
 @pytest.mark.parametrize("server", ["broker", "namesrv"])
